@@ -18,7 +18,6 @@ from aiohttp import web
 
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.drive.errors import DriveError
-from dfs_core.gateway.drive.paths import parent_of
 
 CLEAN_UP_S = 60.0  # rclone repeats its DELETE while the drive does not answer
 _PATHS_MAX, _PER_PATH_MAX = 10_000, 8
@@ -34,7 +33,7 @@ class FailedUploads:
     def __init__(self) -> None:
         self._uploads: dict[bytes, list[_Upload]] = {}
         self._new_until = time.monotonic() + CLEAN_UP_S
-        self._listed: set[bytes] = set()  # while the drive is new
+        self._refused: set[bytes] = set()  # while the drive is new
 
     @contextmanager
     def watching(self, request: web.BaseRequest) -> Iterator[None]:
@@ -57,13 +56,16 @@ class FailedUploads:
 
     def refuse_clean_up(self, request: web.BaseRequest) -> None:
         """Raise DriveError if this DELETE of a file is a clean-up. rclone does not repeat a request after a 409."""
-        if uploads := self._uploads.get(_id_of(request)):
+        id_ = _id_of(request)
+        # A restart breaks uploads that this process has never seen, so at first it assumes one for every file.
+        is_first = _is_rclone(request) and time.monotonic() < self._new_until and id_ not in self._refused
+        if is_first:
+            self._refused.add(id_)
+        if uploads := self._uploads.get(id_):
             del uploads[0]
-            raise DriveError(409, _KEPT)
-        # A restart breaks uploads that this process has never seen. rclone lists a file before it deletes on purpose.
-        is_listed = _id_of(request) in self._listed or _id_of(request, of_parent=True) in self._listed
-        if _is_rclone(request) and time.monotonic() < self._new_until and not is_listed:
-            raise DriveError(409, "The drive has just started, so the file was kept. Try again in a minute.")
+        elif not is_first:
+            return
+        raise DriveError(409, _KEPT)
 
     @contextmanager
     def _uploading(self, id_: bytes) -> Iterator[None]:
@@ -77,11 +79,9 @@ class FailedUploads:
         self._forget_ended(id_)
 
     def _note_reading(self, request: web.BaseRequest) -> None:
-        if not _is_rclone(request):  # its clean-up always comes, even if it reads the file in between
-            if self._uploads and request.method in ("GET", "HEAD", "PROPFIND"):
-                self._forget_ended(_id_of(request))  # the client knows what it would delete
-        elif request.method == "PROPFIND" and time.monotonic() < self._new_until:
-            self._listed.add(_id_of(request))
+        # rclone's clean-up always comes, even if it reads the file in between.
+        if self._uploads and request.method in ("GET", "HEAD", "PROPFIND") and not _is_rclone(request):
+            self._forget_ended(_id_of(request))  # the client knows what it would delete
 
     def _pending(self, id_: bytes) -> list[_Upload]:
         return self._keep(id_, after=time.monotonic())
@@ -99,8 +99,8 @@ def _is_rclone(request: web.BaseRequest) -> bool:
     return request.headers.get("user-agent", "").startswith("rclone/")
 
 
-def _id_of(request: web.BaseRequest, *, of_parent: bool = False) -> bytes:
+def _id_of(request: web.BaseRequest) -> bytes:
     """Return a digest of the request's login, program and path, which is short and contains no secret."""
     path, headers = to_nfc(request.path.strip("/")), request.headers
-    parts = (headers.get("authorization"), headers.get("user-agent"), parent_of(path) if of_parent else path)
+    parts = (headers.get("authorization"), headers.get("user-agent"), path)
     return hashlib.sha256(ascii(parts).encode()).digest()

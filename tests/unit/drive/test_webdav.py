@@ -54,7 +54,6 @@ async def test_a_folder_stays_when_its_last_files_leave(world, dav, box):
 
 async def test_the_clean_up_after_a_failed_upload_is_refused_but_a_deliberate_deletion_is_not(world, dav, box):
     path, rclone = f"{box}/first", {"user_agent": "rclone/v1"}
-    assert await dav.status("PROPFIND", box, depth="1", **rclone) == 207
     for _ in range(2):
         with patch.object(server, "REQUESTS_MAX", 0):
             assert [await dav.status(method, path, **rclone) for method in ("PUT", "DELETE")] == [503, 503]
@@ -67,10 +66,10 @@ async def test_the_clean_up_after_a_failed_upload_is_refused_but_a_deliberate_de
     assert (await finish(), await dav.status("DELETE", path, **rclone)) == (204, 204)
 
 
-async def test_a_drive_that_has_just_started_lets_rclone_delete_only_what_it_has_listed(world, dav, box):
+async def test_a_drive_that_has_just_started_refuses_the_first_deletion_of_a_file_by_rclone(world, dav, box):
     async with serving(world.client) as url:
         rclone = partial(Visitor(dav.http, url, dav.key).status, user_agent="rclone/v1")
-        assert [await rclone(each, f"{box}/first") for each in ("DELETE", "PROPFIND", "DELETE")] == [409, 207, 204]
+        assert [await rclone(each, f"{box}/first") for each in ("PROPFIND", "DELETE", "DELETE")] == [207, 409, 204]
 
 
 async def test_the_body_of_a_huge_refused_upload_is_not_awaited(dav, box):
