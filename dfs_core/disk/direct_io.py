@@ -15,6 +15,8 @@ import os
 import threading
 from collections.abc import Callable, Iterator, Sequence
 
+from dfs_core.util.buffers import uninitialized
+
 Bytes = bytes | bytearray | memoryview
 
 DIRECT_BYTES_MIN = 512 * 1024  # below this, waiting for the disk once more costs more than the page cache
@@ -100,7 +102,7 @@ def _aligned(parts: Sequence[Bytes], offset: int) -> memoryview:
 
 
 def _buffer(size: int, offset: int) -> memoryview:
-    memory = memoryview(bytearray(size + _BLOCK_BYTES))
+    memory = memoryview(uninitialized(size + _BLOCK_BYTES))
     return memory[(offset - _address(memory)) % _BLOCK_BYTES :][:size]
 
 
