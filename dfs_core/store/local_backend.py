@@ -163,7 +163,7 @@ class FileChunkStore(ChunkStore):
         return await finish_in(self._readers, self._chunks.get, address, verify)
 
     async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
-        return await finish_in(self._readers, self._chunks.packs.read_many, addresses, size_max)
+        return await finish_in(self._readers, self._chunks.get_many, addresses, size_max)
 
     async def has(self, address: Address) -> bool:
         return (await self.which([address]))[0]
@@ -439,6 +439,22 @@ class BlockingChunkStore:
         if verify:
             check_content(address, data, _HERE)
         return data
+
+    def get_many(self, addresses: Sequence[Address], size_max: int) -> list[bytes | None]:
+        """Read the packed chunks, and then small chunk files until the first large one (see `ChunkStore.get_many`).
+
+        Stopping there saves a seek for each of many large chunks, which their callers read one by one anyway.
+        """
+        found = self.packs.read_many(addresses, size_max)
+        size_max -= sum(len(data) for data in found if data is not None)
+        for number, address in enumerate(addresses):
+            if found[number] is None and self.packs.size_of(address) is None:
+                with contextlib.suppress(OSError, StoreError, ChunkNotFound, ChunkCorrupt):  # `get` reports these
+                    if size := self.files.size_of(address):
+                        if size > min(size_max, PACKED_BYTES_MAX):
+                            break
+                        found[number], size_max = self.files.get(address, verify=False), size_max - size
+        return found
 
     def _read_packed(self, address: Address) -> bytes | None:
         """Read a chunk from its pack, without verifying it. Returns None if it is not in a pack."""

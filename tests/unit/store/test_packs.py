@@ -429,6 +429,16 @@ async def test_get_many_reads_no_more_bytes_than_its_limit(tmp_path):
     await store.close()
 
 
+async def test_get_many_reads_small_chunk_files_up_to_the_first_large_one(tmp_path):
+    chunks = [b"a" * 30, b"b" * 50, bytes(PACKED_BYTES_MAX + 1), b"c" * 20]
+    addresses = [Address.of(chunk) for chunk in chunks]
+    store = await FileChunkStore.open(tmp_path, packed_bytes=-1)
+    await store.put_many(list(zip(addresses, chunks, strict=True)))
+    assert await store.get_many([Address.of(b"absent"), *addresses]) == [None, *chunks[:2], None, None]
+    assert await store.get_many(addresses, 79) == [chunks[0], None, None, None]
+    await store.close()
+
+
 @pytest.fixture
 def node_folder(tmp_path):
     with DataDir.create(tmp_path / "node") as folder:
