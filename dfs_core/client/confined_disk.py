@@ -163,6 +163,8 @@ class _Batch(threading.local):
 
 
 _batch = _Batch()
+_turn = threading.Lock()
+_TURN_S = 0.1
 
 
 @contextlib.contextmanager
@@ -170,14 +172,22 @@ def batch() -> Iterator[None]:
     """Keep the last directory open between calls, so that many files in it cost no additional system calls.
 
     The block must be short and synchronous, and must not rename or remove directories.
+
+    The batches of different threads take turns. Side by side, they would pass the GIL back and forth at each system
+    call, which costs more than the call. A batch that waits for a slow disk delays the others only briefly.
     """
-    was_active, _batch.is_active = _batch.is_active, True
+    if _batch.is_active:
+        yield
+        return
+    has_turn = _turn.acquire(timeout=_TURN_S)
+    _batch.is_active = True
     try:
         yield
     finally:
-        _batch.is_active = was_active
-        if not was_active:
-            _batch.release()
+        _batch.is_active = False
+        if has_turn:
+            _turn.release()
+        _batch.release()
 
 
 class located:  # noqa: N801 - named like a function; a generator would be three times slower

@@ -839,8 +839,8 @@ def write_batch(files: Sequence[DownloadedFile], afterwards: Afterwards) -> list
             if path is not None and len(file.content) >= _EARLY_WRITEBACK_BYTES:
                 _drop_from_cache(path)
         return [
-            path is not None and _rename_new(path, file.path, place, afterwards)
-            for path, file, place in zip(written, files, places, strict=True)
+            path is not None and _rename_new(path, *place, afterwards)
+            for path, place in zip(written, places, strict=True)
         ]
 
 
@@ -872,10 +872,11 @@ def _drop_from_cache(path: str) -> None:
         drop_cached(file.fileno())
 
 
-def _rename_new(path: str, target: Path, place: tuple[str, str], afterwards: Afterwards) -> bool:
+def _rename_new(path: str, folder: str, name: str, afterwards: Afterwards) -> bool:
+    target = f"{folder}/{name}"
     with contextlib.suppress(OSError):
         if rename_if_free(path, target) or rename_no_replace(path, target):  # the first is one system call, not two
-            afterwards.named_in(*place)
+            afterwards.named_in(folder, name)
             return True
     _remove(path)
     return False

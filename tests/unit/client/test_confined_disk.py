@@ -1,6 +1,7 @@
 """No operation of `confined_disk` reads or changes anything outside its root."""
 
 import os
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -58,3 +59,8 @@ def test_a_directory_that_was_moved_out_is_not_used_again(top):
     (top / "a").symlink_to("../moved")
     with disk.batch(), pytest.raises(NotADirectoryError):
         disk.mkdir(top / "a/second")
+
+
+def test_a_batch_that_hangs_does_not_stop_that_of_another_thread(tmp_path):
+    with ThreadPoolExecutor(1) as threads, disk.batch():
+        assert threads.submit(disk.batch()(disk.is_dir), tmp_path).result(timeout=30)
