@@ -42,6 +42,7 @@ class Machine:
 
     disks: NodeDisks
     in_layout = 0  # the node's capacity
+    documents: RecordingDisk | None = None  # writes the marker and the list of disks
 
     def __init__(self, root: Path, name: str = "node") -> None:
         self.root, self.data_dir, self.faults = root, root / name, {}
@@ -54,7 +55,7 @@ class Machine:
 
     @asynccontextmanager
     async def running(self, *, works: bool = True) -> AsyncIterator[MultiDiskStore]:
-        with DataDir.open(self.data_dir) as data_dir:
+        with DataDir.open(self.data_dir, disk=self.documents) as data_dir:
             self.disks = await NodeDisks.open(data_dir, self._open)
             work = asyncio.create_task(self.disks.run(lambda: self.in_layout) if works else asyncio.Event().wait())
             try:
@@ -166,6 +167,34 @@ async def test_a_crash_at_any_write_of_a_move_loses_no_chunk_and_leaves_right_su
             await check(store, stored)
             assert await machine.states() == {"a": "working"}
             assert (await store.usage()).chunks == len(stored)
+
+
+@pytest.mark.parametrize("change", ["add", "remove"])
+async def test_a_crash_while_the_list_is_saved_loses_no_chunk_and_hides_no_disk_from_an_older_release(tmp_path, change):
+    root, stored = tmp_path / "machine", chunks(4)
+    machine = Machine(root)
+    async with machine.running(works=False) as store:
+        await store.put_many([*stored.items()])
+        if change == "remove":
+            await machine.add("a")
+            await machine.disks.remove(root / "a")
+    machine.documents = recorder = RecordingDisk()
+    async with machine.running(works=False):
+        start = read_tree(root)
+        recorder.steps.clear()
+        await (machine.add("a") if change == "add" else machine.disks.move_chunks())
+    start, machine.documents = read_tree(root) | start if change == "add" else start, None
+    start = {path: data for path, data in start.items() if change == "remove" or "disks.json" not in path}
+    steps, seen = recorder.steps, set()
+    trees = (tree for end in range(len(steps) + 1) for tree in states_after(root, start, steps[:end]))
+    for tree in {frozenset(each for each in tree.items() if "/node/tmp/" not in f"/{each[0]}") for tree in trees}:
+        shutil.rmtree(root)
+        make_tree(dict(tree), root, root)
+        async with machine.running(works=False) as store:
+            await check(store, stored)
+            seen.add(states := tuple((await machine.states()).items()))
+            assert len(states) == 1 or marker_of(machine.data_dir).has_added_disks
+    assert seen == {(("node", "working"),), (("node", "working"), ("a", "working"))}
 
 
 @asynccontextmanager
