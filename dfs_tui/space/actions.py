@@ -135,4 +135,4 @@ async def free(bridge: Bridge, kinds: Sequence[str], amount: str, as_of: int = -
     """
     with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
         await bridge.source.call(lambda client: client.free(kinds, as_of=as_of, report=False), wait_s=WAIT_S)
-        action.message = f"{amount} will be freed within a minute"
+        action.message = f"{amount} will be freed in the background"

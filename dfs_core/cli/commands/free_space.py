@@ -72,7 +72,7 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     if as_json:
         out_json(found)
     else:
-        out(f"{size} will be freed within a minute")
+        out(f"{size} will be freed in the background")
         cover = (await client.status()).vaults
         if cover.deleted or (cover.until_ms and any(each.kind not in HARMLESS for each in to_free)):
             say(OUTDATED_SNAPSHOT)

@@ -11,7 +11,7 @@ async def test_freeing_space_can_be_limited_to_what_loses_no_file_and_the_view_f
     await drive.sees("Free up space?")
     assert "Old versions: 5 versions, 25.0 MiB. What you lose: files can no longer" in drive.text
     await drive.press("a", "F")
-    await drive.sees("will be freed within a minute")
+    await drive.sees("will be freed in the background")
     assert drive.cluster.freed == {"deleted"}
     await drive.sees("25.0 MiB freeable")
     assert "Unused data" not in drive.text
@@ -25,7 +25,7 @@ async def test_only_the_selected_row_is_freed(drive):
     await drive.press("j", "a", "delete")
     await drive.sees("Purge 5 old versions permanently?")
     await drive.enter("purge")
-    await drive.sees("will be freed within a minute")
+    await drive.sees("will be freed in the background")
     assert drive.cluster.freed == {"versions"}
 
 
@@ -36,7 +36,7 @@ async def test_old_versions_are_purged_only_after_a_typed_confirmation(drive):
     assert "Purge 5 old versions permanently?" in drive.text
     assert not drive.cluster.freed
     await drive.enter("purge", instead=True)
-    await drive.sees("will be freed within a minute")
+    await drive.sees("will be freed in the background")
     assert drive.cluster.freed == {"deleted", "versions"}
 
 
