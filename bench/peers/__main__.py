@@ -1,9 +1,9 @@
 """Compare dfs with other storage systems, and print the two main tables of docs/performance.md.
 
-    python -m bench.peers [native | s3] [--rounds N] [--large MIB] [--small FILES] [--medium FILES]
+    python -m bench.peers [native | s3] [--rounds N] [--sizes SIZE ...] [--tls] [--releases VERSION ...]
 
 `native` compares each system's own client, and needs weed and curl in PATH. `s3` uses rclone for all, and also needs
-minio and garage. The default is both tables. A size of 0 leaves its rows out. The data is kept in TMPDIR.
+minio and garage. The default is both tables. The data is kept in TMPDIR.
 
 The benchmark moves itself into a network namespace that has only a loopback interface. Linux only.
 """
@@ -22,8 +22,7 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -35,48 +34,40 @@ from bench.figure import peak_mib, table
 from bench.peers import systems
 from bench.peers.systems import MINIO_HOST, Start, System, files_below, run, version
 from bench.transfers import Workload, fill, used_s
-from dfs_core.limits import MIB
+from dfs_core.limits import GIB, KIB
+from tests.released.program import RELEASES
 
 IN_NAMESPACE = "--in-namespace"
 QUIET_S, QUIET_SHARE, QUIET_TRIES = 0.2, 0.15, 25  # servers are idle if they use under 15 % of a core for 0.2 s
 WARM_UP = Workload("", [10_000] * 16)  # the first upload is slow where it creates volumes or connections
+WORKLOADS = {
+    "4KiB": Workload("10,000 files of 4 KiB", [4 * KIB] * 10_000),
+    "100KB": Workload("2,000 files of 100 KB", [100_000] * 2000),
+    "1MB": Workload("1,000 files of 1 MB", [1_000_000] * 1000),
+    "1GiB": Workload("a file of 1 GiB", [GIB]),
+}
+LISTINGS = 5  # one takes only a second, so each round counts the median of several
+MEMORY = "peak memory of all servers, MiB"
 
 
 class Comparison(NamedTuple):
-    """One table: its systems, the programs that they need, and the default sizes."""
+    """One table: the ways to use dfs, the other systems, the programs that they need, and the default workloads."""
 
-    starts: Sequence[Start]
+    own: Sequence[Start]
+    peers: Sequence[Start]
     programs: Sequence[str]
-    large: int
-    small: int
-    medium: int
+    sizes: Sequence[str]
 
 
 COMPARISONS = {
-    "native": Comparison(
-        (systems.dfs_local, systems.dfs_remote, systems.seaweed), ("weed", "curl"), large=256, small=2000, medium=100
-    ),
+    "native": Comparison((systems.dfs_local,), (systems.seaweed,), ("weed", "curl"), list(WORKLOADS)),
     "s3": Comparison(
-        (systems.dfs_s3, systems.minio, systems.garage, systems.seaweed_s3),
+        (systems.dfs_s3,),
+        (systems.minio, systems.garage, systems.seaweed_s3),
         ("rclone", "minio", "garage", "weed"),
-        large=128,
-        small=1000,
-        medium=0,
+        ("4KiB", "1GiB"),
     ),
 }
-
-
-def workloads(comparison: Comparison, options: argparse.Namespace) -> list[Workload]:
-    large, small, medium = (
-        getattr(comparison if getattr(options, size) is None else options, size)
-        for size in ("large", "small", "medium")
-    )
-    chosen = (
-        Workload(f"a file of {large:,} MiB", [large * MIB]),
-        Workload(f"{small:,} files of 10 KB", [10_000] * small),
-        Workload(f"{medium:,} files of 1 MB", [1_000_000] * medium),
-    )
-    return [workload for workload in chosen if workload.mib]
 
 
 def timed(system: System, step: Callable[[], object]) -> float:
@@ -111,34 +102,44 @@ def rates(system: System, workload: Workload, source: Path) -> Iterator[tuple[st
     check(system, source, files_below(target), target)
     shutil.rmtree(target)
     if (list_names := system.names) and not single:
-        names: list[str] = []
-        yield f"list {workload.name}, {unit}", amount / timed(system, lambda: names.extend(list_names(source)))
-        check(system, source, names)
+        check(system, source, list_names(source))
+        took_s = statistics.median(timed(system, partial(list_names, source)) for _ in range(LISTINGS))
+        yield f"list {workload.name}, {unit}", amount / took_s
 
 
-def compare(starts: Sequence[Start], loads: Sequence[Workload], rounds: int) -> str:
-    """Start all systems, let them take turns in each round, and return the table of the medians."""
-    figures: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
-    with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dfs-bench-"))).resolve()
-        running = [stack.enter_context(start(folder / f"system{number}")) for number, start in enumerate(starts)]
-        fill(folder / "warm-up", WARM_UP)
-        for system in running:
-            system.upload(folder / "warm-up")
+def one_turn(start: Start, folder: Path, sources: Mapping[Path, Workload]) -> tuple[str, dict[str, float]]:
+    """Start a system without data, run all workloads, and return its name and its figures by row."""
+    with tempfile.TemporaryDirectory(dir=folder) as data, start(Path(data) / "system") as system:
+        system.upload(folder / "warm-up")
+        figures = {row: rate for source, load in sources.items() for row, rate in rates(system, load, source)}
+        return system.name, figures | {MEMORY: sum(map(peak_mib, system.servers))}
+
+
+def compare(own: Sequence[Start], peers: Sequence[Start], sizes: Sequence[str], rounds: int) -> str:
+    """Let the systems take turns in each round, and return the table of the medians.
+
+    Its last column divides the figure of the first system by that of the fastest of `peers`.
+    """
+    starts = (*own, *peers)
+    names: dict[Start, str] = {}
+    figures: dict[str, dict[Start, list[float]]] = defaultdict(lambda: defaultdict(list))
+    with tempfile.TemporaryDirectory(prefix="dfs-bench-") as temporary:
+        folder = Path(temporary).resolve()
+        sources = {folder / size: WORKLOADS[size] for size in sizes}
+        for source, workload in (sources | {folder / "warm-up": WARM_UP}).items():
+            fill(source, workload)
         for turn in range(rounds):
-            first = turn % len(running)
-            for number, workload in enumerate(loads):
-                source = folder / f"files-{turn}-{number}"
-                fill(source, workload)
-                for system in (*running[first:], *running[:first]):
-                    for row, rate in rates(system, workload, source):
-                        figures[row][system.name].append(rate)
-                        print(f"round {turn + 1}, {system.name}: {row}: {rate:,.0f}", file=sys.stderr)
-                shutil.rmtree(source)
-        memory = [f"{sum(map(peak_mib, system.servers)):,.0f}" for system in running]
-    names = [system.name for system in running]
-    rows = {row: [f"{statistics.median(found[name]):,.0f}" for name in names] for row, found in figures.items()}
-    return table(names, rows | {"peak memory of all servers, MiB": memory})
+            for start in reversed(starts) if turn % 2 else starts:  # so that a drift of the machine cancels out
+                names[start], found = one_turn(start, folder, sources)
+                for row, figure in found.items():
+                    figures[row][start].append(figure)
+                    print(f"round {turn + 1}, {names[start]}: {row}: {figure:,.0f}", file=sys.stderr)
+    rows = {}
+    for row, by_system in figures.items():
+        medians = [statistics.median(by_system[start]) for start in starts]
+        ratio = "" if row == MEMORY else f"{medians[0] / max(medians[len(own) :]):.2f}"
+        rows[row] = [*(f"{median:,.0f}" for median in medians), ratio]
+    return table([*(names[start] for start in starts), "ratio"], rows)
 
 
 def setting(programs: Sequence[str]) -> str:
@@ -157,10 +158,10 @@ def setting(programs: Sequence[str]) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("table", nargs="?", choices=COMPARISONS)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--large", type=int, metavar="MIB", help="the size of the large file")
-    parser.add_argument("--small", type=int, metavar="FILES", help="the number of files of 10 KB")
-    parser.add_argument("--medium", type=int, metavar="FILES", help="the number of files of 1 MB")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--sizes", nargs="+", choices=WORKLOADS)
+    parser.add_argument("--tls", action="store_true", help="add a client over TLS to the native table")
+    parser.add_argument("--releases", nargs="+", choices=RELEASES, default=[], help="add earlier releases to it")
     parser.add_argument(IN_NAMESPACE, action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     chosen = [comparison for name, comparison in COMPARISONS.items() if options.table in (name, None)]
@@ -177,7 +178,11 @@ def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop the servers and delete their data
     print(setting(programs), flush=True)
     for comparison in chosen:
-        print(f"\n{compare(comparison.starts, workloads(comparison, options), options.rounds)}", flush=True)
+        own = list(comparison.own)
+        if comparison is COMPARISONS["native"]:
+            own += [systems.dfs_remote] if options.tls else []
+            own += [partial(systems.dfs_release, release) for release in options.releases]
+        print(f"\n{compare(own, comparison.peers, options.sizes or comparison.sizes, options.rounds)}", flush=True)
 
 
 if __name__ == "__main__":

@@ -8,15 +8,18 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import psutil
 
 from bench.endpoint import PROGRAM, gateway_of, rclone_environment
 from dfs_core.local import LocalCluster, LocalNode
+from tests.released.program import RELEASES, program
 from tests.support import other_stores
 from tests.support.cli import draw_base_port
 from tests.support.other_stores import Store
@@ -73,21 +76,27 @@ def files_below(top: Path) -> list[str]:
 
 
 @contextmanager
-def dfs_nodes(folder: Path) -> Iterator[Sequence[LocalNode]]:
-    cluster = LocalCluster(folder)
+def dfs_nodes(folder: Path, environment: Mapping[str, str] | None = None) -> Iterator[Sequence[LocalNode]]:
+    cluster = LocalCluster(folder, environment=environment)
     try:
         yield asyncio.run(cluster.up(COPIES, base_port=draw_base_port()))
     finally:
         asyncio.run(cluster.down())
 
 
-def with_dfs_core(name: str, nodes: Sequence[LocalNode], ways: Sequence[Sequence[str | Path]]) -> System:
+def with_dfs_core(
+    name: str,
+    nodes: Sequence[LocalNode],
+    ways: Sequence[Sequence[str | Path]],
+    environment: Mapping[str, str] | None = None,
+) -> System:
     """`ways` has the options that reach each node. Downloads use another node than uploads."""
+    dfs_core = partial(run, *PROGRAM, environment={**os.environ, **(environment or {})})
     return System(
         name,
         [node.pid for node in nodes if node.pid],
-        lambda source: run(*PROGRAM, "store", "-r", source, *ways[0]),
-        lambda source, target: run(*PROGRAM, "retrieve", "-r", source.name, "-o", target, *ways[1]),
+        lambda source: dfs_core("store", "-r", source, *ways[0]),
+        lambda source, target: dfs_core("retrieve", "-r", source.name, "-o", target, *ways[1]),
     )
 
 
@@ -95,6 +104,16 @@ def with_dfs_core(name: str, nodes: Sequence[LocalNode], ways: Sequence[Sequence
 def dfs_local(folder: Path) -> Iterator[System]:
     with dfs_nodes(folder) as nodes:
         yield with_dfs_core("dfs, local client", nodes, [("--control", node.control) for node in nodes])
+
+
+@contextmanager
+def dfs_release(release: str, folder: Path) -> Iterator[System]:
+    """Run an earlier release from the git history, with a local client."""
+    source = program(RELEASES[release])
+    run(sys.executable, "-m", "compileall", "-q", source / "dfs_core")
+    environment = {"PYTHONPATH": str(source), "PYTHONSAFEPATH": "1"}  # `python -m` would import this checkout
+    with dfs_nodes(folder, environment) as nodes:
+        yield with_dfs_core(f"dfs {release}", nodes, [("--control", node.control) for node in nodes], environment)
 
 
 @contextmanager
