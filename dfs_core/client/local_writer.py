@@ -287,10 +287,16 @@ def _lock(descriptor: int) -> bool:
 def _open_locked(path: Path) -> tuple[int, bool] | None:
     """Open and lock `path`, creating it if necessary. Return the descriptor and whether it is locked.
 
-    It is left unlocked if the file system does not support locks. Returns None if another process holds the lock.
+    It is left unlocked if the file system does not support locks. Returns None if another process holds the lock, or
+    if the file cannot be written.
     """
     while True:
-        descriptor = disk.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+        try:
+            descriptor = disk.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+        except (
+            PermissionError
+        ):  # it may have its final, read-only mode already; `Afterwards` deletes it if it is unused
+            return None
         try:
             locked = _lock(descriptor)
         except BlockingIOError:
@@ -369,12 +375,15 @@ def remove_unused_partial(path: Path) -> None:
     if disk.is_link(path):  # left behind by an interrupted replacement of a symlink
         disk.unlink(path)
         return
-    descriptor = disk.open(path, os.O_RDWR)
-    try:
-        _lock(descriptor)
+    with contextlib.ExitStack() as stack:
+        # A download sets the final mode before the rename. Write access comes first, because NFS needs it for the lock.
+        for flags in (os.O_RDWR, disk.READ):
+            with contextlib.suppress(PermissionError):
+                descriptor = disk.open(path, flags)
+                stack.callback(os.close, descriptor)
+                _lock(descriptor)
+                break
         disk.unlink(path)
-    finally:
-        os.close(descriptor)
 
 
 def _write_all(descriptor: int, data: memoryview) -> None:

@@ -31,6 +31,7 @@ from dfs_core.client.local_writer import (
 )
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import Cancelled, FileThere, FileUnusable, IntegrityError
+from tests.support.odd_files import without_root
 
 from .conftest import refusing
 
@@ -40,6 +41,17 @@ TEA = blake3(b"tea").hexdigest()
 def test_an_empty_partial_file_is_not_left_behind(tmp_path):
     PartialFile.open(tmp_path / "out", TEA).close()
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("mode", [0o444, 0])
+def test_a_partial_file_that_already_has_its_final_mode_does_not_outlast_the_next_download(tmp_path, monkeypatch, mode):
+    (tmp_path / partial_name("out", TEA)).touch(mode)
+    if os.geteuid() == 0:
+        without_root(monkeypatch)
+    partial = PartialFile.open(tmp_path / "out", TEA)
+    partial.append(memoryview(b"tea"))
+    partial.finish(mode=0o444, mtime_ns=0)
+    assert list(tmp_path.iterdir()) == [tmp_path / "out"]
 
 
 def test_a_cancelled_caller_gets_no_file_from_a_slow_disk(tmp_path, monkeypatch):
