@@ -73,7 +73,9 @@ class SmallCluster:
     async def __aenter__(self) -> "SmallCluster":
         return self
 
-    async def __aexit__(self, *_: object) -> None:
+    async def __aexit__(self, kind: object, *_: object) -> None:
+        if kind is not None:
+            await asyncio.sleep(3)  # a node that has failed disconnects first, and then logs why
         for node in self.nodes:
             await node.kill()
 
