@@ -324,7 +324,7 @@ class GcWorker:
             if has_unreferenced or self._freed_ms >= 0:
                 due += await self._unreferenced(grace_ms, only_hurried=not has_unreferenced)
             due += self._from_table(grace_ms, now_ms, only_hurried=scope == _Scope.HURRIED)
-        batch = _first_batch(due, max(now_ms, min(due).at_ms + late_ms) if due else 0)
+        batch = _first_batch(due, max(now_ms, min(each.at_ms for each in due) + late_ms) if due else 0)
         batch_ms = batch[-1].at_ms if batch and batch[0].at_ms else 0 if batch else math.inf
         if scope != _Scope.HURRIED:
             self._next_ms = min(batch_ms, next_upload_ms)
@@ -419,7 +419,7 @@ class GcWorker:
 
 def _first_batch(due: Collection[_Due], until_ms: int) -> list[_Due]:
     """Return the earliest chunks that fit one log entry, need the same consent, and are due by `until_ms`."""
-    consent = min(due).consent if due else None
+    consent = min(due, key=lambda each: (each.at_ms, each.address)).consent if due else None
     batch, files = [], 0
     for each in heapq.nsmallest(BATCH_CHUNKS, (each for each in due if each.consent == consent)):
         files += each.size > PACKED_BYTES_MAX

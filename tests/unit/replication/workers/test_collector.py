@@ -113,6 +113,14 @@ async def test_a_chunk_is_condemned_after_its_grace_period_and_forgotten_after_a
     assert bench.collect.idle_s() == math.inf
 
 
+async def test_free_condemns_a_chunk_once_that_both_the_catalog_and_an_upload_have_listed(bench):
+    await bench.store_and_purge()
+    ((address, size, _),) = bench.files.catalog.unreferenced(2)
+    await bench.collect.release({address: size})
+    bench.collect.hurry(0, unreferenced=True)
+    assert await bench.condemned() == [1]
+
+
 async def test_the_collector_sleeps_until_a_chunk_is_due_although_the_log_is_idle(bench):
     await bench.collect.step()
     waiting = asyncio.create_task(bench.collect.wait())
