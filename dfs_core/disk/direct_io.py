@@ -1,8 +1,9 @@
-"""Write and read large chunks without the page cache (O_DIRECT).
+"""Write large chunks without the page cache (O_DIRECT).
 
 Allocating, filling and freeing cached pages takes three times the CPU time of a direct transfer or more, and displaces
 the cached data of other programs. Only whole blocks can be transferred directly, with memory that is aligned like them.
 The rest takes the ordinary way, as does everything where direct I/O is not supported. A write still needs its fsync.
+Reads do use the page cache: a direct one needs a copy out of aligned memory, and then saves nothing.
 """
 
 from __future__ import annotations
@@ -12,7 +13,6 @@ import ctypes
 import errno
 import fcntl
 import os
-import threading
 from collections.abc import Callable, Iterator, Sequence
 
 from dfs_core.util.buffers import uninitialized
@@ -21,7 +21,6 @@ Bytes = bytes | bytearray | memoryview
 
 DIRECT_BYTES_MIN = 512 * 1024  # below this, waiting for the disk once more costs more than the page cache
 _BLOCK_BYTES = 4096
-_REMEMBERED_MAX = 1024
 DIRECT_FLAG: int = getattr(os, "O_DIRECT", 0)  # 0 where the system has none
 
 
@@ -39,39 +38,6 @@ def write_direct(file: int, parts: Sequence[Bytes], write: Callable[[int, Bytes]
         write(file, data[first:end])
     if rest := data[os.lseek(file, 0, os.SEEK_CUR) - start :]:
         write(file, rest)
-
-
-class ChunkReads:
-    """Reads large chunks directly the first time, and through the page cache if they were read recently.
-
-    Most chunks are read once, by a download, a repair or a scrub. Only the others are worth caching. Thread-safe.
-    """
-
-    def __init__(self, *, direct: bool) -> None:
-        """Without `direct`, all reads use the page cache. That is for stores whose writes stay there."""
-        self._direct = direct and DIRECT_FLAG != 0
-        self._recent: dict[bytes, None] = {}  # oldest first
-        self._lock = threading.Lock()
-
-    def read(self, digest: bytes, file: int, size: int, at: int) -> bytes:
-        """Return the `size` bytes of the chunk `digest` at offset `at`, or fewer at the end of the file."""
-        if self._direct and size >= DIRECT_BYTES_MIN and not self._note(digest):
-            before = at % _BLOCK_BYTES
-            blocks = _buffer(before + size + -(at + size) % _BLOCK_BYTES, 0)
-            with _direct_if_possible(file):
-                count = os.preadv(file, [blocks], at - before)
-                return bytes(blocks[:count][before : before + size])
-        return os.pread(file, size, at)
-
-    def _note(self, digest: bytes) -> bool:
-        """Record a read of a chunk, and return whether it was read recently."""
-        with self._lock:
-            is_known = digest in self._recent
-            self._recent.pop(digest, None)
-            self._recent[digest] = None
-            if len(self._recent) > _REMEMBERED_MAX:
-                del self._recent[next(iter(self._recent))]
-        return is_known
 
 
 @contextlib.contextmanager
@@ -94,16 +60,13 @@ def _aligned(parts: Sequence[Bytes], offset: int) -> memoryview:
     only = memoryview(parts[0])
     if len(parts) == 1 and not only.readonly and not (offset - _address(only)) % _BLOCK_BYTES:
         return only
-    memory, end = _buffer(sum(map(len, parts)), offset), 0
+    size = sum(map(len, parts))
+    memory, end = memoryview(uninitialized(size + _BLOCK_BYTES)), 0
+    memory = memory[(offset - _address(memory)) % _BLOCK_BYTES :][:size]
     for part in parts:
         memory[end : end + len(part)] = part
         end += len(part)
     return memory
-
-
-def _buffer(size: int, offset: int) -> memoryview:
-    memory = memoryview(uninitialized(size + _BLOCK_BYTES))
-    return memory[(offset - _address(memory)) % _BLOCK_BYTES :][:size]
 
 
 def _address(memory: memoryview) -> int:

@@ -34,7 +34,6 @@ from pathlib import Path
 
 from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import open_file, restore_owner_access
-from dfs_core.disk.direct_io import ChunkReads
 from dfs_core.disk.io_error_classification import (
     is_damage,
     read_or_empty,
@@ -95,7 +94,6 @@ class ChunkFiles:
         self._durable = durability == "durable"
         self._disk = disk
         self._serial = itertools.count()
-        self._reads = ChunkReads(direct=self._durable)
         self._summaries = PartitionSummaries(self._data_dir, self._files_in, durable=self._durable)
         self._condition = threading.Condition()  # guards the attributes below
         self._locks = AddressLocks(self._condition)
@@ -364,7 +362,7 @@ class ChunkFiles:
 
     def _read(self, file: int, address: Address, length: int) -> bytes:
         try:
-            return self._reads.read(address.digest, file, length, 0)
+            return os.pread(file, length, 0)
         except OSError as error:
             if is_damage(error):  # a bad sector: this copy is lost
                 raise ChunkCorrupt(str(address), f"{_HERE} ({error.strerror})") from error

@@ -32,7 +32,7 @@ from blake3 import blake3
 
 from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import data_end, open_file, size_of_file
-from dfs_core.disk.direct_io import ChunkReads, write_direct
+from dfs_core.disk.direct_io import write_direct
 from dfs_core.disk.fsync import drop_cached
 from dfs_core.disk.io_error_classification import NO_ROOM, is_damage, read_or_empty, skip_damaged_file
 from dfs_core.limits import MIB, SEALED_BYTES_MAX
@@ -103,7 +103,6 @@ class Packs:
         self._directory, self._tmp, self._read_only = f"{data_dir}/{PACKS_NAME}", f"{data_dir}/tmp", read_only
         self._disk, self._durable = disk, durable
         self.pack_bytes = PACK_BYTES
-        self._reads = ChunkReads(direct=durable)
         self._write_lock = threading.Lock()  # held while files change; guards the next eight attributes
         self._cache = PackIndexCache(self._directory, PACK_BYTES)
         self._deletions = PackDeletions(self._directory, self._tmp, disk, durable=durable)
@@ -416,7 +415,7 @@ class Packs:
                 file = open_file(path)
                 try:
                     for at, size, number in sorted(wanted):
-                        data = self._reads.read(addresses[number].digest, file, size, at)
+                        data = os.pread(file, size, at)
                         found[number] = data if len(data) == size else None
                 finally:
                     os.close(file)

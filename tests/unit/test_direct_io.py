@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from dfs_core.disk import direct_io
-from dfs_core.disk.direct_io import DIRECT_BYTES_MIN, ChunkReads, write_direct
+from dfs_core.disk.direct_io import DIRECT_BYTES_MIN, write_direct
 from dfs_core.replication.chunks.transfer_limits import lazy_buffer
 from dfs_core.store.durable_io import Disk
 
@@ -70,25 +70,3 @@ def test_a_failed_direct_write_is_not_repeated(direct_file):
 
     with pytest.raises(OSError, match="as the test wants it"):
         write_direct(direct_file, [DATA], write)
-
-
-@pytest.mark.parametrize("at", [0, 52, 4096, len(DATA) - 100, len(DATA) + 5000])
-@pytest.mark.parametrize("refused", [False, True])
-def test_a_chunk_is_read_up_to_the_end_of_its_file(file, monkeypatch, at, refused):
-    def refuse(*_):
-        raise OSError(errno.EINVAL, "as the test wants it")
-
-    os.write(file, DATA)
-    if refused:
-        monkeypatch.setattr(os, "preadv", refuse)
-    size = DIRECT_BYTES_MIN + 16
-    assert ChunkReads(direct=True).read(b"a", file, size, at) == DATA[at : at + size]
-
-
-def test_only_a_chunk_that_is_read_again_is_cached(direct_file, monkeypatch):
-    os.write(direct_file, DATA)
-    reads, pread, cached = ChunkReads(direct=True), os.pread, []
-    monkeypatch.setattr(os, "pread", lambda *args: cached.append(digest) or pread(*args))
-    for digest in (b"a", b"b", b"c", b"b"):
-        assert reads.read(digest, direct_file, len(DATA), 0) == DATA
-    assert cached == [b"b"]
