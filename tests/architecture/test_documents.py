@@ -88,12 +88,12 @@ def test_pages_and_headings_that_the_source_names_exist():
         assert not heading or f"# {heading}\n" in text_of(document), f"{path}: {page} has no heading {heading!r}"
 
 
-def table_cells(text: str) -> dict[tuple[str, str], str]:
-    """Return the cells of all tables in `text`, by the first cell of their row and the heading of their column."""
-    cells = {}
+def table_cells(text: str) -> set[tuple[str, str, str]]:
+    """Return the cells of all tables in `text`, with the first cell of their row and the heading of their column."""
+    cells = set()
     for table in re.findall(r"(?:^\|.*\n)+", text, re.MULTILINE):
         head, _, *rows = ([cell.strip() for cell in line.split("|")[1:-1]] for line in table.splitlines())
-        cells |= {(row[0], column): cell for row in rows for column, cell in zip(head[1:], row[1:], strict=True)}
+        cells |= {(row[0], column, cell) for row in rows for column, cell in zip(head[1:], row[1:], strict=True)}
     return cells
 
 
@@ -101,7 +101,7 @@ def test_the_figures_of_the_readme_are_those_of_the_performance_page():
     speed = text_of("README.md").partition("\n## Speed\n")[2].partition("\n## ")[0]
     headline = table_cells(speed)
     assert headline
-    assert headline.items() <= table_cells(text_of("docs/performance.md")).items()
+    assert headline <= table_cells(text_of("docs/performance.md"))
     assert not re.search(r"^[^|\n]*(?<!S)\d", speed, re.MULTILINE), "figures outside the tables would not be checked"
 
 
