@@ -885,10 +885,6 @@ class Client(HistoryCalls, AdministrationCalls):
         """Return whether transfers leave out the blocks that the receiver has, as they do between two machines."""
         return uses_deltas(await self._open_link())
 
-    async def is_local(self) -> bool:
-        """Return whether the client uses the control socket of a node on this machine."""
-        return (await self._open_link()).role == "local"
-
     async def grouped_bytes_max(self) -> int:
         """Return the size in bytes of the largest file that the node accepts and sends as part of a batch."""
         return BATCH_BYTES_MAX if batch.streams_contents(await self._open_link()) else INLINE_BYTES_MAX

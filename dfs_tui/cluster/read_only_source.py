@@ -11,7 +11,7 @@ from dfs_tui.cluster.source import Source, SourceError
 R = TypeVar("R")
 REFUSAL = "this dashboard was opened with --read-only"
 READ_METHODS = frozenset((  # allowed methods of a client or supervisor; all others are refused
-    "copies", "grouped_bytes_max", "is_local", "jobs", "kept_since", "list_access", "list_level", "log", "node_version",
+    "copies", "grouped_bytes_max", "jobs", "kept_since", "list_access", "list_level", "log", "node_version",
     "operators", "page_deleted", "page_found", "page_history", "page_keys", "peers", "preview_layout", "retrieve",
     "retrieve_files", "retrieve_path", "retrieve_stream", "space", "stat", "status", "sync_checkpoint",
 ))  # fmt: skip

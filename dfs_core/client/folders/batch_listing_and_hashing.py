@@ -26,14 +26,8 @@ BATCHING_RELEASE = (0, 2)  # the first release whose nodes transfer small files 
 BATCH_FILES = 256
 LARGE_BYTES = MIB
 LARGE_IN_FLIGHT = 6  # limit for files above LARGE_BYTES: the node buffers several MiB of each
-BATCHES_IN_FLIGHT = 2  # one being processed by the node and one in transit; an interruption wastes no more than these
-LOCAL_BATCHES_IN_FLIGHT = 3  # without a network, two would leave the CPU idle while both wait for the disks
+BATCHES_IN_FLIGHT = 2  # one being processed by the node and one in transit; more would only use memory
 FIRST_BATCH_FILES = 32  # the first batch is small so that it is sent early; each later one is twice as large
-
-
-async def batches_in_flight(client: Client) -> int:
-    """Return how many batch requests a transfer of many files should keep in progress."""
-    return LOCAL_BATCHES_IN_FLIGHT if await with_reconnect(client.is_local) else BATCHES_IN_FLIGHT
 
 
 async def stored_link_text(client: Client, entry: KeyEntry) -> str:

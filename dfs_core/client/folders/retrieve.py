@@ -41,12 +41,12 @@ from dfs_core.client.download import (
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_below, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import (
+    BATCHES_IN_FLIGHT,
     BATCHING_RELEASE,
     LARGE_BYTES,
     LARGE_IN_FLIGHT,
     ProgressDelta,
     batched,
-    batches_in_flight,
     release_of,
     stored_hash,
     stored_link_text,
@@ -326,6 +326,8 @@ class _TreeDownloader:
             folder, modes, self._names, replace=replace, set_modes=local_files is not None, protects=protects
         )
         self._afterwards = Afterwards(together=True)
+        self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT + _BATCHES_WRITTEN)
+        self._fetching = asyncio.Semaphore(BATCHES_IN_FLIGHT)  # continues while earlier batches wait for the disk
         self._large_file_slots = asyncio.Semaphore(LARGE_IN_FLIGHT)
         self._writing = asyncio.Semaphore(_BATCHES_WRITTEN)
         self._listed: tuple[Path, frozenset[str]] = (Path(), frozenset())
@@ -342,9 +344,6 @@ class _TreeDownloader:
         """Download all entries. `use_batches` says whether the node can send small files in batches."""
         await asyncio.to_thread(self._folders.make, self._folder)
         self._batched_bytes_max = await self._client.grouped_bytes_max() if use_batches else -1
-        in_flight = await batches_in_flight(self._client)
-        self._batch_slots = asyncio.Semaphore(in_flight + _BATCHES_WRITTEN)
-        self._fetching = asyncio.Semaphore(in_flight)  # continues while earlier batches wait for the disk
         try:
             units = UnitEntries(self._prefix, self._is_protected)
             await self._download_files(entries if self._is_sync else units.others(entries))

@@ -24,6 +24,7 @@ from dfs_core.client.excludes import Excluded, is_ignore_file
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import (
     BATCH_FILES,
+    BATCHES_IN_FLIGHT,
     BATCHING_RELEASE,
     CONNECTION_RETRIES_MAX,
     FIRST_BATCH_FILES,
@@ -31,7 +32,6 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
     LARGE_IN_FLIGHT,
     ProgressDelta,
     batched,
-    batches_in_flight,
     has_stored_content,
     release_of,
 )
@@ -442,6 +442,7 @@ class FolderUploader:
         self._client, self._watcher, self._policy, self._on_vanished = client, watcher, policy, on_vanished
         self._min_copies, self._turn, self._stat_cache = min_copies, turn, stat_cache
         self._before_commit = before_commit
+        self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
         self._large_file_slots = asyncio.Semaphore(LARGE_IN_FLIGHT)
         self._node_waits_for_peers = False  # whether the node itself waits for its peers
         self._batched_file_bytes_max = 0
@@ -454,7 +455,6 @@ class FolderUploader:
         release = release_of(await with_reconnect(self._client.node_version))
         self._node_waits_for_peers = release >= PEER_WAIT_RELEASE
         self._batched_file_bytes_max = await with_reconnect(self._client.grouped_bytes_max)
-        self._batch_slots = asyncio.Semaphore(await batches_in_flight(self._client))
         if release >= (NODE_BATCHING_RELEASE if self._min_copies else BATCHING_RELEASE):
             different = self._different(files)
             batches = batched(

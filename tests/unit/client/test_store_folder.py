@@ -22,7 +22,7 @@ from dfs_core.client import Found, KeyEntry, Root, is_unchanged, retrieve_folder
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.client.folders import store as many
-from dfs_core.client.folders.batch_listing_and_hashing import LOCAL_BATCHES_IN_FLIGHT
+from dfs_core.client.folders.batch_listing_and_hashing import BATCHES_IN_FLIGHT
 from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.operations.restore import removed_below, restore_all
 from dfs_core.encoding.control_messages import GetHistory, ListKeys, StoreFile, StoreFiles, VersionPage
@@ -52,7 +52,7 @@ def make_tree(folder: Path, count: int) -> dict[str, bytes]:
 
 async def test_a_folder_tree_is_stored_under_its_names_with_few_files_at_once(client, world, each_version, tmp_path):
     is_old = each_version == "0.1.0"
-    kind, most = (StoreFile, FILES_IN_FLIGHT) if is_old else (StoreFiles, LOCAL_BATCHES_IN_FLIGHT)
+    kind, most = (StoreFile, FILES_IN_FLIGHT) if is_old else (StoreFiles, BATCHES_IN_FLIGHT)
     files = make_tree(tmp_path / "tree", 100 if is_old else 300)  # or four groups
     (tmp_path / "tree" / "0" / "dangling").symlink_to("nowhere")
     may_end = world.hold(kind)
@@ -160,7 +160,7 @@ async def test_an_error_that_concerns_all_files_ends_the_run(client, world, each
     watcher = Watcher()
     with pytest.raises(NoMajority):
         await store_roots(client, [Root(str(tmp_path / "tree"), "t", True)], watcher)
-    most = FILES_IN_FLIGHT if each_version == "0.1.0" else LOCAL_BATCHES_IN_FLIGHT
+    most = FILES_IN_FLIGHT if each_version == "0.1.0" else BATCHES_IN_FLIGHT
     assert len(world.asked(StoreFile)) + len(world.asked(StoreFiles)) <= 2 * most
     assert watcher.done == []
 
