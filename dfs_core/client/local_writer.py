@@ -293,10 +293,8 @@ def _open_locked(path: Path) -> tuple[int, bool] | None:
     while True:
         try:
             descriptor = disk.open(path, os.O_RDWR | os.O_CREAT, 0o600)
-        except (
-            PermissionError
-        ):  # it may have its final, read-only mode already; `Afterwards` deletes it if it is unused
-            return None
+        except PermissionError:
+            return None  # it may have its final, read-only mode already; `Afterwards` deletes it if it is unused
         try:
             locked = _lock(descriptor)
         except BlockingIOError:

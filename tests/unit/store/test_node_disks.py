@@ -183,8 +183,9 @@ async def test_a_crash_while_the_list_is_saved_loses_no_chunk_and_hides_no_disk_
         start = read_tree(root)
         recorder.steps.clear()
         await (machine.add("a") if change == "add" else machine.disks.move_chunks())
-    start, machine.documents = read_tree(root) | start if change == "add" else start, None
-    start = {path: data for path, data in start.items() if change == "remove" or "disks.json" not in path}
+    machine.documents = None
+    if change == "add":  # the new disk is prepared before the list is saved, and those writes are not recorded
+        start = {path: data for path, data in (read_tree(root) | start).items() if "disks.json" not in path}
     steps, seen = recorder.steps, set()
     trees = (tree for end in range(len(steps) + 1) for tree in states_after(root, start, steps[:end]))
     for tree in {frozenset(each for each in tree.items() if "/node/tmp/" not in f"/{each[0]}") for tree in trees}:
