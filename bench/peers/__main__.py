@@ -34,7 +34,7 @@ from bench.figure import peak_mib, table
 from bench.peers import systems
 from bench.peers.systems import MINIO_HOST, Start, System, files_below, run, version
 from bench.transfers import Workload, fill, used_s
-from dfs_core.limits import GIB, KIB
+from dfs_core.limits import GIB, KIB, MIB
 from tests.released.program import RELEASES
 
 IN_NAMESPACE = "--in-namespace"
@@ -92,11 +92,20 @@ def check(system: System, source: Path, names: Sequence[str], target: Path | Non
         raise SystemExit(f"{system.name} has returned other content than was uploaded")
 
 
+def read_into_cache(source: Path) -> None:
+    """Read all files of `source`. A system that found them evicted would share the disk with their reads."""
+    for name in files_below(source):
+        with (source / name).open("rb") as file:
+            while file.read(MIB):
+                pass
+
+
 def rates(system: System, workload: Workload, source: Path) -> Iterator[tuple[str, float]]:
     """Upload, download and list `source`, and yield the title and the figure of each row."""
     single = len(workload.sizes) == 1
     amount, unit = (workload.mib, "MiB/s") if single else (len(workload.sizes), "files/s")
     target = source.with_name("downloaded")
+    read_into_cache(source)
     yield f"upload {workload.name}, {unit}", amount / timed(system, partial(system.upload, source))
     yield f"download {workload.name}, {unit}", amount / timed(system, partial(system.download, source, target))
     check(system, source, files_below(target), target)
