@@ -56,7 +56,6 @@ from dfs_core.limits import (
     SMALL_FILES_MAX,
 )
 from dfs_core.util.batcher import Batcher
-from dfs_core.util.buffers import uninitialized
 
 if TYPE_CHECKING:
     from dfs_core.transport.link import Link
@@ -272,7 +271,7 @@ async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool
             raise RemoteProtocolError(
                 f"malformed reply: the node announced {size} bytes, but at most {size_max} were requested"
             )
-        data = memoryview(uninitialized(size))
+        data = memoryview(bytearray(size))
         stream = await open_stream(exchange, delta=request.delta)
         if await stream.read_into(data) != size:
             raise RemoteProtocolError(f"malformed reply: the node announced {size} bytes but sent fewer")

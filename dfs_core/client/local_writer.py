@@ -48,7 +48,6 @@ from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import Cancelled, FileChanged, FileThere, FileUnusable, IntegrityError
 from dfs_core.limits import CLIENT_BLOCK_BYTES, KIB, MIB
 from dfs_core.model.chunking import split_zero_blocks
-from dfs_core.util.buffers import uninitialized
 
 if TYPE_CHECKING:
     from _typeshed import StrPath
@@ -154,7 +153,7 @@ class PartialFile:
 
         Raises IntegrityError if the file is shorter than that.
         """
-        block = memoryview(uninitialized(min(CLIENT_BLOCK_BYTES, max(size - self.size, 1))))
+        block = memoryview(bytearray(min(CLIENT_BLOCK_BYTES, max(size - self.size, 1))))
         with self._lock, _translate_os_errors(self.target):
             while self.size < size and self._descriptor >= 0:
                 count = os.readv(self._descriptor, [block[: size - self.size]])

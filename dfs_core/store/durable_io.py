@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import TypeVar
 
 from dfs_core.disk.damage_tolerant_open import open_file
-from dfs_core.disk.direct_io import write_direct
 from dfs_core.disk.fsync import drop_cached, fsync_file, fsync_path, fsync_tree
 from dfs_core.disk.io_error_classification import NO_ROOM, may_affect_whole_disk, skip_damaged_file, translate_os_errors
 from dfs_core.errors import StoreFull
@@ -103,11 +102,9 @@ class Disk:
         file = self.create(path)
         try:
             try:
+                self.write(file, data)
                 if sync:
-                    write_direct(file, [data], self.write)
                     self._fsync_and_drop_cache(file)
-                else:
-                    self.write(file, data)
             finally:
                 os.close(file)
         except BaseException:

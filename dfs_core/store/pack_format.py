@@ -52,8 +52,8 @@ class PackRecord(NamedTuple):
 
 def encode_records(
     pack: bytes, start: int, synced: int, chunks: Sequence[tuple[Address, Buffer]]
-) -> tuple[list[Buffer], bytes]:
-    """Encode chunks as records. Return the parts to append to the pack at offset `start`, and their index entries."""
+) -> tuple[bytes, bytes]:
+    """Encode chunks as records. Return the bytes to append to the pack at offset `start`, and their index entries."""
     parts: list[Buffer] = []
     entries = bytearray()
     at = start
@@ -63,7 +63,7 @@ def encode_records(
         parts += (head, _CHECK.pack(zlib.crc32(head)), data)
         entries += ENTRY.pack(address.digest, at + RECORD_BYTES, size_bytes)
         at += RECORD_BYTES + size_bytes
-    return parts, bytes(entries)
+    return b"".join(parts), bytes(entries)
 
 
 def read_records(file: int, pack: bytes, start: int, end: int) -> Iterator[PackRecord]:

@@ -32,7 +32,6 @@ from blake3 import blake3
 
 from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import data_end, open_file, size_of_file
-from dfs_core.disk.direct_io import write_direct
 from dfs_core.disk.fsync import drop_cached
 from dfs_core.disk.io_error_classification import NO_ROOM, is_damage, read_or_empty, skip_damaged_file
 from dfs_core.limits import MIB, SEALED_BYTES_MAX
@@ -285,17 +284,13 @@ class Packs:
         pack = self._current or self._begin_pack()
         records, entries = encode_records(pack.id, pack.size, self._synced, chunks)
         synced = self._durable or moved_from is not None  # even if relaxed: the old copies are removed next
-        size = sum(map(len, records))
-        is_uncached = synced and size > len(chunks) * _CACHED_MAX  # as `Disk.write_new` does with files
+        size = len(records)
         try:
-            if is_uncached:
-                write_direct(self._file, records, self._disk.write)
-            else:
-                self._disk.write(self._file, b"".join(records))
+            self._disk.write(self._file, records)
             if synced:
                 self._disk.fsync(self._file)
-            if is_uncached:
-                drop_cached(self._file, pack.size, size)
+                if size > len(chunks) * _CACHED_MAX:
+                    drop_cached(self._file, pack.size, size)  # as `Disk.write_new` does with files
             if synced and not self._durable:  # `_begin_pack` skipped this
                 self._disk.fsync_directory(self._directory)
         except BaseException:

@@ -55,7 +55,6 @@ from dfs_core.transport.exchange import BaseExchange, Buffer, Exchange, Handler,
 from dfs_core.transport.link import Link
 from dfs_core.transport.sender_authorization import refusal
 from dfs_core.transport.sockets import mark_as_bulk, readable
-from dfs_core.util.buffers import uninitialized
 from dfs_core.util.shield import shield
 
 P = ParamSpec("P")
@@ -201,7 +200,7 @@ class Lane:
             raise ConnectionError(
                 f"malformed reply: the peer announced {size} bytes of data, but at most {size_max} are allowed"
             )
-        data = uninitialized(size)
+        data = bytearray(size)
         self._fill(memoryview(data))
         return reply, data
 

@@ -17,7 +17,6 @@ from typing import Protocol
 
 from dfs_core.encoding.frame import HEADER_BYTES, Header, Kind, parse_header
 from dfs_core.errors import LocalProtocolError, RemoteProtocolError
-from dfs_core.util.buffers import uninitialized
 
 
 class SendStream:
@@ -126,7 +125,7 @@ class ReceiveStream:
         if target is not None and self._filled < len(target):
             return target[self._filled : self._filled + remaining]
         if self._spill is None:
-            self._spill, self._spilled = memoryview(uninitialized(remaining)), 0
+            self._spill, self._spilled = memoryview(bytearray(remaining)), 0
         return self._spill[self._spilled :]
 
     def received(self, size: int) -> bool:
