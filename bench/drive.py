@@ -19,7 +19,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from bench.endpoint import PROGRAM, change, gateway_of
+from bench.endpoint import PROGRAM, gateway_of
 from bench.figure import Figure, peak_mib
 from bench.transfers import BASE_PORT, make_large, used_s
 from dfs_core.limits import MIB
@@ -53,11 +53,10 @@ def cpu_s_per_gib(server: int, command: Command) -> float:
 
 def compare_cpu(file: Path, servers: dict[str, tuple[int, str, Command]], rounds: int) -> Iterator[Figure]:
     """Let the servers take turns. Each has a process id, a URL and a curl command that signs in."""
-    make_large(file, COMPARED_MIB)
     times: dict[tuple[str, str], list[float]] = {}
     for _ in range(rounds):
         for name, (pid, url, curl) in servers.items():
-            change(file)
+            make_large(file, COMPARED_MIB)
             for step, options in (("upload", ("-T", file)), ("download", ())):
                 times.setdefault((step, name), []).append(cpu_s_per_gib(pid, (*curl, *options, f"{url}/bench/{name}")))
     for step in ("upload", "download"):

@@ -26,7 +26,6 @@ from pathlib import Path
 from bench import small_objects
 from bench.small_objects import Service
 from bench.transfers import BASE_PORT, make_large, spent_s, used_s
-from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster, LocalNode
 
 DEFAULTS = (1024, 3)
@@ -51,14 +50,6 @@ def commands(file: Path, back: Path, url: str, control: str, key: Mapping[str, s
     }
 
 
-def change(file: Path) -> None:
-    """Modify every chunk of the file. Chunks that are already stored would not be sent again."""
-    with file.open("r+b") as opened:
-        for at in range(0, file.stat().st_size, MIB):
-            opened.seek(at)
-            opened.write(os.urandom(16))
-
-
 def rclone_environment(url: str, key: Mapping[str, str]) -> dict[str, str]:
     """Return an environment in which rclone's remote `s3:` is the server at `url`."""
     # Ignore the user's AWS setup
@@ -75,7 +66,9 @@ def rclone_environment(url: str, key: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def one_round(folder: Path, nodes: Sequence[LocalNode], gateway: int, url: str, key: Mapping[str, str]) -> None:
+def one_round(
+    folder: Path, nodes: Sequence[LocalNode], mib: int, gateway: int, url: str, key: Mapping[str, str]
+) -> None:
     """Run each step once, and append its wall time and CPU times to `TIMES`. `gateway` is the gateway's process id."""
     file, back = folder / "large", folder / "back"
     environment = rclone_environment(url, key)
@@ -83,7 +76,7 @@ def one_round(folder: Path, nodes: Sequence[LocalNode], gateway: int, url: str, 
         if shutil.which(str(command[0])) is None:
             continue
         if "retrieve" not in name and "download" not in name:
-            change(file)
+            make_large(file, mib)  # an edit of the stored content would measure deltas
         back.unlink(missing_ok=True)
         os.sync()
         before = spent_s(), used_s([gateway]), used_s(node.pid for node in nodes)
@@ -127,10 +120,9 @@ def gateway_of(nodes: Sequence[LocalNode]) -> Iterator[tuple[int, str, dict[str,
 
 def all_rounds(folder: Path, nodes: Sequence[LocalNode], mib: int, rounds: int) -> None:
     """Run all rounds with a file of `mib` MiB."""
-    make_large(folder / "large", mib)
     with gateway_of(nodes) as gateway:
         for _ in range(rounds):
-            one_round(folder, nodes, *gateway)
+            one_round(folder, nodes, mib, *gateway)
 
 
 def small(folder: Path, nodes: Sequence[LocalNode], seconds: float, rounds: int, size: int) -> None:
