@@ -292,9 +292,9 @@ class SpaceReservations:
                 self._grants.append(_Grant(node, granted, _time_of(self._reports().get(node))))
                 return granted
             reports = self._reports()
-            left_over = sum(report.left_over for report in reports.values())
-            in_flux = needed + left_over  # data that is being written or deleted counts as neither free nor stored
-            is_cleaning = left_over or not all_responded or any(report.dead > 0 for report in reports.values())
+            reclaimable = sum(report.left_over + max(0, report.dead) for report in reports.values())
+            in_flux = needed + reclaimable  # data that is being written or deleted counts as neither free nor stored
+            is_cleaning = reclaimable or not all_responded
             # The first reports may count bytes twice, so always check again.
             is_late = cleanup.has_stalled(reports, CLEANUP_WAIT_S if is_cleaning else WAIT_S) and checks > RECHECKS_MIN
             if is_late or not await self._may_fit_soon(request, in_flux):

@@ -1,6 +1,7 @@
 """Uploads that do not fit on a nearly full node, and the chunks that cancelled or failed uploads leave behind."""
 
 import asyncio
+import dataclasses
 import os
 import re
 from unittest.mock import patch
@@ -434,6 +435,17 @@ async def test_an_upload_waits_as_long_as_space_keeps_becoming_free(own_world):
     for number in range(18):
         await own_world.client.remove(str(number), purge=True)
         await advance(reservations.WAIT_S / 5)
+    await storing
+
+
+async def test_an_upload_waits_for_the_space_that_deleted_chunks_still_occupy_in_packs(own_world):
+    await fill(own_world)
+    held = own_world.chunks[own_world.node.node_id]
+    uncompacted = dataclasses.replace(await held.usage(), free_bytes=0, dead_bytes=CAPACITY)
+    with patch.object(held, "usage", return_value=uncompacted):
+        await advance_until(own_world.client.status, lambda status: not status.room.free_bytes)
+        storing = asyncio.create_task(own_world.client.store("film", os.urandom(18 * MIB)))
+        await advance(reservations.WAIT_S)
     await storing
 
 
