@@ -85,6 +85,9 @@ class Lab:
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
         for space in self._spaces.values():
+            for number in subprocess.check_output(["ip", "netns", "pids", space]).split():
+                with suppress(ProcessLookupError):  # Syncthing's child has a process group of its own
+                    os.kill(int(number), signal.SIGKILL)
             subprocess.run(["ip", "netns", "del", space], check=True)
 
 
