@@ -6,7 +6,7 @@ Programs use `dfs_core.client` (to control a node), `dfs_core.local` (for cluste
 
 import sys
 
-__version__ = "0.11.0"
+__version__ = "0.12.0"
 
 # Old path -> new path of each moved module that an earlier release documented, or that defined a public name.
 _MOVED = {

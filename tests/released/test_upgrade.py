@@ -1,7 +1,7 @@
 """A cluster is upgraded node by node while old and new clients use it through old and new nodes.
 
-The old nodes and clients run version 0.1.0. One node runs 0.9.0, the last release without compression. A cluster of
-the latest release, which compresses, has its own test.
+The old nodes and clients run version 0.1.0. One node runs 0.9.0, the last release without compression. Clusters of
+0.10.0 and of the latest release, which compress, have their own tests.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from tests.support.contents import inserted, text
 from ..process.helpers import clients_of, eventually
 from .archives import node_running
 from .client_workload import act
-from .program import EIGHTH_COMMIT, LAST_COMMIT, NINTH_COMMIT, RELEASES, run
+from .program import EIGHTH_COMMIT, LAST_RELEASE, NINTH_COMMIT, RELEASES, run
 from .program import program as released
 from .test_compression import chunks_of
 from .user_files import save, tree
@@ -127,9 +127,10 @@ async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, t
 
 
 @pytest.mark.needs("history")
-async def test_a_node_of_the_latest_release_is_upgraded_and_downgraded_next_to_another(tmp_path):
+@pytest.mark.parametrize("release", ["0.10.0", LAST_RELEASE])
+async def test_a_node_that_compresses_is_upgraded_and_downgraded_next_to_another(tmp_path, release):
     """Starts two nodes. At each stage, each node edits a file of the other, so both write and read deltas."""
-    source, release = released(LAST_COMMIT), next(reversed(RELEASES))
+    source = released(RELEASES[release])
     last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(source)})
     new = LocalCluster(tmp_path / "local")
     contents: dict[str, bytes] = {}
@@ -255,10 +256,11 @@ async def test_next_to_a_node_of_0_8_0_a_rename_is_not_recorded(tmp_path):
 
 
 @pytest.mark.needs("history")
+@pytest.mark.parametrize("release", ["0.10.0", LAST_RELEASE])
 @pytest.mark.parametrize("leader_is_new", [True, False])
-async def test_copies_are_made_and_deleted_under_a_leader_of_the_other_release(tmp_path, leader_is_new):
-    """The leader of the latest release sends addresses, and a current one waits for requests."""
-    last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(LAST_COMMIT))})
+async def test_copies_are_made_and_deleted_under_a_leader_of_the_other_release(tmp_path, leader_is_new, release):
+    """A leader of 0.10.0 sends addresses, and a current one waits for requests."""
+    last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(RELEASES[release]))})
     new = LocalCluster(tmp_path / "local")
     try:
         await last.up(1, base_port=draw_base_port())
