@@ -1,9 +1,10 @@
-# `make run` opens the dashboard and `make test` runs the tests. Both set up .venv on first use.
+# `make run` opens the dashboard and `make test` runs the core tests. Both set up .venv on first use.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
+INSTALLED_DEV := $(VENV)/.installed-dev
 SETTING_UP := $(VENV)/.setting-up
 PIP_LOG := $(VENV)/pip.log
 CORES := $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN 2>/dev/null || echo 2)
@@ -15,18 +16,30 @@ unexport PYTEST_ADDOPTS PYTEST_PLUGINS PYTEST_DISABLE_PLUGIN_AUTOLOAD PYTHONPATH
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help build packages test-packages run test integration models search quick check newest lowest lint docs moving emergencies systemd simulate recoveries vaults months dashboards space ablation mutants thrash bench screenshots wheel clean
+# The core shows that each part works, in about two minutes. `make scenarios` ignores this same list, so no test can
+# fall between the two targets.
+CORE := $(addprefix tests/, \
+	cluster/test_repair.py contract fuzz released vectors \
+	$(addprefix process/, gateways/test_s3.py test_readme.py test_repair.py test_survival.py test_terminal_dashboard.py test_trust.py) \
+	$(addprefix tui/, peers transfers/test_drop_handler.py transfers/test_store_and_retrieve.py test_screens.py) \
+	$(addprefix unit/, catalog crypto drive encoding gateway model replication store transport) \
+	$(addprefix unit/, cli/test_transcripts.py client/test_three_way_sync.py client/test_watch.py) \
+	$(addprefix unit/server/, test_file_transfers.py test_key_operations.py test_node.py))
+ONLY_PYTHON := -m 'not integration and not model'
+
+.PHONY: help build packages test-packages run test scenarios integration models search quick check newest lowest lint docs moving emergencies systemd simulate recoveries vaults months dashboards space ablation mutants thrash bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
-	@echo "make test         run the tests that need only Python"
+	@echo "make test         run the core tests, which show that each part works (two minutes)"
+	@echo "make scenarios    run the other tests that need only Python"
 	@echo "make integration  run the tests that need real processes, other programs, root or the git history"
 	@echo "make lint         check format, lint, types and import layers"
 	@echo "make clean        remove what the other targets created (never your data)"
 	@echo
 	@echo "For work on dfs itself (DEVELOPERS.md, tests/README.md):"
 	@echo "make quick        run the tests closest to the changes since the last commit, or since BASE=main (30 s)"
-	@echo "make check        run the linters and the tests"
+	@echo "make check        run the linters, the core tests and the scenarios"
 	@echo "make models       run the simulations and model tests with their fixed seeds, and the ablations"
 	@echo "make search       run the property tests with new random examples"
 	@echo "make newest       run a selection of tests on the newest Python; WITH=3.13 picks one, and TESTS=tests runs all"
@@ -93,20 +106,23 @@ $(INSTALLED): pyproject.toml | $(VENV)/bin/python
 	@$(BIN)/python -m compileall -q -j 0 dfs_core dfs_tui
 	@touch $@
 
+# Collecting the core compiles just the modules that it imports. Otherwise each worker would compile them all.
 $(INSTALLED_TEST): pyproject.toml | $(VENV)/bin/python
-	$(call install,--editable '.[test]',dfs and what its tests need; this is done once and takes a minute)
-	@$(BIN)/python -m compileall -q -j 0 dfs_core dfs_tui
-	@# pytest has its own .pyc files for tests. Create them now, or each worker of the first run would compile all.
-	@for tests in tests/unit --ignore=tests/unit; do $(BIN)/python -m pytest --collect-only $$tests >/dev/null 2>&1 & done; wait
+	$(call install,--no-compile --editable '.[test]',dfs and what its tests need; this is done once and takes a minute)
+	@$(BIN)/python -m compileall -q dfs_core dfs_tui & $(BIN)/python -m pytest --collect-only -p no:cacheprovider $(CORE) >/dev/null 2>&1; wait
 	@touch $@ $(INSTALLED)
 
-build: $(INSTALLED_TEST)
+$(INSTALLED_DEV): $(INSTALLED_TEST)
+	$(call install,--editable '.[dev]',the linters and what the other tests need; this is done once)
+	@touch $@
+
+build: $(INSTALLED_DEV)
 	$(BIN)/python -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir dist .
 
 packages: $(INSTALLED)
 	@$(BIN)/python -m tools.packages $(if $(ARCH),--arch $(ARCH)) $(if $(FORMATS),--formats $(FORMATS)) $(if $(FAST),--fast)
 
-test-packages: $(INSTALLED_TEST)
+test-packages: $(INSTALLED_DEV)
 	$(BIN)/python -m tools.packages --formats archive $(if $(shell command -v dpkg-deb),deb) --fast
 	$(BIN)/python -m pytest tests/packages
 
@@ -115,24 +131,30 @@ run: $(INSTALLED)
 	@$(BIN)/dfs-tui
 
 test: $(INSTALLED_TEST)
-	@$(PYTEST) -m 'not integration and not model'
+	@echo "Running the core tests, which take about two minutes"
+	@echo "Others: make scenarios, make integration, make models; see make help"
+	@$(PYTEST) $(ONLY_PYTHON) $(CORE)
 
-integration: $(INSTALLED_TEST)
+scenarios: $(INSTALLED_DEV)
+	@$(PYTEST) $(ONLY_PYTHON) $(addprefix --ignore=,$(CORE))
+
+integration: $(INSTALLED_DEV)
 	$(PYTEST) -m 'integration and not model'
 
-models: $(INSTALLED_TEST)
+models: $(INSTALLED_DEV)
 	$(PYTEST) -m model
 
-search: $(INSTALLED_TEST)
+search: $(INSTALLED_DEV)
 	DFS_TEST_SEARCH=1 $(PYTEST) --timeout 600 -m hypothesis
 
-lint: $(INSTALLED_TEST)
+lint: $(INSTALLED_DEV)
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/lint-imports
 
-docs: $(INSTALLED_TEST)
+docs: $(INSTALLED_DEV)
 	$(BIN)/python -m tools.manual.cli
 	$(BIN)/python -m tools.manual.json_page
 	$(BIN)/python -m tools.manual.python_api
@@ -142,61 +164,61 @@ docs: $(INSTALLED_TEST)
 	$(BIN)/python -m tools.manual.blocking_client_stub
 	$(BIN)/python tests/vectors/make_messages.py
 
-quick: $(INSTALLED_TEST)
+quick: $(INSTALLED_DEV)
 	$(BIN)/ruff check --quiet .
 	$(BIN)/python -m tests.quick $(BASE)
 
-check: lint test
+check: lint test scenarios
 
 newest lowest: | $(VENV)/bin/python
 	$(BIN)/python -m tests.environments $@ --workers $(PYTEST_WORKERS) $(if $(WITH),--python $(WITH)) $(TESTS)
 
-moving: $(INSTALLED_TEST)
+moving: $(INSTALLED_DEV)
 	DFS_MOVING_SEEDS=$(if $(filter file,$(origin SEEDS)),,1-$(SEEDS)) $(BIN)/python -m pytest --timeout 600 tests/moving
 
-emergencies: $(INSTALLED_TEST)
+emergencies: $(INSTALLED_DEV)
 	$(PYTEST) --timeout 300 tests/process/test_emergencies.py tests/emergencies
 
-systemd: $(INSTALLED_TEST)
+systemd: $(INSTALLED_DEV)
 	@$(BIN)/python -m tests.systemd.machines
 	$(if $(DEB),,@$(BIN)/python -m tools.packages --formats deb --fast)
 	DFS_DEB='$(DEB)' $(BIN)/python -m pytest -n 2 --dist loadfile --timeout 1800 tests/systemd
 
 SEEDS ?= 1000
-simulate: $(INSTALLED_TEST)
+simulate: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) $(if $(LOG),--log $(LOG))
 
-recoveries: $(INSTALLED_TEST)
+recoveries: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) --recovery $(if $(LOG),--log $(LOG))
 
-vaults: $(INSTALLED_TEST)
+vaults: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) --vaults $(if $(LOG),--log $(LOG))
 
-months: $(INSTALLED_TEST)
+months: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.sync_model 1-$(SEEDS) $(if $(LOG),--log $(LOG))
 
-dashboards: $(INSTALLED_TEST)
+dashboards: $(INSTALLED_DEV)
 	DFS_DASHBOARD_SEEDS=1-$(if $(filter file,$(origin SEEDS)),20,$(SEEDS)) $(BIN)/python -m pytest -x tests/tui/test_real_cluster.py
 
-space: $(INSTALLED_TEST)
+space: $(INSTALLED_DEV)
 	DFS_SPACE_SEEDS=1-$(if $(filter file,$(origin SEEDS)),20,$(SEEDS)) $(BIN)/python -m pytest -x tests/process/space
 
 SECONDS ?= 300
-thrash: $(INSTALLED_TEST)
+thrash: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.thrash $(SECONDS) $(SEED)
 
-ablation: $(INSTALLED_TEST)
+ablation: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.ablations --search
 	$(BIN)/python -m tests.simulation.recovery_ablations
 
-mutants: $(INSTALLED_TEST)
+mutants: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.mutants $(ONLY)
 
-bench: $(INSTALLED_TEST)
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.[test,bench]'
+bench: $(INSTALLED_DEV)
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.[bench]'
 	$(BIN)/python -m bench
 
-screenshots: $(INSTALLED_TEST)
+screenshots: $(INSTALLED_DEV)
 	$(BIN)/python -m screenshots.make $(if $(ALL),--all)
 
 clean:
