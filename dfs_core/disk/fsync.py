@@ -14,7 +14,7 @@ import fcntl
 import os
 import re
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -44,7 +44,7 @@ def drop_cached(file: int, start: int = 0, length: int = 0) -> None:
 
     A `length` of 0 means up to the end of the file. Does nothing where this is not supported.
     """
-    if hasattr(os, "posix_fadvise"):
+    if sys.platform != "darwin" and hasattr(os, "posix_fadvise"):
         with contextlib.suppress(OSError):  # only a hint, which some file systems refuse
             os.posix_fadvise(file, start, length, os.POSIX_FADV_DONTNEED)
 
@@ -70,6 +70,9 @@ def split_path(path: StrPath) -> tuple[str, str]:
 
 def fsync_files(paths: Sequence[str], opener: Callable[[Path | str], int] = _open) -> None:
     """Make these files durable: many with one `syncfs` per file system if possible, otherwise with parallel fsyncs."""
+    if sys.platform == "darwin":
+        _fsync_and_flush_drives(paths, opener)
+        return
     directories = {os.path.dirname(path) or os.curdir for path in paths} if len(paths) >= _SYNCFS_FILES_MIN else set()
     devices = {_device_of(directory, opener): directory for directory in directories}
     if not devices or not all(_syncfs(directory, opener) for directory in devices.values()):
@@ -77,6 +80,20 @@ def fsync_files(paths: Sequence[str], opener: Callable[[Path | str], int] = _ope
 
         with ThreadPoolExecutor(_CONCURRENCY) as threads:
             list(threads.map(lambda path: fsync_path(path, opener), paths))
+
+
+def _fsync_and_flush_drives(paths: Iterable[str], opener: Callable[[Path | str], int] = _open) -> None:
+    """Make these files durable on macOS. Flushing a drive's cache is slow, and one flush covers all files on it."""
+    path_on_device: dict[int, str] = {}
+    for path in paths:
+        file = opener(path)
+        try:
+            os.fsync(file)
+            path_on_device.setdefault(os.fstat(file).st_dev, path)
+        finally:
+            os.close(file)
+    for path in path_on_device.values():
+        fsync_path(path, opener)
 
 
 def _device_of(directory: str, opener: Callable[[Path | str], int]) -> int:
@@ -124,11 +141,10 @@ def fsync_tree(directory: Path | str) -> None:
     if sys.platform != "darwin":
         os.sync()
         return
-    for path, _, names in os.walk(directory):  # on macOS, sync(2) returns before the data is written
-        for each in (*(f"{path}/{name}" for name in names), path):
-            file = os.open(each, os.O_RDONLY | os.O_CLOEXEC)
-            try:
-                os.fsync(file)
-            finally:
-                os.close(file)
-    fsync_path(directory)  # one flush of the drive's cache covers all files
+    _fsync_and_flush_drives(_paths_in(directory))  # on macOS, sync(2) returns before the data is written
+
+
+def _paths_in(directory: Path | str) -> Iterator[str]:
+    for path, _, names in os.walk(directory):
+        yield from (f"{path}/{name}" for name in names)
+        yield path

@@ -83,7 +83,7 @@ def send_signal(pid: int, mark: str, number: signal.Signals) -> bool:
             # Check after opening the pidfd, so that the process that was checked is the one that gets the signal.
             if not is_running(pid, mark):
                 return False
-            if descriptor is None:
+            if sys.platform != "linux" or descriptor is None:
                 os.kill(pid, number)
             else:
                 signal.pidfd_send_signal(descriptor, number)

@@ -14,6 +14,8 @@ from dfs_core.store.durable_io import Disk
 
 F_FULLFSYNC = 51
 
+pytestmark = pytest.mark.needs("linux")
+
 
 class Calls:
     """What was called on which file, in order."""
@@ -89,3 +91,11 @@ def test_on_macos_a_directory_is_fsynced_file_by_file_and_the_drive_flushed_once
     fsync_tree(tmp_path)
     names = [str(tmp_path), str(tmp_path / "f" / "a"), str(tmp_path / "f")]
     assert macos.made == [*(("fsync", name) for name in names), ("full", str(tmp_path))]
+
+
+def test_on_macos_the_drive_is_flushed_once_after_a_batch_of_files(tmp_path, macos):
+    names = [str(tmp_path / str(number)) for number in range(300)]
+    for name in names:
+        Path(name).touch()
+    fsync_files(names)
+    assert macos.made == [*(("fsync", name) for name in names), ("full", names[0])]
