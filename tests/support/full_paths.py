@@ -1,9 +1,11 @@
 """Let replacements of `os` functions see full paths, although `confined_disk` passes names relative to descriptors."""
 
+import contextlib
 import fcntl
 import os
 import sys
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 _readlink = os.readlink
@@ -14,6 +16,15 @@ def path_of(descriptor: int) -> str:
     if sys.platform == "darwin":
         return os.fsdecode(fcntl.fcntl(descriptor, fcntl.F_GETPATH, bytes(1024)).rstrip(b"\0"))
     return _readlink(f"/proc/self/fd/{descriptor}")
+
+
+def open_paths() -> list[str]:
+    """Return the path of each descriptor of this process, also if its file was deleted."""
+    paths = []
+    for entry in Path("/dev/fd").iterdir():
+        with contextlib.suppress(OSError):  # it was closed meanwhile, or is no file
+            paths.append(path_of(int(entry.name)))
+    return paths
 
 
 def with_full_paths(call: Callable[..., Any], position: int = 0) -> Callable[..., Any]:

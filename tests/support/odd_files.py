@@ -12,12 +12,8 @@ import pytest
 
 
 def _a_socket(path: Path) -> None:
-    folder = os.open(path.parent, os.O_RDONLY)  # the path may be too long for a socket
-    try:
-        with socket.socket(socket.AF_UNIX) as bound:
-            bound.bind(f"/proc/self/fd/{folder}/{path.name}")
-    finally:
-        os.close(folder)
+    with contextlib.chdir(path.parent), socket.socket(socket.AF_UNIX) as bound:  # the full path may be too long
+        bound.bind(path.name)
 
 
 # Each function creates something other than a regular file at the path.

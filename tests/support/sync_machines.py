@@ -9,7 +9,7 @@ from typing import Any
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders, load_folders, with_request
 from dfs_core.client.sync_service.daemon import SyncDaemon
 from dfs_core.client.sync_service.state import FolderState, question_digests, read_state
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, require_file_events
 from tests.world import World
 
 
@@ -44,6 +44,7 @@ class Machine:
     @contextlib.asynccontextmanager
     async def running(self, reached: Callable[[FolderState], object] | None = None) -> AsyncIterator[Any]:
         """Run the daemon within the block. If `reached` is given, first wait until the first folder satisfies it."""
+        require_file_events()
         self._daemon = SyncDaemon(self.place, self.log.append)
         task = asyncio.create_task(self._daemon.run())
         try:

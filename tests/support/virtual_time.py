@@ -36,6 +36,8 @@ from unittest.mock import patch
 
 import uvloop
 
+from tests.support.programs import require
+
 WITHIN_S = 60.0  # how long `advance_until` waits by default
 _TURN_S = 1e-6  # each turn of a loop takes this long, so that no duration is zero
 _POLL_S = 0.001  # the real time after which a waiting thread looks at the clock again
@@ -249,6 +251,12 @@ def begin_file() -> None:
     """Set the wall clock to the real time, even if an earlier file of tests has left a loop open."""
     _timeline.skipped_s = 0.0
     _timeline.loops.clear()
+
+
+def require_file_events() -> None:
+    """Skip a test that watches files in virtual time, except on Linux: the thread of watchfiles stops the clock."""
+    if isinstance(asyncio.get_running_loop(), VirtualTimeLoop):
+        require(["linux"])
 
 
 async def settle() -> None:

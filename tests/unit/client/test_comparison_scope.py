@@ -2,11 +2,11 @@
 
 import os
 import shutil
+import sys
 import unicodedata
 from unittest.mock import MagicMock
 
 import pytest
-from inotify_simple import Event, INotify, flags
 
 from dfs_core.client import Client
 from dfs_core.client.folders.comparison_policy import Direction
@@ -18,6 +18,9 @@ from .conftest import fill, on_disk, write
 from .test_folder_sync import in_store, put
 from .test_ignore_file_sync import Machine
 from .test_watch import watching
+
+if sys.platform == "linux":
+    from inotify_simple import Event, INotify, flags
 
 LONG = "ü" * 140 + ".txt"  # too long for the disk
 SUBSTITUTE = substitute_name(LONG)
@@ -126,6 +129,7 @@ async def test_an_ordinary_change_compares_nothing_else(world, a):
     assert (await a.sync(f"{COMPOSED}/a")).acts == [f"store {COMPOSED}/a"]
 
 
+@pytest.mark.needs("linux")
 async def test_directories_that_were_made_during_an_inotify_overflow_are_watched(world, folder, monkeypatch):
     read = INotify.read
 
@@ -145,6 +149,7 @@ async def test_directories_that_were_made_during_an_inotify_overflow_are_watched
 
 
 @pytest.mark.parametrize("source", ["disk", "cluster"])
+@pytest.mark.needs("linux")
 async def test_an_unexpected_error_of_a_watcher_ends_the_sync(a, monkeypatch, source):
     owner, name = (INotify, "read") if source == "disk" else (Client, "watch")
     monkeypatch.setattr(owner, name, MagicMock(side_effect=ZeroDivisionError))

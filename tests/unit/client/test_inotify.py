@@ -3,16 +3,22 @@
 import cProfile
 import errno
 import os
+import sys
 from pathlib import Path
 
 import pytest
-from inotify_simple import Event, INotify, flags
 
-from dfs_core.client.folders import inotify
-from dfs_core.client.folders.inotify import FolderEvents
 from dfs_core.disk.mounts import Mount
 
 from .conftest import refusing
+
+if sys.platform == "linux":
+    from inotify_simple import Event, INotify, flags
+
+    from dfs_core.client.folders import inotify
+    from dfs_core.client.folders.inotify import FolderEvents
+
+pytestmark = pytest.mark.needs("linux")
 
 
 def inside(folder):

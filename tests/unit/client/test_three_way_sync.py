@@ -13,7 +13,6 @@ import pytest
 from dfs_core.client import Client, retrieve_folder
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.file_list_upload import store_named
-from dfs_core.client.folders.inotify import FolderEvents
 from dfs_core.client.folders.record import sync_checkpoint, transfer_base
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
@@ -273,7 +272,10 @@ async def test_a_restored_folder_waits_for_an_answer(world, folder, other, copy,
     assert await both(world, folder) == []
 
 
+@pytest.mark.needs("linux")
 async def test_a_write_to_an_open_file_that_the_sync_has_renamed_is_noticed(world, folder, other):
+    from dfs_core.client.folders.inotify import FolderEvents
+
     fill(folder, "old")
     await both(world, folder, other)
     with contextlib.closing(FolderEvents(other, lambda path: iter([path]))) as events:

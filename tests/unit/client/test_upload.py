@@ -13,6 +13,7 @@ from dfs_core.encoding.control_messages import FilesStored, SettleStore, StatKey
 from dfs_core.errors import FileDamaged, NoMajority, OutcomeUnknown, PeerUnreachable, StoreFull
 from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB
 from dfs_core.model.ids import VersionId
+from tests.support.full_paths import open_paths
 from tests.support.virtual_time import advance_until
 
 from .conftest import both_ways, names
@@ -129,8 +130,7 @@ async def test_no_descriptor_is_left_open(client, world, tmp_path):
     for _ in range(5):
         with pytest.raises(StoreFull):
             await client.store_path(path, "k")
-    opened = Path("/proc/self/fd")  # the node in this process opens and closes others meanwhile
-    await advance_until(lambda: str(path) not in {os.path.realpath(place) for place in opened.iterdir()})
+    await advance_until(lambda: str(path) not in open_paths())
 
 
 async def test_a_small_file_is_checked_and_closed_when_it_is_opened(tmp_path):

@@ -21,7 +21,7 @@ from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.watch import PendingChanges, sync_continuously
 from dfs_core.client.tree import Root
 from dfs_core.disk import mounts
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, require_file_events
 
 from .conftest import Watcher, fill, refusing, write
 from .test_folder_sync import sync_options
@@ -78,6 +78,7 @@ class Waiting(Watcher):
 @contextlib.asynccontextmanager
 async def watching(world, folder, direction, key="k", **options):
     """Run `sync --watch` within the block, and yield its watcher."""
+    require_file_events()
     watcher = Waiting()
     sync = Synchroniser(world.client, folder, world.key(key), sync_options(direction, delete=True, **options), watcher)
     watcher.sync = sync
@@ -159,6 +160,7 @@ async def test_an_error_of_the_first_comparison_ends_the_command(world, tmp_path
         await sync_continuously(sync, lambda: None)
 
 
+@pytest.mark.needs("linux")
 async def test_folders_that_cannot_be_watched_are_named_once_and_compared_often(world, folder, monkeypatch):
     from inotify_simple import INotify
 

@@ -11,6 +11,7 @@ import time
 from pathlib import Path
 from unittest.mock import AsyncMock, MagicMock
 
+import psutil
 import pytest
 
 from dfs_core.errors import NodeFailed
@@ -40,6 +41,7 @@ ctypes.CDLL(None).syscall({"x86_64": 60, "aarch64": 93}[os.uname().machine], 0) 
 """
 
 
+@pytest.mark.needs("linux")
 def test_a_process_runs_until_its_last_thread_has_ended():
     with subprocess.Popen([sys.executable, "-c", ONLY_A_THREAD_IS_LEFT], stdin=subprocess.PIPE) as child:
         stat = Path(f"/proc/{child.pid}/stat")
@@ -78,8 +80,7 @@ LONG_S = 600.0
 
 
 def frozen(child: subprocess.Popen[bytes]) -> bool:
-    fields = Path(f"/proc/{child.pid}/stat").read_text()
-    return fields[fields.rindex(")") + 2] == "T"
+    return psutil.Process(child.pid).status() == psutil.STATUS_STOPPED
 
 
 def mark(child: subprocess.Popen[bytes]) -> str:
@@ -137,6 +138,7 @@ async def test_an_ended_process_or_another_one_with_its_id_is_not_frozen(child):
     assert not await freeze(child.pid, known, LONG_S)
 
 
+@pytest.mark.needs("linux")
 async def test_a_frozen_process_resumes_when_its_guard_is_killed(child):
     task = asyncio.create_task(freeze(child.pid, mark(child), LONG_S))
     await advance_until(lambda: frozen(child))

@@ -4,7 +4,6 @@ import asyncio
 import os
 from contextlib import nullcontext
 from functools import partial
-from pathlib import Path
 from unittest.mock import AsyncMock
 
 import msgspec
@@ -27,6 +26,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files import batch_writer
 from dfs_core.server.api.file_transfers import ENDED_KEPT, REPORT_INTERVAL_S, Transfers
+from tests.support.full_paths import open_paths
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK
 
@@ -232,8 +232,7 @@ def file(tmp_path):
 
 def opened(folder):
     """The files of `folder` that this process, both client and node, has open."""
-    paths = map(os.path.realpath, Path("/proc/self/fd").iterdir())
-    return [path for path in paths if path.startswith(f"{folder}/")]
+    return [path for path in open_paths() if path.startswith(f"{folder}/")]
 
 
 async def test_a_file_that_changes_during_the_upload_fails_and_one_that_grows_keeps_its_first_size(world, file):

@@ -17,7 +17,7 @@ from dfs_core.store.durable_io import Disk
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.vault_reader import open_vault_reader
 from tests.support.clock import ManualClock
-from tests.support.damaged_files import away, damage
+from tests.support.damaged_files import UNREADABLE, away, damage
 from tests.support.odd_files import KINDS, make_odd
 from tests.support.virtual_time import advance_until
 
@@ -52,7 +52,7 @@ class StickyDisk(Disk):
         super().unlink(path)
 
 
-@pytest.mark.parametrize("number", [errno.EUCLEAN, errno.EBADMSG, errno.EIO])
+@pytest.mark.parametrize("number", [UNREADABLE, errno.EBADMSG, errno.EIO])
 @pytest.mark.parametrize("clean", [True, False])
 async def test_after_a_power_cut_only_the_damaged_chunk_is_missing_and_can_be_stored_again(
     tmp_path, monkeypatch, caplog, number, clean
@@ -159,7 +159,7 @@ async def test_an_undeletable_file_does_not_stop_a_vault_from_freeing_other_chun
     await vault.close()
 
 
-@pytest.mark.parametrize("number", [errno.EUCLEAN, errno.EIO])
+@pytest.mark.parametrize("number", [UNREADABLE, errno.EIO])
 async def test_chunks_of_a_damaged_pack_are_replaced_and_a_check_of_the_file_system_brings_them_back(
     tmp_path, monkeypatch, number
 ):

@@ -12,6 +12,7 @@ import pytest
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.transport import fd_passing, hello
 from dfs_core.transport.fd_passing import MARK, TOKEN_BYTES, PassedFiles, pass_file
+from tests.support.full_paths import open_paths
 from tests.support.virtual_time import advance_until, settle
 
 from .nodes import client, controlled
@@ -40,13 +41,7 @@ def file(tmp_path: Path) -> Path:
 
 def opened(path: Path) -> int:
     """How many descriptors this process, which is client and node, has of a file."""
-    found = 0
-    for descriptor in Path("/proc/self/fd").iterdir():
-        try:
-            found += descriptor.readlink() == path
-        except FileNotFoundError:  # that of the listing itself
-            continue
-    return found
+    return open_paths().count(str(path))
 
 
 async def answer(control: Path, message: bytes, descriptors: list[int]) -> bytes:
