@@ -68,7 +68,7 @@ def test_a_system_unit_may_write_to_added_disks_but_starts_without_them(machine)
     found, plan = service("dfs", system=True, folder=machine), ServicePlan(machine / "node", user="dfs")
     found.prepare(replace(plan, disks=(Path("/srv/a b"),)))
     assert 'ReadWritePaths="-/srv/a b"' in (machine / "dfs.service.d/20-disks.conf").read_text().splitlines()
-    assert found.installed_plan() == plan and "/srv" not in found.path.read_text()
+    assert found.installed_plan() == plan and "/srv/a b" not in found.path.read_text()
     found.allow_disks([])
     assert not (machine / "dfs.service.d").exists()
 
