@@ -27,6 +27,12 @@ _MAGIC = {WAL: bytes.fromhex("377f06"), JOURNAL: JOURNAL_MAGIC}
 _INDEX_MAGIC = struct.pack("=I", 3007000)  # the beginning of a -shm file
 _PAGE_BYTES_MIN = 512
 _LOCK_BYTE, _LOCK_BYTES = 0x40000000, 512  # SQLite locks these bytes, and the first one before it writes to the file
+if sys.platform == "linux":  # struct flock
+    _FLOCK_LAYOUT = "hhqqi"
+    _FLOCK_FIELDS = ("kind", "whence", "start", "length", "pid")
+else:
+    _FLOCK_LAYOUT = "qqihh"
+    _FLOCK_FIELDS = ("start", "length", "pid", "kind", "whence")
 
 
 def side_file(path: Path, suffix: str) -> Path:
@@ -88,9 +94,32 @@ def _beginning(path: Path | str) -> bytes | None:
     return None
 
 
-def is_being_written(path: Path) -> bool:
-    """Return whether another process holds the lock with which SQLite changes the database file in rollback mode."""
-    return _is_locked(path, fcntl.F_RDLCK, 1)
+def may_be_torn(path: Path) -> bool:
+    """Return whether a database without a live journal may contain part of an unfinished transaction.
+
+    The write lock does not show that, because a program in exclusive locking mode keeps it after its commit. SQLite
+    writes its journal before it changes the file, so only a program without a journal on disk can tear it unseen.
+    """
+    holder = _lock_holder(path, fcntl.F_RDLCK, 1)
+    if holder is None or _has_journal_on_disk(path):
+        return False
+    return disk.lstat(path).st_mtime >= _start_time(holder)  # otherwise that program has not written at all
+
+
+def _has_journal_on_disk(path: Path) -> bool:
+    journals = [side_file(path, suffix) for suffix in JOURNALS]
+    if program_with_open_file(path, writing=True):  # a journal that it has not opened is left from an earlier program
+        return any(program_with_open_file(journal, writing=True) for journal in journals)
+    return any(disk.lexists(journal) for journal in journals)
+
+
+def _start_time(pid: int) -> float:
+    """Return when a process has started, or 0 if that is unknown."""
+    import psutil  # imported late: few commands get here
+
+    with contextlib.suppress(psutil.Error, ValueError):
+        return float(psutil.Process(pid).create_time())
+    return 0.0
 
 
 def program_using(path: Path) -> str:
@@ -99,7 +128,9 @@ def program_using(path: Path) -> str:
     Locks reveal every connection in WAL mode and every running transaction. An idle connection in rollback mode shows
     only in /proc, and there only for processes that this user may inspect.
     """
-    return program_with_open_file(path) or ("another program" if _is_locked(path, fcntl.F_WRLCK, _LOCK_BYTES) else "")
+    if program := program_with_open_file(path):
+        return program
+    return "" if _lock_holder(path, fcntl.F_WRLCK, _LOCK_BYTES) is None else "another program"
 
 
 def require_closed(path: Path, advice: str = "The change from the cluster waits until it is closed") -> None:
@@ -116,12 +147,13 @@ def require_replaceable(path: Path, file_stat: os.stat_result) -> None:
             raise FileUnusable(str(path), "this database has a journal, so it was not changed. Open and close it once")
 
 
-def _is_locked(path: Path, kind: int, length: int) -> bool:
-    """Return whether another process holds a lock that would conflict with one of this kind. No lock is taken."""
-    layout, fields, kind_at = "qqihh", (_LOCK_BYTE, length, 0, kind, os.SEEK_SET), 3  # struct flock of macOS and BSD
-    if sys.platform == "linux":
-        layout, fields, kind_at = "hhqqi", (kind, os.SEEK_SET, _LOCK_BYTE, length, 0), 0
+def _lock_holder(path: Path, kind: int, length: int) -> int | None:
+    """Return the id of another process whose lock would conflict with one of this kind, or None. No lock is taken."""
+    wanted = {"kind": kind, "whence": os.SEEK_SET, "start": _LOCK_BYTE, "length": length, "pid": 0}
+    request = struct.pack(_FLOCK_LAYOUT, *(wanted[name] for name in _FLOCK_FIELDS))
     with contextlib.suppress(OSError), disk.reader(path) as file:
-        reply = fcntl.fcntl(file, fcntl.F_GETLK, struct.pack(layout, *fields).ljust(32, b"\0"))
-        return bool(struct.unpack_from(layout, reply)[kind_at] != fcntl.F_UNLCK)
-    return False
+        reply = fcntl.fcntl(file, fcntl.F_GETLK, request.ljust(32, b"\0"))
+        lock = dict(zip(_FLOCK_FIELDS, struct.unpack_from(_FLOCK_LAYOUT, reply), strict=True))
+        if lock["kind"] != fcntl.F_UNLCK:
+            return int(lock["pid"])
+    return None

@@ -27,9 +27,9 @@ from dfs_core.client.sqlite_files import (
     JOURNAL_MAGIC,
     JOURNALS,
     WAL,
-    is_being_written,
     is_database,
     live_journals,
+    may_be_torn,
     needs_snapshot,
     side_file,
 )
@@ -77,16 +77,25 @@ def snapshot(path: Path) -> Iterator[Path]:
     with contextlib.ExitStack() as stack:
         try:
             copy = stack.enter_context(private_path())
+            before = stamps(path)
             for pause_s in _RETRY_S:
                 time.sleep(pause_s)
                 if _copy_consistently(path, copy):
                     break
             else:
-                raise FileChanged(f"{path}: this database kept changing while it was read. Try again when it is idle")
+                raise FileChanged(f"{path}: {_why_no_copy(path, before)}")
         except OSError as error:
             raise FileUnusable(str(path), f"no snapshot of this database can be made: {error.strerror}") from error
         recover(copy, str(path))
         yield copy
+
+
+def _why_no_copy(path: Path, before: Stamps) -> str:
+    if stamps(path) != before:
+        return "this database kept changing while it was read. Try again when it is idle"
+    return (
+        "this database is locked by a program that keeps no journal on disk, so a copy may be torn. Close the program"
+    )
 
 
 def _copy_consistently(path: Path, copy: Path) -> bool:
@@ -103,7 +112,7 @@ def _copy_consistently(path: Path, copy: Path) -> bool:
             return len(header) == _WAL_HEADER_BYTES and header == _wal_header(wal)
         before, names = stamps(path), ["", *journals]
         hashes = [_copy(side_file(path, suffix), side_file(copy, suffix)) for suffix in names]
-        if not journals and is_being_written(path):  # its program keeps the journal in memory
+        if not journals and may_be_torn(path):
             return False
         # File times are coarse, so the files are read again.
         return hashes == [hash_file(side_file(path, suffix)) for suffix in names] and (

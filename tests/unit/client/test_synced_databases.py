@@ -135,6 +135,32 @@ async def test_an_open_database_arrives_as_one_file_with_its_committed_rows(sync
     assert databases(a) == databases(b) == ["123"]
 
 
+@pytest.mark.parametrize("mode", ["delete", "truncate", "persist", "wal"])
+async def test_a_database_in_exclusive_locking_mode_is_stored_with_its_committed_rows(sync, start, a, b, mode):
+    start(a, mode).add(1).close()
+    program = start(a, mode).run("PRAGMA locking_mode = EXCLUSIVE", "BEGIN EXCLUSIVE", "COMMIT")
+    os.utime(a / "db", (1e9, 1e9))  # it was last written long before this program started
+    await sync(a, b)
+    assert databases(b) == ["1"]
+    program.add(2).run("PRAGMA wal_checkpoint(TRUNCATE)")
+    await sync(a, b)
+    assert databases(b) == ["12"]
+    program.add(3).run(*UNFINISHED)
+    await sync(a, b)
+    assert databases(b) == ["123"]
+
+
+@pytest.mark.needs("linux")
+@pytest.mark.parametrize("earlier_mode", ["delete", "truncate"])
+async def test_a_transaction_without_a_journal_on_disk_is_never_stored(sync, start, a, b, earlier_mode):
+    start(a, earlier_mode).add(1).close()
+    start(a, "memory").run(*UNFINISHED)
+    (problem,) = (await sync(a)).problems
+    assert "keeps no journal on disk" in problem.text
+    await sync(b)
+    assert databases(b) == []
+
+
 @both_modes
 @pytest.mark.parametrize("edits", [False, True])
 async def test_an_open_database_is_not_replaced_until_it_is_closed(sync, start, a, b, mode, edits):
