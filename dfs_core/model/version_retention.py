@@ -9,12 +9,14 @@ The rules, in order of precedence:
    does not apply if the file was restored since (`restores`).
 3. The newest `versions` versions with content are kept, whatever their age.
 4. Versions younger than `age_ms` are kept. If a key has more than THINNED_ABOVE of them, the versions with the least
-   time between their two neighbours are deleted, so that recent history is dense and old history is sparse.
+   time between their two neighbours are deleted, unless rule 7 keeps them.
 5. The version that was current `age_ms` ago is kept, so that every later point in time can be restored completely.
 6. The newest `versions` different contents are kept, whatever their age, and an empty one that was replaced does not
    count. One save through a network drive can add an empty version, and others that only change the date or the name.
+7. Of the versions younger than `age_ms`, those of the last hour are kept, up to the newest RECENT_VERSIONS_MAX. Any
+   other is deleted only if a later one stays that was stored less than an eighth of its age after it.
 
-Rule 4 never deletes the oldest version, the newest tombstone, or a version that rule 1 or 3 keeps. Rules 5 and 6 and
+Rule 4 never deletes the oldest version, the newest tombstone, or a version that rule 1 or 3 keeps. Rules 5 to 7 and
 the exception to rule 2 apply when deletions are proposed (`deletable`). They are not checked when a log entry is
 applied, since all nodes must apply the entry in the same way and older releases do not know them.
 """
@@ -23,9 +25,13 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Collection, Mapping, Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 THINNED_ABOVE = 100  # versions of one key
+RECENT_MS = 3_600_000
+RECENT_VERSIONS_MAX = 360  # an hour of saves every ten seconds
+_INTERVALS_PER_AGE = 8
 
 
 class VersionAge(NamedTuple):
@@ -78,12 +84,13 @@ def deletable(
 ) -> list[int]:
     """Return the versions of a key to propose for deletion.
 
-    These are the `expired` versions, except for those that rules 5 and 6 keep. Rule 2 does not apply to the tombstones
+    These are the `expired` versions, except for those that rules 5 to 7 keep. Rule 2 does not apply to the tombstones
     in `undone`. They stay instead, or listings of the past and S3 would show the version before them.
     """
     rest = rows[_deleted_by_tombstone(rows, policy, now_ms, undone) :]
     kept = _kept(rest, policy, now_ms, pinned)
     kept.update([row.number for row in rest if now_ms - row.log_ms >= policy.age_ms][-1:])
+    kept.update(_spaced_by_age(rest, policy, now_ms))
     kept.update(_newest_contents(rest, policy.versions))
     kept.update(row.number for row in rest if row.removed and now_ms - row.log_ms >= policy.removed_ms)
     return [number for number in expired(rows, policy, now_ms, pinned) if number not in kept]
@@ -144,6 +151,19 @@ def _newest_contents(rows: Sequence[VersionAge], count: int) -> Collection[int]:
         if not row.removed and not (row.is_empty and found):
             found.setdefault(row.content_token, row.number)
     return found.values()
+
+
+def _spaced_by_age(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> set[int]:
+    """Return the recent versions, and the last one in each of a series of intervals that grow with age (rule 7)."""
+    young = [row for row in rows if now_ms - row.log_ms < policy.age_ms]
+    kept = {row.number for row in young[-RECENT_VERSIONS_MAX:] if now_ms - row.log_ms < RECENT_MS}
+    for row, following in pairwise(young):
+        longest_ms = max(1, (now_ms - row.log_ms) // _INTERVALS_PER_AGE)
+        # Intervals of powers of two nest, so the version that a longer interval needs later has not been deleted.
+        interval_ms = 1 << (longest_ms.bit_length() - 1)
+        if row.log_ms // interval_ms != following.log_ms // interval_ms:
+            kept.add(row.number)
+    return kept
 
 
 def _thinned(rows: Sequence[VersionAge], fixed: set[int]) -> list[VersionAge]:

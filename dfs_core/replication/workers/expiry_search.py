@@ -1,8 +1,9 @@
 """Find the versions that have expired, without reading those that cannot have.
 
-The retention policy changes its verdict on a file only when the file gets a row, when a row reaches the age
+A file is examined when the file gets a row, when a row reaches the age
 `history_ms`, or when a tombstone reaches the age `removed_ms`. Rows are stored in the order of log time, so one cursor
-for each of these three ages yields the files to examine.
+for each of these three ages yields the files to examine. Thinning by age does not get a cursor: it can wait until the
+file is examined for one of these reasons.
 
 Two things keep versions that the policy would delete, and may end at any time. Files that a lock keeps are remembered
 and examined again. So are the settings of the versioned S3 buckets that were consulted.

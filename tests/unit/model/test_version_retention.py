@@ -69,6 +69,21 @@ def test_thinning_keeps_versions_spread_over_time():
     assert max(gaps) <= 4 * (10_000 // THINNED_ABOVE), "no stretch of the past is lost"
 
 
+@pytest.mark.parametrize("pause_ms", [1_000, 10_000, 60_000, 500_000])
+def test_automatic_saves_keep_the_last_hour_and_are_thinned_in_proportion_to_their_age(pause_ms):
+    saved = [VersionAge(number, DAY + number * pause_ms, False) for number in range(5_000)]
+    rows = []
+    for start in range(0, len(saved), 100):
+        rows += saved[start : start + 100]
+        now_ms = rows[-1].log_ms
+        lost = set(deletable(rows, POLICY, now_ms))
+        rows = [row for row in rows if row.number not in lost]
+    assert {row for row in saved[-360:] if now_ms - row.log_ms < DAY // 24} <= set(rows)
+    for row, following in pairwise(rows):
+        assert following.log_ms - row.log_ms <= pause_ms + (now_ms - row.log_ms) / 8
+    assert len(rows) < 600
+
+
 def test_thinning_keeps_the_newest_tombstone():
     rows = [VersionAge(number, 999 * DAY + number, number % 2 == 0) for number in range(1, 301)]
     lost = set(gone(rows))
