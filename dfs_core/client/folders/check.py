@@ -16,7 +16,7 @@ from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import has_stored_content
 from dfs_core.client.folders.change_detection import ContentMatch, compare, newer_side
 from dfs_core.client.folders.comparison_policy import CHECK, SymlinkPolicy
-from dfs_core.client.folders.merge_join import Pair
+from dfs_core.client.folders.merge_join import Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
 from dfs_core.client.folders.upload_exclusions import UploadExclusions
@@ -26,9 +26,15 @@ from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.sqlite_files import database_key, has_database_size, is_database, live_journals
 from dfs_core.client.stored_database import stored_side_files
 from dfs_core.client.tree import Found, Problem, Root, Walked
+from dfs_core.errors import IntegrityError
 
 if TYPE_CHECKING:
     from dfs_core.client.folders.state_db import StatCache
+
+_UNREADABLE = (
+    "the stored version cannot be read, because some of its chunks are lost or only on offline nodes. "
+    "Keep this file, and store it again"
+)
 
 
 class Mismatch(msgspec.Struct, frozen=True):
@@ -75,10 +81,12 @@ async def check_folder(
 
     A file is not read if `stat_cache` shows that it has not changed since it was last uploaded or compared. Permissions
     and mtimes are not compared. Every file is reported to `watcher`; a matching file is reported under the key that it
-    has in the cluster. Raises NoMajority if no leader confirms the key listing.
+    has in the cluster. A file fails if the cluster knows that its stored version cannot be read.
+    Raises NoMajority if no leader confirms the key listing.
     """
     with confirmed_reads():
         root = root._replace(key=(await find_folder(client, root.key))[0])
+        unreadable = await unreadable_below(client, f"{root.key}/")
     links = SymlinkPolicy.KEEP if how.keep_links else CHECK.links
 
     def classify(pair: Pair) -> tuple[Pair, bool] | None:
@@ -103,7 +111,7 @@ async def check_folder(
             for pair, is_same in batch:
                 if pair.found is None or pair.entry is None:
                     one_sided.append(pair)
-                elif is_same:
+                elif is_same and pair.entry.key not in unreadable:
                     watcher.same(pair.found)
                 else:
                     yield pair
@@ -121,6 +129,8 @@ async def check_folder(
         elif entry is None:
             if not await asyncio.to_thread(_is_never_stored, found.path):
                 watcher.differs(Mismatch("added", key, found.path))
+        elif entry.key in unreadable:
+            watcher.failed(Problem(found.path, IntegrityError(_UNREADABLE)))
         else:
             same = compare(found, entry, reads=CHECK.reads)
             try:

@@ -231,7 +231,7 @@ async def test_an_election_is_waited_for(world, folder, run):
 
 
 @each_storing
-async def test_content_that_no_node_can_read_any_more_is_stored_again(world, folder, run):
+async def test_content_that_no_node_can_read_any_more_fails_a_check_and_is_stored_again(world, folder, run):
     content = os.urandom(50_000)
     write(folder / "lost", content)
     write(folder / "kept", os.urandom(50_000))
@@ -239,6 +239,9 @@ async def test_content_that_no_node_can_read_any_more_is_stored_again(world, fol
     (chunk,) = (await world.client.stat(world.key("k/lost"), chunk_list=True)).chunks
     world.lose(chunk.address, str(world.node.node_id))
     world.answers[GetHealth] = HealthFound(HealthReport(state="LOST", lost_chunks=1), "LOST", [], 0.5)
+    checked = await check(world.client, folder, world.key("k"))
+    assert [call.args[0].name for call in checked.failed.call_args_list] == [str(folder / "lost")]
+    assert checked.same.call_count == 1
     kept = (await world.client.stat(world.key("k/kept"))).entry.version
     await run(world.client, folder, world.key("k"))
     assert await world.client.retrieve(world.key("k/lost")) == content
