@@ -10,7 +10,6 @@ import json
 import re
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
-from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from typing import Any, NamedTuple
 
@@ -18,6 +17,7 @@ from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.model.stored_policy import ARN as ARN
 from dfs_core.model.stored_policy import as_list as as_list
+from dfs_core.model.stored_policy import wildcard_match as wildcard_match
 
 _USER = re.compile(r"arn:aws:iam::\d*:user/(.+)")
 _LISTS = frozenset(("listbucket", "listbucketversions"))
@@ -173,20 +173,6 @@ _TYPES = {
     "aws:currenttime": "date",
     "s3:max-keys": "numeric",
 }
-
-
-@lru_cache(maxsize=1024)
-def _pattern(text: str) -> re.Pattern[str]:
-    parts = (".*" if sign == "*" else "." if sign == "?" else re.escape(sign) for sign in to_nfc(text))
-    return re.compile("".join(parts), re.DOTALL)
-
-
-def wildcard_match(pattern: str, text: str) -> bool:
-    """Return whether `text` matches `pattern`, in which `*` matches any text and `?` matches any one character.
-
-    Unicode normalization is ignored, as it is when a node looks up a key.
-    """
-    return _pattern(pattern).fullmatch(to_nfc(text)) is not None
 
 
 class Condition(NamedTuple):

@@ -5,7 +5,10 @@ A policy is stored as "BUCKET/JSON", with the bucket for which it was written. T
 
 from __future__ import annotations
 
+import re
+from functools import lru_cache
 from typing import Any
+from unicodedata import normalize
 
 ARN = "arn:aws:s3:::"
 SIMPLE_POLICY = "policy"  # bucket document: a policy that only allows everyone to read or list, as the client sent it
@@ -52,6 +55,26 @@ def without_public_grants(document: str) -> str:
 def allows_access_keys(document: str) -> bool:
     """Return whether the JSON `document` gives permissions to named access keys."""
     return any(each["Effect"] == "Allow" for each in _statements(without_public_grants(document)))
+
+
+def denied_resources(document: str) -> list[list[str]]:
+    """Return the patterns of "BUCKET/KEY" for each Deny statement of the JSON `document`."""
+    denials = [each for each in _statements(document) if each["Effect"] == "Deny"]
+    return [[resource.removeprefix(ARN) for resource in as_list(each["Resource"])] for each in denials]
+
+
+@lru_cache(maxsize=1024)
+def _pattern(text: str) -> re.Pattern[str]:
+    parts = (".*" if sign == "*" else "." if sign == "?" else re.escape(sign) for sign in normalize("NFC", text))
+    return re.compile("".join(parts), re.DOTALL)
+
+
+def wildcard_match(pattern: str, text: str) -> bool:
+    """Return whether `text` matches `pattern`, in which `*` matches any text and `?` matches any one character.
+
+    Unicode normalization is ignored, as it is when a node looks up a key.
+    """
+    return _pattern(pattern).fullmatch(normalize("NFC", text)) is not None
 
 
 def _renamed(resource: str, bucket: str) -> str:

@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from dfs_core.client.operations.warning_types import SettingsEnd
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.operations.warning_types import DenialLeft, SettingsEnd
 from dfs_core.errors import KeyNotFound
 from dfs_core.model.bucket_settings import PUBLIC_MARKER, former_names, settings_in
 from dfs_core.model.default_retention import OBJECT_LOCK
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.model.imported_keys import admitted_keys
 from dfs_core.model.s3_versioning import CREATED, DOCUMENT, STATUS
-from dfs_core.model.stored_policy import POLICY_RULES, allows_access_keys, policy_of
+from dfs_core.model.stored_policy import POLICY_RULES, allows_access_keys, denied_resources, policy_of, wildcard_match
 
 if TYPE_CHECKING:
     from dfs_core.client.client import Client
@@ -34,6 +35,28 @@ async def ending_settings(client: Client, folder: str, *, is_renamed: bool = Fal
         ending.append("the policy's Allow statements")
     ending += _ending_access(folder, settings, await client.list_access())
     return [SettingsEnd(folder, ending)] if ending else []
+
+
+async def denials_left(client: Client, moved: Mapping[str, str]) -> list[DenialLeft]:
+    """Return the warnings about files that were moved out from under a Deny. `moved` maps old keys to new ones."""
+    files = {old: new for old, new in moved.items() if "/" in old and not is_folder_key(old)}
+    warnings = []
+    for bucket in sorted({old.partition("/")[0] for old in files}):
+        settings = await _settings_of(client, bucket)
+        policy = policy_of(bucket, settings.get(DOCUMENT + POLICY_RULES, ""))
+        exposed = {
+            new
+            for patterns in denied_resources(policy)
+            for old, new in files.items()
+            if _covers(bucket, patterns, old) and not _covers(bucket, patterns, new)
+        }
+        if exposed:
+            warnings.append(DenialLeft(bucket, sorted(exposed)))
+    return warnings
+
+
+def _covers(bucket: str, patterns: Sequence[str], key: str) -> bool:
+    return key.startswith(f"{bucket}/") and any(wildcard_match(pattern, key) for pattern in patterns)
 
 
 async def was_renamed(client: Client, source: str, target: str) -> bool:

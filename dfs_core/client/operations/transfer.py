@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.operations.ending_settings import ending_settings, was_renamed
+from dfs_core.client.operations.ending_settings import denials_left, ending_settings, was_renamed
 from dfs_core.client.operations.execution import UNANSWERED, Caller, KeyEffect, Outcome, current_entry, gather_each
 from dfs_core.client.operations.folder_transfer import (
     copies_changes,
@@ -125,9 +125,13 @@ class TransferPlan:
         if replaced := sorted(effect.key for effect in done if effect.replaced):
             outcome.warnings.append(Overwrite(replaced))
         outcome.warnings += [one for one in of_type(self.warnings, SettingsEnd) if one.bucket in outcome.completed]
-        if done and len(self.numbers) > 1 and not isinstance(outcome.stopped_by, UNANSWERED):
-            with contextlib.suppress(DfsError):  # the files have arrived, even if this query fails
-                keys = {effect.source: effect.key for effect in done}
+        if not done or isinstance(outcome.stopped_by, UNANSWERED):
+            return
+        keys = {effect.source: effect.key for effect in done}
+        with contextlib.suppress(DfsError):  # the files have arrived, even if these queries fail
+            if self.move:
+                outcome.warnings += await call(partial(denials_left, moved=keys))
+            if len(self.numbers) > 1:
                 outcome.warnings += copies_changes(self.numbers, await call(numbers_of_copies), keys, move=self.move)
 
     async def _send(self, key: str, step: KeyTransfer, version: int, is_resumed: bool, client: Client) -> FileStored:

@@ -156,6 +156,18 @@ class SettingsEnd(NamedTuple):
         return f"this ends these settings of the S3 bucket {self.bucket}: {', '.join(self.settings)}"
 
 
+class DenialLeft(NamedTuple):
+    """The new keys of moved files that a Deny statement of the policy of `bucket` no longer covers."""
+
+    bucket: str
+    keys: Sequence[str]
+
+    @property
+    def text(self) -> str:
+        others = f" and {counted(len(self.keys) - 1, 'other file')}" if len(self.keys) > 1 else ""
+        return f"a Deny in the policy of the S3 bucket {self.bucket} no longer protects {self.keys[0]}{others}"
+
+
 OperationWarning = (
     Overwrite
     | CopiesChange
@@ -168,6 +180,7 @@ OperationWarning = (
     | EarlierNames
     | VersionsKept
     | SettingsEnd
+    | DenialLeft
 )
 Kind = TypeVar("Kind")
 

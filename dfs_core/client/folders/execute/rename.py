@@ -29,6 +29,7 @@ from dfs_core.client.folders.plan.safe_replace import restat
 from dfs_core.client.folders.plan.steps import Step, SyncAction, basic_steps
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_writer import substitute_name
+from dfs_core.client.operations.ending_settings import denials_left
 from dfs_core.client.tree import Problem, mtime_of
 from dfs_core.errors import InvalidInput, NotEnoughCopies
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
@@ -68,7 +69,10 @@ async def rename_keys(run: Execution, steps: list[Step], copies: RenamedFolderCo
 
     unchanged = await asyncio.to_thread(_with_unchanged_files, planned)
     await run_concurrently(as_async(step for step in unchanged if step.size), rename, METADATA_OPS_IN_FLIGHT)
-    await copies.report(moved_keys(done))
+    moved = moved_keys(done)
+    await copies.report(moved)
+    for warning in await denials_left(run.client, moved):
+        run.report.noted(str(run.seen.folder), warning.text)
     # Empty files and folder entries follow only a directory whose files have moved.
     folders = renamed_folders(done)
     empty = (
