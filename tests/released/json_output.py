@@ -71,6 +71,10 @@ collect --dry-run
 scrub
 repair
 workers
+disk add ../disk --capacity 100M
+disk
+disk list
+disk remove ../disk
 rotate
 recovery snapshot
 recovery snapshot --list
