@@ -121,7 +121,7 @@ def test_an_ordinary_user_copies_and_checks_files_as_a_read_only_operator(make_c
 
 
 @pytest.mark.needs("history")
-@pytest.mark.parametrize("release", ["0.9.0", "0.10.0"])
+@pytest.mark.parametrize("release", ["0.9.0", "0.10.0", "0.11.0"])
 def test_a_node_of_a_release_can_be_mounted(mounts, tmp_path, release):
     released = Cli(tmp_path, {"PYTHONPATH": str(program(RELEASES[release]))})
     try:
