@@ -7,8 +7,7 @@ import subprocess
 
 import pytest
 
-from tests.process.test_usage_guides import blocks
-from tests.support.manual import DOCS, choose_free_ports, commands, shell_environment
+from tests.support.manual import DOCS, blocks, choose_free_ports, commands, shell_environment
 from tests.support.waiting import eventually
 
 from .chromium import chromium

@@ -7,25 +7,12 @@ from pathlib import Path
 import pytest
 
 from tests.support.cli import draw_base_port
-from tests.support.manual import choose_free_ports, commands, run, shell_environment
+from tests.support.manual import blocks, choose_free_ports, commands, documented, run, shell_environment
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
 
 linux = place_of("linux")  # on macOS, `folder add` would install a real service
 restic = place_of("restic")
-
-DOCS = Path(__file__).parents[2] / "docs"
-
-
-def blocks(page: str, marker: str) -> str:
-    """Return the text of all code blocks of `page` that follow the comment `marker`."""
-    found = re.findall(rf"<!-- {marker} -->\n```\w+\n(.*?)```", (DOCS / page).read_text(encoding="utf-8"), re.DOTALL)
-    assert found, marker
-    return "".join(found)
-
-
-def documented(page: str, marker: str) -> str:
-    return "\n".join(commands(blocks(page, marker)))
 
 
 @pytest.fixture

@@ -21,6 +21,17 @@ def commands(block: str) -> list[str]:
     return [line[2:] for line in block.splitlines() if line.startswith("$ ")]
 
 
+def blocks(page: str, marker: str) -> str:
+    """Return the text of all code blocks of `page` that follow the comment `marker`."""
+    found = re.findall(rf"<!-- {marker} -->\n```\w+\n(.*?)```", (DOCS / page).read_text(encoding="utf-8"), re.DOTALL)
+    assert found, marker
+    return "".join(found)
+
+
+def documented(page: str, marker: str) -> str:
+    return "\n".join(commands(blocks(page, marker)))
+
+
 def blocks_under(page: str, heading: str) -> list[list[str]]:
     """Return the commands of each console block between `heading` and the next heading."""
     text = (DOCS / page).read_text(encoding="utf-8")
