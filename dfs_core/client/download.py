@@ -665,7 +665,7 @@ async def _finish(
     """Verify the temporary file and rename it to its final name.
 
     Raises IntegrityError if the hash is wrong, and FileThere if the name is taken. The temporary file then still
-    exists.
+    exists. Raises FileUnusable if the target cannot be replaced.
     """
 
     def finish() -> None:
@@ -676,7 +676,12 @@ async def _finish(
             from dfs_core.client.sqlite_journals import database_putter  # other files need no SQLite
 
             put = database_putter(final_name)
-        partial.finish(mode=mode, mtime_ns=entry.mtime_ns, put=put, afterwards=final_name.afterwards)
+        try:
+            partial.finish(mode=mode, mtime_ns=entry.mtime_ns, put=put, afterwards=final_name.afterwards)
+        except FileUnusable:
+            if final_name.replaces is None:  # a sync tries again by itself, and then needs no second download
+                partial.discard()
+            raise
 
     await asyncio.to_thread(finish)
     return Retrieved(entry, partial.target, entry.size, resumed, stale, replaced=final_name.replaced)

@@ -14,6 +14,7 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.local_attributes import keep_local_attributes
 from dfs_core.client.local_writer import FinalName, PartialFile, rename_no_replace
+from dfs_core.client.open_files import require_no_writer
 from dfs_core.client.sqlite_snapshot import hash_copy, require_sound, snapshot, stamps
 from dfs_core.errors import FileThere
 from dfs_core.limits import CLIENT_BLOCK_BYTES
@@ -77,7 +78,9 @@ def _put_database(name: FinalName, source: Path) -> Path:
     path = name.path
     was_database = sqlite.is_database(path)
     if was_database:
-        sqlite.require_closed(path, "Close it, and retrieve it again")
+        # A mere reader can go on with the old file, unless it would share side files with users of the new one.
+        require_unused = sqlite.require_closed if sqlite.side_files(path) else require_no_writer
+        require_unused(path, "Close it, and retrieve it again")
     journals = sqlite.live_journals(path)
     aside = set_journals_aside(path, journals)
     try:
