@@ -5,7 +5,7 @@ directory's name plus their relative path. On download, every key maps to a path
 
 Symlinks to files are followed unless they came from the cluster or are to be stored as symlinks. Symlinks to
 directories inside a tree are not followed, since they may form a loop or lead elsewhere. They are reported as problems,
-as are sockets, fifos and dangling symlinks.
+as are dangling symlinks. Sockets, fifos and devices have no content to store (`SpecialFile`).
 
 The data of dfs itself is never uploaded: data directories and disks of nodes, local clusters, operators' keys, the
 client's state databases, and temporary files of interrupted downloads. A cluster that stored itself would grow without
@@ -121,9 +121,12 @@ _SIGNATURE_FILES = (
     ("marker", rb"dfsF\d"),  # a node's data directory, with its secrets
     ("operator", rb"dfsO\d"),  # an operator's key
     (CLUSTER_NAME, rb'\{\s*"format":\s*\d+,\s*"made":\s*\d+,\s*"nodes":'),  # a local cluster with its nodes and logs
-    (STAT_CACHE_NAME, rb"SQLite format 3"),  # the client's stat cache
-    (SYNC_BASE_NAME, rb"SQLite format 3"),  # the client's record of the last sync
 )
+# Other programs may have databases with the names of the client's, so the directory must match too.
+_STATE_DATABASES = {
+    STAT_CACHE_NAME: re.compile(rf"/{STATE_DIR}$"),
+    SYNC_BASE_NAME: re.compile(r"/sync/[0-9a-f]{32}$"),
+}
 
 _NEW_DATA_DIR_FILES = {"node.lock", "identity", "secrets"}  # a node's data directory that is still being created
 _DISK_DIRECTORY = re.compile(r"dfs-[0-9a-f]{12}")  # the chunk store on a disk of a node (`store.disk_list`)
@@ -132,6 +135,8 @@ _DISK_DIRECTORY = re.compile(r"dfs-[0-9a-f]{12}")  # the chunk store on a disk o
 def belongs_to_dfs(folder: str, names: Collection[str]) -> bool:
     """Return whether the directory `folder`, whose entries are `names`, holds the data of dfs itself."""
     if "owner.json" in names and _DISK_DIRECTORY.fullmatch(os.path.basename(os.path.realpath(folder))):
+        return True
+    if any(name in names and place.search(os.path.realpath(folder)) for name, place in _STATE_DATABASES.items()):
         return True
     return _NEW_DATA_DIR_FILES.issubset(names) or any(
         name in names and _begins_with(os.path.join(folder, name), beginning) for name, beginning in _SIGNATURE_FILES
@@ -214,6 +219,12 @@ class UnreadFolder(Problem):
     __slots__ = ()
 
 
+class SpecialFile(Problem):
+    """A socket, fifo or device. Inside a directory, it is skipped with a note and is no failure (see `omissions`)."""
+
+    __slots__ = ()
+
+
 def root_of(
     path: Path | str, *, key: str = "", prefix: str = "", recursive: bool = False, keep_links: bool = False
 ) -> Root:
@@ -282,6 +293,7 @@ class Walked(NamedTuple):
     passed_over: Callable[[str], None] = lambda path: None  # called for each path that a pattern excludes
     gone: Callable[[str], None] = lambda path: None  # called for each path that vanished during the walk
     reached: Callable[[str], None] | None = None  # called for each subdirectory whose rules depend on its path
+    followed: Callable[[str], None] = lambda path: None  # called for each symlink that is yielded as its file
 
 
 class _Entry(NamedTuple):
@@ -402,6 +414,8 @@ def stat_path(path: str, key: str, how: Walked = Walked()) -> Found | Problem:  
         file_stat = disk.lstat(path)
         if stat.S_ISLNK(file_stat.st_mode) and not how.keep_links and not is_from_cluster(file_stat):
             file_stat = stat_followed(path)
+            if stat.S_ISREG(file_stat.st_mode):
+                how.followed(path)
     except OSError as error:
         is_dangling = disk.is_link(path) and not isinstance(error, PermissionError)
         reason = "a symlink to nothing" if is_dangling else error.strerror or str(error)
@@ -411,7 +425,8 @@ def stat_path(path: str, key: str, how: Walked = Walked()) -> Found | Problem:  
         text = "is a symlink to a directory, which dfs does not follow; '--links keep' stores the symlink"
         return Problem(path, FileUnusable(path, text), key)
     if kind not in _STORED_KINDS and not entry_of_folder:
-        return Problem(path, FileUnusable(path, f"{_kind(file_stat.st_mode)}, not a regular file"), key)
+        what = _SPECIAL_KINDS.get(kind, "a special file")
+        return SpecialFile(path, FileUnusable(path, f"{what}, not a regular file"), key)
     try:
         return Found(path, check_key(key), file_stat)
     except InvalidInput as error:
@@ -419,11 +434,7 @@ def stat_path(path: str, key: str, how: Walked = Walked()) -> Found | Problem:  
 
 
 _STORED_KINDS = (stat.S_IFREG, stat.S_IFLNK)
-
-
-def _kind(mode: int) -> str:
-    kinds = {stat.S_IFIFO: "a fifo", stat.S_IFSOCK: "a socket", stat.S_IFCHR: "a device", stat.S_IFBLK: "a device"}
-    return kinds.get(stat.S_IFMT(mode), "a special file")
+_SPECIAL_KINDS = {stat.S_IFIFO: "a fifo", stat.S_IFSOCK: "a socket", stat.S_IFCHR: "a device", stat.S_IFBLK: "a device"}
 
 
 def identity_of(folder: Path | str) -> tuple[int, int] | None:
@@ -454,12 +465,13 @@ def has_files(folder: Path) -> bool:
 def needs_entry(folder: Found) -> bool:
     """Return whether a directory needs its own key (a folder entry), because it is empty or has unusual permissions.
 
-    Any other directory is recreated from the keys of its files. Does blocking I/O.
+    Special files do not count. Any other directory is recreated from the keys of its files. Does blocking I/O.
     """
     if stat.S_IMODE(folder.facts.st_mode) != FOLDER_MODE:
         return True
     try:
-        return not any(disk.entries(folder.path))
+        paths = (os.path.join(folder.path, name) for name, _ in disk.entries(folder.path))
+        return all(disk.file_type(path) in _SPECIAL_KINDS for path in paths)
     except OSError:
         return False
 

@@ -144,6 +144,9 @@ class _ComparisonWatcher:
         if self._found.failed <= PROBLEMS_LOGGED_MAX:
             self._bridge.note(Level.WARNING, f"Not compared: {problem.text}")
 
+    def noted(self, path: str, text: str) -> None:
+        self._bridge.note(Level.WARNING, text)
+
 
 async def compare(bridge: Bridge, found: Comparison, summarise: Callable[[Comparison], str]) -> None:
     """Compare a local directory with a cluster folder, and record the results in `found`.
@@ -341,7 +344,7 @@ async def synchronise(
             for problem in watcher.failures:
                 job.file_failed(problem.name, problem.text)
             own.text = "" if watcher.failures else describe_steps(watcher.counts)
-        for text in (*watcher.notes, *watcher.problems)[:PROBLEMS_LOGGED_MAX]:
+        for text in (*watcher.problems, *watcher.notes)[:PROBLEMS_LOGGED_MAX]:
             bridge.note(Level.WARNING, text)
         if (more := len(watcher.notes) + len(watcher.problems) - PROBLEMS_LOGGED_MAX) > 0:
             bridge.note(Level.WARNING, f"{pair.shown}: {fmt.plural(more, 'more warning')} not logged")

@@ -72,6 +72,7 @@ def _scan(paths: Sequence[str], excluded: Excluded, progress: ScanProgress) -> S
     files: list[ScannedFile] = []
     folders: list[ScannedFile] = []
     skipped: list[SkippedPath] = []
+    followed: list[str] = []
     for path in paths:
         root = Path(path).absolute()
         name = key_part(root.name) or "files"
@@ -79,6 +80,7 @@ def _scan(paths: Sequence[str], excluded: Excluded, progress: ScanProgress) -> S
             folders=True,
             left_out=lambda path: skipped.append(SkippedPath(path, "belongs to dfs itself")),
             excluded=excluded,
+            followed=followed.append,
         )
         total = progress.roots[path] = RootTotal(root.is_dir())
         if is_stored_link(root):
@@ -102,7 +104,7 @@ def _scan(paths: Sequence[str], excluded: Excluded, progress: ScanProgress) -> S
             if len(files) > FILES_MAX:
                 raise SourceError(f"an upload is limited to {FILES_MAX:,} files: store the subdirectories one by one")
         total.complete = True
-    return Scan(tuple(paths), tuple(files), tuple(skipped), tuple(folders))
+    return Scan(tuple(paths), tuple(files), tuple(skipped), tuple(folders), len(followed))
 
 
 def _reason(path: str, text: str) -> str:

@@ -436,6 +436,9 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
             lines.append(cell(f"    {fmt.plural(len(self._left_out), 'file')} excluded", "dim"))
         if len(made.skipped) > skipped_shown:
             lines.append(cell(f"    and {len(made.skipped) - skipped_shown:,} more skipped", "warn"))
+        if self._scan is not None and self._scan.copied_links:
+            links = fmt.plural(self._scan.copied_links, "symlink")
+            lines.append(cell(f"    stored as copies of their files: {links}", "dim"))
         return [*lines, ()]
 
     def _first_files(self, made: Plan) -> list[Cell]:

@@ -61,6 +61,7 @@ class Scan(msgspec.Struct, frozen=True):
     files: tuple[ScannedFile, ...]
     skipped: tuple[SkippedPath, ...] = ()
     folders: tuple[ScannedFile, ...] = ()
+    copied_links: int = 0  # how many of the files are symlinks
 
     @property
     def size_bytes(self) -> int:

@@ -148,8 +148,8 @@ async def test_sync_watch_survives_a_node_restart_and_reports_its_activity(clust
             line = await asyncio.wait_for(asyncio.to_thread(running.stdout.readline), 30)
             assert line.startswith(b"stored watched/first"), "each line must be flushed immediately"
             await eventually(reported, lambda found: found.changed == "watched/first")
-            os.mkfifo(folder / "pipe")
-            await eventually(reported, lambda found: "a fifo, not a regular file" in found.problem)
+            (folder / "dangling").symlink_to("nowhere")
+            await eventually(reported, lambda found: "a symlink to nothing" in found.problem)
             await client.store("watched/theirs", b"from another node")
             await eventually(lambda: asyncio.to_thread((folder / "theirs").exists))
             await cluster.stop("n1")

@@ -120,7 +120,7 @@ that directory. `sync FOLDER KEY` leaves out the directory's name, so `FOLDER/a.
 does not send chunks that the cluster already has.
 
 If a symlink points to a file, `store` uploads that file, unless dfs itself created the symlink during a download.
-Inside a directory, it reports and skips symlinks to directories, broken symlinks, sockets, pipes and devices. With
+`store -r` says how many symlinks became such copies, and names [what it skips](sync.md#what-is-not-stored). With
 `--links keep`, it stores all symlinks as symlinks.
 
 ### Where `retrieve` writes files

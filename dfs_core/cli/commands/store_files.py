@@ -50,8 +50,9 @@ from dfs_core.client.excludes import Excluded
 from dfs_core.client.job_progress import job_name
 from dfs_core.client.jobs import RunningJob, unread_text
 from dfs_core.client.missing_space import SpaceForCopies
+from dfs_core.client.omissions import own_data_note
 from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.client.tree import Walked
+from dfs_core.client.tree import SpecialFile, Walked
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
 from dfs_core.model.folder_move import copies_at
 from dfs_core.model.ids import check_key, slash_error
@@ -308,7 +309,7 @@ async def _count(roots: Sequence[Root], options: StoreOptions, refused: int) -> 
             if is_over.is_set():
                 break
             size_bytes += item.facts.st_size if isinstance(item, Found) else 0
-            files += 1
+            files += not isinstance(item, SpecialFile)
         return size_bytes, files
 
     try:
@@ -326,7 +327,6 @@ class StoreReport(Report):
         super().__init__(job)
         self._options, self._targets, self._space = options, targets, space
         self._files = self._bytes = self._sent = self._unchanged = 0
-        self._left_out: list[str] = []
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         if self._options.as_json or self._options.verbose or not self._options.recursive:
@@ -345,16 +345,13 @@ class StoreReport(Report):
         self._unchanged += 1
 
     def left_out(self, path: str) -> None:
-        self._left_out.append(path)
+        self.noted(*own_data_note(path))
         self.job.file_skipped(path, "belongs to dfs itself")
 
     def print_summary(self, roots: Sequence[Root]) -> None:
-        """Print the totals of a recursive upload, and mention skipped files and copies that do not fit."""
+        """Print the totals of a recursive upload, and mention copies that do not fit."""
         if warning := self._space.warning():
             say(warning)
-        if self._left_out:
-            more = f" and {len(self._left_out) - 1} more" if len(self._left_out) > 1 else ""
-            say(f"skipped because it belongs to dfs itself: {self._left_out[0]}{more}")
         if self._options.as_json or not self._options.recursive or not roots:
             return
         keys = ", ".join(printable(root.key) for root in roots)

@@ -240,9 +240,6 @@ class SyncReport(Report):
         result = self.done
         if result is None:
             return
-        if result.left_out:
-            more = f" and {len(result.left_out) - 1} more" if len(result.left_out) > 1 else ""
-            say(f"skipped because it belongs to dfs itself: {result.left_out[0]}{more}")
         if self._as_json:
             return
         if self._dry_run:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
@@ -22,6 +22,7 @@ from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
 from dfs_core.client.folders.upload_exclusions import UploadExclusions
 from dfs_core.client.git_directories import is_transient
 from dfs_core.client.local_writer import has_content
+from dfs_core.client.omissions import copied_links_notes, failures, own_data_note, special_file_notes
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.sqlite_files import database_key, has_database_size, is_database, live_journals
 from dfs_core.client.stored_database import stored_side_files
@@ -47,7 +48,10 @@ class Mismatch(msgspec.Struct, frozen=True):
 
 
 class CheckWatcher(Protocol):
-    """Callbacks that receive the results of `check_folder`. They run in the event loop and must not block."""
+    """Callbacks that receive the results of `check_folder`. They run in the event loop and must not block.
+
+    An optional method `noted(path, text)` receives the `omissions`.
+    """
 
     def same(self, found: Found) -> None: ...
     def differs(self, difference: Mismatch) -> None: ...
@@ -147,5 +151,12 @@ async def check_folder(
 
     with disk.confined_to(root.path), confirmed_reads():
         await run_concurrently(pairs(), check)
-    for problem in scan.problems:
+    _report_walk(scan, watcher)
+
+
+def _report_walk(scan: TreeDiff[Any], watcher: CheckWatcher) -> None:
+    for problem in failures(scan.problems):
         watcher.failed(problem)
+    notes = [*map(own_data_note, scan.left_out), *special_file_notes(scan.problems), *copied_links_notes(scan.followed)]
+    for note in notes:
+        getattr(watcher, "noted", lambda *_: None)(*note)

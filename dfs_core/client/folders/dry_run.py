@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 from dfs_core.client.conflict_names import conflict_name
+from dfs_core.client.folders.execute.transfers import upload_candidate
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import RENAMES, HoldReason, Plan, Step, SyncAction
+from dfs_core.client.folders.store import require_uploadable
 from dfs_core.client.folders.sync_reports import PassReport
 from dfs_core.util.format import counted
 
@@ -22,7 +25,7 @@ _ORDER = {
 }
 
 
-def report_plan(seen: Observation, plan: Plan, report: PassReport) -> None:
+async def report_plan(seen: Observation, plan: Plan, report: PassReport) -> None:
     """Report each step as if it were done. Steps that need confirmation are included, after their question."""
     if (question := plan.judgement.question) is not None:
         report.noted(question.path, str(question) if seen.options.suggests_options else question.problem)
@@ -34,7 +37,12 @@ def report_plan(seen: Observation, plan: Plan, report: PassReport) -> None:
         _report_conflict(report, key, Path(seen.disk_path(key)), len(ref.content))
     steps = [step for step in plan.steps if step.hold is None or step.is_held_for(HoldReason.CONFIRMATION)]
     for step in sorted((one for one in steps if one.intended in _ORDER), key=lambda one: _ORDER[one.intended]):
-        if not step.is_folder:
+        if step.is_folder:
+            continue
+        with report.per_file_errors(seen.disk_path(step.pair.key)):
+            if step.intended is SyncAction.STORE:
+                upload = upload_candidate(step)
+                await asyncio.to_thread(require_uploadable, upload.found, upload.opener)
             _report_step(seen, step, report)
 
 

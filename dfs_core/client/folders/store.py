@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import stat
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from functools import lru_cache, partial
@@ -41,7 +42,9 @@ from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_belo
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
 from dfs_core.client.folders.unit_uploads import UnitUploads
 from dfs_core.client.ineffective_patterns import ineffective_lines
+from dfs_core.client.omissions import Note, copied_links_notes, failures, special_file_notes
 from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.client.symlink_following import open_followed
 from dfs_core.client.tree import (
     FOLDER_MODE,
     Found,
@@ -54,7 +57,7 @@ from dfs_core.client.tree import (
     needs_entry,
     walk,
 )
-from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking
+from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking, translate_read_errors
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
 from dfs_core.errors import (
     DfsError,
@@ -84,8 +87,8 @@ class StoreWatcher(Protocol):
     """Callbacks that receive the results of `store_roots`. They run in the event loop and must not block.
 
     Four more methods are optional: `started(key)` reports that a file is being uploaded on its own (not in a batch),
-    `noted(path, text)` receives remarks about an uploaded file, `left_out(path)` reports dfs's own data, which is never
-    uploaded, and `stored_folder(found, outcome)` reports an uploaded folder entry (the key of a directory).
+    `noted(path, text)` receives remarks such as a skipped socket, `left_out(path)` reports dfs's own data, which is
+    never stored, and `stored_folder(found, outcome)` reports an uploaded folder entry (the key of a directory).
     """
 
     def stored(self, found: Found, outcome: FileStored) -> None: ...
@@ -178,6 +181,8 @@ async def files_to_store(
                 try:
                     is_likely = entry is not None and same is ContentMatch.LIKELY
                     is_same = entry is not None and is_likely and await has_stored_content(client, found, entry)
+                    if same is ContentMatch.NO:
+                        await asyncio.to_thread(require_uploadable, found)
                 except PER_FILE_ERRORS as error:
                     watcher.failed(Problem(found.path, error))
                     continue
@@ -185,11 +190,21 @@ async def files_to_store(
                     yield found
 
 
+def require_uploadable(found: Found, opener: Callable[[Found], FileSource] | None = None) -> None:
+    """For a dry run, raise the error that the upload would get when it opens the file. Does blocking I/O."""
+    with translate_read_errors(found.path):
+        if sqlite.has_database_size(found.facts.st_size) and sqlite.is_database(found.path):
+            (opener or open_whole_blocking)(found).release()
+        elif stat.S_ISREG(found.facts.st_mode):
+            os.close(open_followed(found.path))
+
+
 class _DedupWatcher:
     """Wraps a `StoreWatcher` and drops duplicate reports, which occur when the same files are processed again."""
 
     def __init__(self, watcher: StoreWatcher) -> None:
         self._watcher, self._failed = watcher, set[str]()
+        self._notes: set[str] = set()
         self.is_repeat = False
         self.stored, self.moved = watcher.stored, watcher.moved
 
@@ -207,7 +222,9 @@ class _DedupWatcher:
             _call_optional(self._watcher, "left_out", path)
 
     def noted(self, path: str, text: str) -> None:
-        _call_optional(self._watcher, "noted", path, text)
+        if text not in self._notes:
+            self._notes.add(text)
+            _call_optional(self._watcher, "noted", path, text)
 
     def stored_folder(self, found: Found, outcome: FileStored) -> None:
         _call_optional(self._watcher, "stored_folder", found, outcome)
@@ -303,13 +320,14 @@ class ChangeScanner:
     async def roots(self, roots: Sequence[Root], how: Walked, *, writes: bool = True) -> AsyncIterator[UploadCandidate]:
         """Walk all roots and yield an upload candidate for each file. A dry run `writes` nothing."""
         left_out: list[str] = []
+        followed: list[str] = []
         how = how._replace(left_out=left_out.append)
         for root in roots:
             if root.folder:
                 with confirmed_reads():  # the result is the spelling of the keys that are written
                     resolved, exists = await resolve_root(self._client, root, roots)
                 name_mapper = NameMapper(resolved, partial(fetch_listing, self._client)) if exists else None
-                files = self._below(resolved, how, name_mapper, writes=writes)
+                files = self._below(resolved, how._replace(followed=followed.append), name_mapper, writes=writes)
             else:
                 files = self.without_comparing(walk(root, how))
             async for candidate in files:
@@ -321,6 +339,18 @@ class ChangeScanner:
             for path in left_out:
                 _call_optional(self._watcher, "left_out", path)
             left_out.clear()
+        self._note(copied_links_notes(followed))
+
+    def _note(self, notes: Iterable[Note]) -> None:
+        for note in notes:
+            _call_optional(self._watcher, "noted", *note)
+
+    def _report_problems(self, scan: _JournalScan) -> None:
+        """Report the problems that `scan` has found since the last call."""
+        for problem in failures(scan.problems):
+            self._watcher.failed(problem)
+        self._note(special_file_notes(scan.problems))
+        scan.problems.clear()
 
     async def _below(
         self, root: Root, how: Walked, name_mapper: NameMapper | None, *, writes: bool
@@ -365,8 +395,7 @@ class ChangeScanner:
 
         scan = _JournalScan(self._client, prefix, files, classify, self._note_database)
         async for batch in scan:
-            while scan.problems:
-                self._watcher.failed(scan.problems.pop(0))
+            self._report_problems(scan)
             for candidate in batch:
                 found, entry = candidate[:2]
                 if entry is None and name_mapper is not None and name_mapper.may_differ(found.key):
@@ -376,8 +405,7 @@ class ChangeScanner:
                         yield again
                 else:
                     yield candidate
-        for problem in scan.problems:
-            self._watcher.failed(problem)
+        self._report_problems(scan)
 
     def _compare(self, found: Found, entry: KeyEntry | None, lost: frozenset[str]) -> UploadCandidate | None:
         """Compare a local file with its stored version by attributes, and return its upload candidate.

@@ -42,9 +42,10 @@ from dfs_core.client.folders.state_db import StatCache, SyncBase
 from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.sync_reports import PassReport, SyncWatcher
 from dfs_core.client.folders.transfer_queue import Batch
+from dfs_core.client.omissions import Note, own_data_note
 from dfs_core.client.read_confirmation import unconfirmed_error
 from dfs_core.client.read_scope import confirmed_reads, track_reads
-from dfs_core.client.tree import Found, Problem, Root, identity_of, root_of
+from dfs_core.client.tree import Found, Problem, Root, identity_of, is_partial, root_of
 from dfs_core.encoding.control_messages import NodeStatus
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 from dfs_core.errors import Unconfirmed as Unconfirmed  # the question that a run may end with
@@ -79,6 +80,7 @@ class Synchroniser:
         self.scope, self._planner, self._leftovers = ComparisonScope(), Planner(), LeftoverFiles()
         self.on_failure: Callable[[Problem], None] = lambda problem: None  # called for each file that fails
         self.scheduler: Scheduler | None = None  # without one, each pass carries out all its steps
+        self._omissions: set[Note] = set()  # those that a continuous sync has reported
         self._open_base: Callable[..., SyncBase] = SyncBase
         self._may_be_wrong_disk = False  # `Judgement.may_be_wrong_disk` of the last full comparison
 
@@ -150,6 +152,7 @@ class Synchroniser:
                 only, changed = self.scope.keys, ()  # the changed files were read in this pass
                 if self.options.dry_run or not report.needs_repeat:
                     break
+            self._report_omissions(seen)
             if question is not None:
                 raise question
             return seen.summary
@@ -157,6 +160,16 @@ class Synchroniser:
             if (why := await asyncio.to_thread(sync_base.close)) and self.options.policy.direction is Direction.BOTH:
                 self.watcher.noted("", why)
             await asyncio.to_thread(stat_cache.close)
+
+    def _report_omissions(self, seen: Observation) -> None:
+        """Report what the run has skipped. A continuous sync does not repeat itself, or name its running downloads."""
+        notes = {*map(own_data_note, seen.summary.left_out), *seen.omissions}
+        if self.scheduler is not None:
+            known = self._omissions
+            self._omissions = notes if seen.is_whole else known | notes
+            notes = {note for note in notes - known if not is_partial(Path(note.path).name)}
+        for note in sorted(notes):
+            self.watcher.noted(*note)
 
     async def _observe(
         self, observe: Callable[[], Observation], only: Collection[str], changed: Collection[str] | None
@@ -196,7 +209,7 @@ class Synchroniser:
             raise question
         self.on_plan(plan.steps)
         if self.options.dry_run:
-            report_plan(seen, plan, report)
+            await report_plan(seen, plan, report)
             return None
         if seen.is_whole:
             self._may_be_wrong_disk = plan.judgement.may_be_wrong_disk

@@ -56,10 +56,12 @@ class TreeDiff(FolderScan[Result]):
         self.left_out: list[str] = []  # paths that were skipped because they hold dfs's own data
         self.excluded: list[str] = []  # the paths of the local files and directories that patterns exclude
         self.reached: list[str] = []  # see `Walked.reached`
+        self.followed: list[str] = []  # the symlinks that are compared as the files that they point to
         self.seen_links = SeenLinks()
         self._how = how = how._replace(
             keep_links=links is SymlinkPolicy.KEEP,
             left_out=self.left_out.append,
+            followed=self.followed.append,
             passed_over=self.excluded.append,
             reached=self.reached.append,
         )

@@ -35,6 +35,7 @@ async def test_a_scan_gives_the_future_names_of_files(tmp_path):
 async def test_files_that_cannot_be_stored_are_omitted_with_a_reason(tmp_path):
     folder = make_tree(tmp_path)
     os.mkfifo(folder / "pipe")
+    (folder / "link").symlink_to("a b.raw")
     (folder / "dangling").symlink_to(tmp_path / "nothing")
     (folder / "loop").symlink_to(folder, target_is_directory=True)
     (folder / "local").mkdir()
@@ -46,7 +47,7 @@ async def test_files_that_cannot_be_stored_are_omitted_with_a_reason(tmp_path):
     assert reasons["local"] == "belongs to dfs itself"
     assert "fifo" in reasons["pipe"]
     assert all(str(tmp_path) not in why for why in reasons.values()), "the path stands beside it anyway"
-    assert len(found.files) == 2
+    assert (len(found.files), found.copied_links) == (3, 1)
 
 
 async def test_a_listing_marks_folders_with_a_slash_and_an_unreadable_folder_is_empty(tmp_path):

@@ -30,7 +30,7 @@ from .conftest import Watcher, fill, on_disk, retrieve_all, store_all, store_sin
 
 PROGRAM = """
 import sqlite3, sys
-database = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=0)
+database = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=0, uri=True)
 for line in sys.stdin:
     database.execute(line).fetchall()
     print(flush=True)
@@ -459,7 +459,8 @@ async def test_a_damaged_database_does_not_replace_the_stored_one(sync, start, a
     start(a).add(1).close()
     await sync(a)
     (a / "db").write_bytes((a / "db").read_bytes()[:4096] + b"x" * 4096)
-    assert ["is damaged" in one.text for one in (await sync(a)).problems] == [True]
+    for dry_run in (True, False):
+        assert ["is damaged" in one.text for one in (await sync(a, dry_run=dry_run)).problems] == [True]
     await sync(b)
     assert databases(b) == ["1"]
 
@@ -472,7 +473,8 @@ async def test_an_orphaned_journal_is_reported_and_not_uploaded(sync, start, a, 
     for _ in range(2):
         assert ["is orphaned" in one.text for one in (await sync(a)).problems] == [True]
     (a / "db-wal").rename(a / "new-wal")
-    assert (await sync(a)).problems == []
+    done = await sync(a)
+    assert (done.problems, done.notes) == ([], [f"skipped {a}/db-shm: an SQLite journal without its database"])
     await sync(b)
     assert databases(b) == ["12"]
 
@@ -554,8 +556,18 @@ async def test_a_single_database_travels_with_its_rows_and_replaces_a_journal(wo
     await store_roots(world.client, Root(str(a / "db"), world.key("two"), folder=False), Watcher())
     with pytest.raises(FileUnusable, match="is open in"):
         await world.client.retrieve_path(world.key("one"), a / "db")
+    assert not list(a.glob(".*.dfs-partial"))
     for key in ("one", "two"):
         program.run("DELETE FROM n").crash()
         await world.client.retrieve_path(world.key(key), a / "db")
         assert databases(a) == ["1"]
         program = start(a)
+
+
+async def test_retrieve_replaces_a_database_that_is_only_read(world, start, a):
+    start(a, "delete").add(1).close()
+    await world.client.store_path(a / "db", world.key("one"))
+    start(a, "delete").add(2).close()
+    start(a.parent).run(f"ATTACH 'file:{a}/db?mode=ro' AS other", "SELECT * FROM other.n")
+    await world.client.retrieve_path(world.key("one"), a / "db")
+    assert databases(a) == ["1"]

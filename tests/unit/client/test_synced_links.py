@@ -11,6 +11,7 @@ import pytest
 from dfs_core.client import IfExists, Root, retrieve_folder, store_roots
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.file_list_upload import store_named
+from dfs_core.client.folders.observe import observation
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sync_service.add import new_synced_folder
@@ -171,10 +172,20 @@ async def test_a_withheld_link_replaces_an_unchanged_file_and_spares_a_changed_o
 
 async def test_a_disk_without_symlinks_is_no_failure(world, folder, monkeypatch):
     monkeypatch.setattr(os, "symlink", refusing(errno.EPERM))
+    monkeypatch.setattr(observation, "devices_without_modes", lambda _: frozenset([folder.stat().st_dev]))
     await put(world, "link", "a")
     for direction in (Direction.BOTH, Direction.BOTH, Direction.UP):
         watcher = await sync(world, folder, direction, keep_links=True)
         assert (watcher.acts, watcher.problems) == ([], [])
+
+
+async def test_an_upload_does_not_try_out_symlinks_in_its_source(world, folder):
+    fill(folder, "a")
+    await sync(world, folder, Direction.UP)
+    await put(world, "link", "a")
+    os.utime(folder, (0, 0))
+    assert (await sync(world, folder, Direction.UP)).acts == ["remove link"]
+    assert folder.stat().st_mtime == 0
 
 
 async def test_the_lock_of_emacs_comes_and_goes_also_if_links_are_followed(world, folder):

@@ -131,8 +131,8 @@ def test_data_directories_of_dfs_are_omitted(tmp_path, kind):
     """Files that only resemble them are stored."""
     alike = ["cluster.json", "letter", "marker", "operator", "secrets", "seen.sqlite", "x.dfs-partial"]
     for name in alike:
-        (tmp_path / name).write_bytes(b"{}")
-    ours = tmp_path / "ours"
+        (tmp_path / name).write_bytes(b"SQLite format 3\0")
+    ours = tmp_path / "client"
     ours.mkdir()
     if kind == "node":
         folder = DataDir.create(ours)

@@ -165,7 +165,7 @@ class Uploads:
                 )
             record = run.recorder.uploads_commit if run.seen.is_two_way else None
             uploader = FolderUploader(run.client, self, run.seen.options.policy, before_commit=record)
-            await uploader.run(as_async(map(_candidate, steps)))
+            await uploader.run(as_async(map(upload_candidate, steps)))
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         self.stored_folder(found, outcome)
@@ -179,7 +179,7 @@ class Uploads:
         self._run.recorder.synced(found, entry)
 
 
-def _candidate(step: Step) -> UploadCandidate:
+def upload_candidate(step: Step) -> UploadCandidate:
     (key, found, entry), unit = step.pair, step.database
     assert found is not None
     opener = partial(open_consistent, replaces="" in unit.stored) if unit is not None else None

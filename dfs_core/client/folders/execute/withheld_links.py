@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_below
+from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
@@ -22,7 +23,8 @@ _NO_SYMLINKS = (errno.EPERM, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP)
 def probe_symlinks(seen: Observation, steps: Sequence[Step]) -> set[str]:
     """Return the keys of the stored symlinks among `steps` whose disk has no symlinks. Does blocking I/O.
 
-    Only the creation of a symlink shows that, so planning gets this result as an input.
+    Only the creation of a symlink shows that, so planning gets this result as an input. A sync that only uploads
+    must not write into its source, so it assumes that exactly the disks without permissions have no symlinks.
     """
     by_device: dict[int, bool] = {}
     return {step.pair.key for step in steps if not _supports_symlinks(seen, step.pair.key, by_device)}
@@ -37,6 +39,8 @@ def _supports_symlinks(seen: Observation, key: str, by_device: dict[int, bool]) 
     probe, device = directory / random_partial_name(path.name), None
     try:
         device = disk.lstat(directory).st_dev
+        if seen.options.policy.direction is Direction.UP:
+            return device not in seen.without_modes
         if device not in by_device:
             disk.symlink("probe", probe)
             by_device[device] = True

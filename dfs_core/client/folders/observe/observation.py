@@ -45,6 +45,7 @@ from dfs_core.client.folders.state_db import (
 from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.folders.tree_diff import IgnoredKeys, TreeDiff, is_at_or_below, merge_remapped
+from dfs_core.client.omissions import Note, copied_links_notes, failures, special_file_notes
 from dfs_core.client.paged_listing import PageRetry
 from dfs_core.client.tree import PackedStat, Problem, Root, Walked, path_below
 from dfs_core.disk.mounts import devices_without_ctime, devices_without_modes
@@ -93,6 +94,7 @@ class Observation:
         self.cluster, self.base = ClusterReader(client, root.key), sync_base
         self.began_ns = time.time_ns()
         self.problems: list[Problem] = []  # the files that could not be read
+        self.omissions: list[Note] = []  # apart from `summary.left_out`, of which the pass may still delete some
         self.summary = ComparisonSummary(0, False, [])
         self.compared_keys: list[str] = []  # the keys that were compared, each with everything below it
         self.overlap = Overlap()
@@ -301,7 +303,10 @@ class Observation:
         self.excluded_paths += scan.excluded
         self.reached_folders += scan.reached
         ignored.unreadable.update(problem.key for problem in scan.problems)
-        self.problems += scan.problems
+        self.problems += failures(scan.problems)
+        self.omissions += special_file_notes(scan.problems)
+        if self._policy.direction is not Direction.DOWN:
+            self.omissions += copied_links_notes(scan.followed)
         self.summary = self.summary._replace(
             stale=self.summary.stale or scan.stale,
             left_out=self.summary.left_out + scan.left_out,

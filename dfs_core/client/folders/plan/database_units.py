@@ -40,6 +40,7 @@ from dfs_core.client.folders.plan.safe_replace import is_unchanged
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
 from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.folders.tree_diff import IgnoredKeys
+from dfs_core.client.omissions import Note
 from dfs_core.client.sqlite_snapshot import (
     snapshot_hash,
 )
@@ -107,6 +108,8 @@ class DatabaseUnits:
                     "newest rows: if you renamed the database, rename the journal to match, and otherwise delete it"
                 )
                 self._seen.problems.append(Problem(str(path), FileUnusable(str(path), text)))
+            else:
+                self._seen.omissions.append(Note(str(path), f"skipped {path}: an SQLite journal without its database"))
         return keys
 
     def _locate(self, groups: dict[str, dict[str, Step]]) -> dict[str, Path]:
