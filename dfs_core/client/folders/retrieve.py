@@ -61,7 +61,6 @@ from dfs_core.client.folders.unit_downloads import (
     is_stored_database,
     retrieve_database,
 )
-from dfs_core.client.git_directories import HEAD, Role, is_git_directory, role_of
 from dfs_core.client.local_writer import (
     Afterwards,
     DownloadedFile,
@@ -80,6 +79,7 @@ from dfs_core.client.read_scope import confirmed_if, track_reads
 from dfs_core.client.stored_database import fitting_journals
 from dfs_core.client.symlink_following import is_from_cluster
 from dfs_core.client.tree import Problem, has_files, path_below
+from dfs_core.client.units.git.names import HEAD, Role, is_git_directory, role_of
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, PeerError
 from dfs_core.model.ids import normal_forms, to_nfc

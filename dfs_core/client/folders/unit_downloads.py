@@ -26,7 +26,11 @@ from dfs_core.client.download import Retrieved, existing_file_result
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import folders_above, to_nfc
 from dfs_core.client.folders.batch_listing_and_hashing import local_hash, stored_hash
-from dfs_core.client.git_directories import (
+from dfs_core.client.local_writer import Afterwards, FinalName
+from dfs_core.client.stored_database import retrieve_combined
+from dfs_core.client.tree import Found
+from dfs_core.client.units.git.leftovers import leftover_names
+from dfs_core.client.units.git.names import (
     HEAD,
     PACKED_REFS,
     Role,
@@ -36,12 +40,8 @@ from dfs_core.client.git_directories import (
     state_files,
     tip_of,
 )
-from dfs_core.client.local_writer import Afterwards, FinalName
-from dfs_core.client.ref_writer import write_ref
-from dfs_core.client.repository_refs import RepositoryRefs, ref_file
-from dfs_core.client.stored_database import retrieve_combined
-from dfs_core.client.stored_repository import leftover_names
-from dfs_core.client.tree import Found
+from dfs_core.client.units.git.rescue import write_ref
+from dfs_core.client.units.git.rules import RepositoryRefs, ref_file
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileThere, KeyNotFound
 

@@ -19,7 +19,11 @@ from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, is_folder_key
 from dfs_core.client.folders.change_detection import ContentMatch
-from dfs_core.client.git_directories import (
+from dfs_core.client.operations.conditional_removal import Remover
+from dfs_core.client.paged_listing import pages
+from dfs_core.client.stored_database import stored_side_files
+from dfs_core.client.tree import Found, Problem
+from dfs_core.client.units.git.names import (
     Role,
     is_git_directory,
     is_pack,
@@ -28,10 +32,6 @@ from dfs_core.client.git_directories import (
     role_of,
     state_files,
 )
-from dfs_core.client.operations.conditional_removal import Remover
-from dfs_core.client.paged_listing import pages
-from dfs_core.client.stored_database import stored_side_files
-from dfs_core.client.tree import Found, Problem
 from dfs_core.errors import FileUnusable
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 

@@ -10,9 +10,9 @@ from pathlib import Path
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, SavedRef, Step, SyncAction, Wave
-from dfs_core.client.git_directories import Role, is_ref, role_of
-from dfs_core.client.ref_writer import write_ref
 from dfs_core.client.tree import Found
+from dfs_core.client.units.git.names import Role, is_ref, role_of
+from dfs_core.client.units.git.rescue import write_ref
 
 _TRANSFERS = (SyncAction.STORE, SyncAction.RETRIEVE, SyncAction.CONFLICT)
 _DELAYS = (HoldReason.CHANGING, HoldReason.IN_FLIGHT, HoldReason.IN_USE, HoldReason.OUTDATED, HoldReason.ERROR)

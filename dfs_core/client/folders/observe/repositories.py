@@ -11,9 +11,9 @@ from blake3 import blake3
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.git_directories import PACKED_REFS, packed_refs
-from dfs_core.client.repository_refs import RepositoryRefs, ref_file
-from dfs_core.client.stored_repository import leftover_names
+from dfs_core.client.units.git.leftovers import leftover_names
+from dfs_core.client.units.git.names import PACKED_REFS, packed_refs
+from dfs_core.client.units.git.rules import RepositoryRefs, ref_file
 from dfs_core.encoding.control_messages import KeyEntry
 
 

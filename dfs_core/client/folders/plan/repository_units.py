@@ -25,7 +25,8 @@ from dfs_core.client.folders.observe.repositories import Repository
 from dfs_core.client.folders.plan.safe_replace import is_dispensable
 from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, Plan, SavedRef, Step, SyncAction, Wave
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.git_directories import (
+from dfs_core.client.tree import Found
+from dfs_core.client.units.git.names import (
     HEAD,
     PACKED_REFS,
     Role,
@@ -36,8 +37,7 @@ from dfs_core.client.git_directories import (
     role_of,
     tip_of,
 )
-from dfs_core.client.repository_refs import ref_file
-from dfs_core.client.tree import Found
+from dfs_core.client.units.git.rules import ref_file
 
 _IDLE = (SyncAction.AGREE, SyncAction.NONE, SyncAction.KEEP)
 _TO_DISK = (SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK
-from dfs_core.client.git_directories import HEAD, PACKED_REFS, logged_tips, packed_refs, read_file, tip_of
+from dfs_core.client.units.git.names import HEAD, PACKED_REFS, logged_tips, packed_refs, read_file, tip_of
 
 
 class RepositoryRefs(ABC):

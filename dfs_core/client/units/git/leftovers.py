@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable, Mapping
 
-from dfs_core.client.git_directories import HEAD, PACKED_REFS, Role, logged_tips, packed_refs, role_of, tip_of
+from dfs_core.client.units.git.names import HEAD, PACKED_REFS, Role, logged_tips, packed_refs, role_of, tip_of
 from dfs_core.encoding.control_messages import KeyEntry
 
 Read = Callable[[KeyEntry], Awaitable[bytes]]

@@ -1,0 +1,1 @@
+"""Files that are valid only together, and that every command therefore transfers as a unit."""

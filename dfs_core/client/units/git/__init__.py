@@ -1,0 +1,1 @@
+"""Git directories. git itself is never run."""
