@@ -94,6 +94,7 @@ class UploadTracker:
         self._roots = roots
         self.turn, self.compare, self._names = turn, compare, names
         self.files = {file.key: file for file in files}
+        self.notes: list[str] = []  # for the log
         self.failures: dict[str, str] = {}  # error messages by key
         self.hint = ""  # what the user can do about the first of them
         self.same: set[str] = set()  # keys that were skipped because they already had the same content
@@ -163,6 +164,9 @@ class UploadTracker:
             if not (after := page.after):
                 break
 
+    def noted(self, _path: str, text: str) -> None:
+        self.notes.append(text)
+
     def started(self, key: str) -> None:
         self._job.started(key)
 
@@ -210,6 +214,7 @@ class FolderDownloadTracker:
         """`is_new` says that the job is not being continued."""
         self.request, self._is_new = request, is_new
         self.written: set[str] = set()
+        self.notes: list[str] = []  # for the log
         self.failures: dict[str, DfsError] = {}  # of the last attempt, by key
         self._job, self._names = job, names
         self._moved = 0  # as in UploadTracker
@@ -256,6 +261,9 @@ class FolderDownloadTracker:
         if await hash_file(path) in {version.hash for version in versions}:
             self.retrieved(await client.retrieve_path(key, path, follow=False, replaces=facts))
             del self.failures[key]
+
+    def noted(self, _path: str, text: str) -> None:
+        self.notes.append(text)
 
     def started(self, key: str) -> None:
         self._job.started(key)

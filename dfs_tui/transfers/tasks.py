@@ -349,6 +349,8 @@ class OwnTransfers:
                         self.bridge.steps.push(step)
                 own.hint = own.hint or tracker.hint
                 job.end(fatal_error)
+            for text in tracker.notes:
+                self.bridge.note(Level.INFO, text)
             for key, why in islice(tracker.failures.items(), FAILURES_LOGGED_MAX):
                 self.bridge.note(Level.ERROR, f"{key} was not stored: {with_hint(why, tracker.hint)}")
             if job.state == TransferState.FAILED:
@@ -530,6 +532,8 @@ class OwnTransfers:
             raise
         finally:
             failed = tracker.end()
+        for text in tracker.notes:
+            self.bridge.note(Level.INFO, text)
         for key, why in islice(failed.items(), FAILURES_LOGGED_MAX):
             self.bridge.note(Level.ERROR, f"{key} was not retrieved: {why}")
         for key, why in failed.items():

@@ -5,7 +5,7 @@ from pathlib import Path
 
 CLIENT = Path(__file__).parents[2] / "dfs_core/client"
 MODULES = """atomic_file_swap delta_download delta_upload download excludes local_writer symlink_following tree upload
-sync_service/conflicts"""
+sync_service/conflicts units/git/download units/git/rescue units/git/state units/git/upload"""
 
 _OS = """access chmod chown getxattr lchown link listdir listxattr lstat makedirs mkdir open readlink remove
 removedirs removexattr rename renames replace rmdir scandir setxattr stat symlink truncate unlink utime walk

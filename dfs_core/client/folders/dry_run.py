@@ -6,6 +6,7 @@ import asyncio
 from pathlib import Path
 
 from dfs_core.client.conflict_names import conflict_name
+from dfs_core.client.folders.execute.repositories import report_rescue
 from dfs_core.client.folders.execute.transfers import upload_candidate
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import RENAMES, HoldReason, Plan, Step, SyncAction
@@ -32,9 +33,8 @@ async def report_plan(seen: Observation, plan: Plan, report: PassReport) -> None
     if waiting := sum(step.is_held_for(HoldReason.IGNORE_FILE) and not step.is_folder for step in plan.steps):
         text = f"not listed: {counted(waiting, 'file')} that will be compared again when an ignore file has arrived"
         report.noted(seen.root.path, text)
-    for ref in (ref for ref in plan.saved_refs if ref.is_conflict):
-        key = f"{ref.repository}/{ref.name}"
-        _report_conflict(report, key, Path(seen.disk_path(key)), len(ref.content))
+    for rescue in plan.rescues:
+        report_rescue(seen, rescue, report)
     steps = [step for step in plan.steps if step.hold is None or step.is_held_for(HoldReason.CONFIRMATION)]
     for step in sorted((one for one in steps if one.intended in _ORDER), key=lambda one: _ORDER[one.intended]):
         if step.is_folder:
@@ -46,15 +46,11 @@ async def report_plan(seen: Observation, plan: Plan, report: PassReport) -> None
             _report_step(seen, step, report)
 
 
-def _report_conflict(report: PassReport, key: str, path: Path, size: int) -> None:
-    report.done("conflict", key, path, size, path.with_name(conflict_name(path.name)))
-
-
 def _report_step(seen: Observation, step: Step, report: PassReport) -> None:
     (key, found, entry), action = step.pair, step.intended
     path = found.path if found is not None else seen.folder / seen.key_on_disk(key)[len(seen.root.key) + 1 :]
     if action is SyncAction.CONFLICT:
-        _report_conflict(report, key, Path(path), step.size)
+        report.done("conflict", key, path, step.size, Path(path).with_name(conflict_name(Path(path).name)))
     if action in RENAMES and step.source is not None:
         old_key, old, _ = step.source.step.pair
         report.done("rename", key, path, step.size, old.path if old is not None else old_key)

@@ -55,7 +55,6 @@ from dfs_core.client.folders.directory_maker import DirectoryMaker
 from dfs_core.client.folders.disk_reserve import growth, on_disk, room_for
 from dfs_core.client.folders.name_mapping import LocalNameFinder, fetch_listing
 from dfs_core.client.folders.unit_downloads import (
-    RepositoryDownload,
     StoredRepository,
     UnitEntries,
     is_stored_database,
@@ -79,7 +78,8 @@ from dfs_core.client.read_scope import confirmed_if, track_reads
 from dfs_core.client.stored_database import fitting_journals
 from dfs_core.client.symlink_following import is_from_cluster
 from dfs_core.client.tree import Problem, has_files, path_below
-from dfs_core.client.units.git.names import HEAD, Role, is_git_directory, role_of
+from dfs_core.client.units.git.download import RepositoryDownload
+from dfs_core.client.units.git.names import HEAD, is_essential
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, PeerError
 from dfs_core.model.ids import normal_forms, to_nfc
@@ -236,10 +236,6 @@ async def retrieve_entries(
         )
 
 
-def _key_of(entry: KeyEntry) -> str:
-    return entry.key
-
-
 def _is_folder(entry: KeyEntry) -> bool:
     """Return whether `entry` represents a directory, judging by its key and size.
 
@@ -313,7 +309,7 @@ class _TreeDownloader:
         self._if_exists, self._outside_links = if_exists, outside_links
         self._compares = if_exists is IfExists.FAIL or (if_exists is IfExists.REPLACE and keep_same)
         self._is_sync = local_files is not None  # it has planned the units, and leaves a reserve on the disk
-        self._unit_keys: set[str] = set()  # of files that get no numbered copy with the same content
+        self._units = UnitEntries(prefix)
         self._batched_bytes_max = -1
         self._failed: list[str] = []
         self._names = SupportedNames()
@@ -345,7 +341,7 @@ class _TreeDownloader:
         await asyncio.to_thread(self._folders.make, self._folder)
         self._batched_bytes_max = await self._client.grouped_bytes_max() if use_batches else -1
         try:
-            units = UnitEntries(self._prefix, self._is_protected)
+            units = self._units
             await self._download_files(entries if self._is_sync else units.others(entries))
             await run_concurrently(as_async(units.databases.values()), self._download_database)
             await run_concurrently(as_async(units.repositories.values()), self._download_repository)
@@ -379,46 +375,35 @@ class _TreeDownloader:
             else:
                 await self._download_file(main)
 
-    async def _is_protected(self, key: str) -> bool:
-        """Return whether the folder `key` is a git directory on the disk, and its files must not be replaced."""
-        if self._if_exists is not IfExists.REPLACE:
-            with contextlib.suppress(InvalidInput, FileUnusable, OSError):  # reported later
-                return await asyncio.to_thread(
-                    lambda: is_git_directory(str(folder_of(self._folder, self._prefix, key)))
-                )
-        return False
-
     async def _download_repository(self, stored: StoredRepository) -> None:
+        """Download the state of a git directory whose objects have arrived."""
         if not stored.has_objects:
-            await self._download_files(as_async(sorted((*stored.files.values(), *stored.rest), key=_key_of)))
+            await self._download_files(as_async(stored.files.values()))
             return
         with self._per_file_errors(msgspec.structs.replace(stored.files[HEAD], key=stored.key)):
             path = folder_of(self._folder, self._prefix, stored.key)
-            download, replaces = RepositoryDownload(self._client, stored, path), self._if_exists is IfExists.REPLACE
-            await download.examine()
+            note = functools.partial(getattr(self._watcher, "noted", lambda *_: None), str(path))
+            download = RepositoryDownload(self._client, stored.key, path, note)
+            await download.examine(stored.files)
+            replaces = self._if_exists is IfExists.REPLACE
             if not replaces and await download.has_other_state():
-                if self._if_exists is not IfExists.SKIP:
-                    raise FileThere(str(path), "this git repository differs from the stored one, and was not changed")
+                text = "this git repository differs from the stored one; its branches and index were not changed"
+                if self._if_exists is IfExists.FAIL:
+                    raise FileThere(str(path), text)
+                note(f"{path}: {text}")
                 return
-            if self._protects is not None and await download.has_other_state(self._protects):
+            if self._protects is not None and await download.would_change(self._protects):
                 raise FileThere(str(path), "this git repository has changed since the download began")
-            if self._if_exists is IfExists.NUMBER:
-                self._unit_keys.update(entry.key for entry in (*stored.rest, *download.wanted.values()))
-            await self._download_files(as_async(sorted(stored.rest, key=_key_of)))
             if self._has_failed_below(stored.key) and await asyncio.to_thread(disk.lexists, path / HEAD):
                 raise FileUnusable(str(path), "this git repository was not changed, because some of its files failed")
-            copies = [*await download.save_refs(), *await download.save_config()] if replaces else []
-            copies += await download.drop_surplus(only_obstacles=True)
+            if replaces:
+                await download.begin_replacing()
             await self._download_files(as_async(download.wanted.values()))
-            if not self._has_failed_below(stored.key):
-                copies += await download.drop_surplus(only_obstacles=False)
-            for old, copy in copies:
-                text = f"{old} does not belong to the retrieved repository, and was renamed to {copy}"
-                getattr(self._watcher, "noted", lambda *_: None)(old, text)
+            if replaces and not self._has_failed_below(stored.key):
+                await download.finish_replacing()
 
     def _has_failed_below(self, repository: str) -> bool:
-        names = (key[len(repository) + 1 :] for key in self._failed if is_below(key, repository))
-        return any(role_of(name) is not Role.INDEPENDENT for name in names)
+        return any(is_essential(key[len(repository) + 1 :]) for key in self._failed if is_below(key, repository))
 
     async def _files(self, entries: AsyncIterator[KeyEntry]) -> AsyncIterator[KeyEntry]:
         """Yield the entries of ordinary files. Save directories, and files named like a directory, for a later phase.
@@ -570,7 +555,8 @@ class _TreeDownloader:
         place = await self._place(path)
         replaces = self._local_files.replaced.get(entry.key)
         same, mode = self._local_files.same.get(entry.key), self._local_files.modes.get(entry.key, 0)
-        compares = self._compares or entry.key in self._unit_keys
+        numbers = self._if_exists is IfExists.NUMBER
+        compares = self._compares or (numbers and self._units.belongs_to_git(entry.key))  # git would see the copies
         if destination.existing is _ExistingKind.NOTHING and same is not None:
             wanted = msgspec.structs.replace(entry, mode=mode or entry.mode)
             if await asyncio.to_thread(reuse_local_file, same, path, wanted, self._afterwards):
@@ -579,7 +565,6 @@ class _TreeDownloader:
             found = await self._compare(entry, place, destination.existing)
             if found is not None:
                 return found
-        numbers = self._if_exists is IfExists.NUMBER
         if_exists = IfExists.FAIL if destination.existing is _ExistingKind.NOTHING and not numbers else place.if_exists
         if replaces is not None:
             if_exists = IfExists.REPLACE

@@ -140,19 +140,18 @@ async def store_roots(
     named = as_list(roots, Root)
     vanished, directories = list[str](), [root.path for root in named if root.folder]
     how = how._replace(gone=vanished.append)
-    async with (
-        open_stat_cache(client, is_needed=bool(directories)) as stat_cache,
-        leaving_base(client, watcher, directories) as recorder,
-    ):
-        dedup_watcher = _DedupWatcher(recorder)
+    async with open_stat_cache(client, is_needed=bool(directories)) as stat_cache:
+        dedup_watcher = _DedupWatcher(watcher)
         for _ in range(PASSES_MAX):
-            units = unit_uploads(client, dedup_watcher, named)
-            scanner = ChangeScanner(client, units, stat_cache)
-            uploader = FolderUploader(
-                client, units, STORE, min_copies=min_copies, stat_cache=stat_cache, on_vanished=vanished.append
-            )
-            with confined_to_roots(named):
-                await units.run(scanner.roots(named, how), uploader.run, scanner.databases)
+            # Each pass saves the sync base, from which the next one learns what this directory has stored.
+            async with leaving_base(client, dedup_watcher, directories) as recorder:
+                units = unit_uploads(client, recorder, named)
+                scanner = ChangeScanner(client, units, stat_cache)
+                uploader = FolderUploader(
+                    client, units, STORE, min_copies=min_copies, stat_cache=stat_cache, on_vanished=vanished.append
+                )
+                with confined_to_roots(named):
+                    await units.run(scanner.roots(named, how), uploader.run, scanner.databases)
             vanished += units.changed
             # A vanished file may have been renamed to a path that the walk had already passed, so walk its root again.
             named = [
@@ -172,12 +171,13 @@ def unit_uploads(client: Client, watcher: StoreWatcher, roots: Sequence[Root]) -
 async def files_to_store(
     client: Client, roots: Sequence[Root], watcher: StoreWatcher, *, keep_links: bool, excluded: Excluded
 ) -> AsyncIterator[Found]:
-    """Yield the files that `store_roots` would upload, and report to `watcher` those that it could not."""
+    """Yield the files that `store_roots` would upload, and report to `watcher` its failures and removals."""
     how = Walked(keep_links, excluded=excluded)
     async with open_stat_cache(client, is_needed=any(root.folder for root in roots)) as stat_cache:
         with confined_to_roots(roots):
             candidates = ChangeScanner(client, watcher, stat_cache).roots(roots, how, writes=False)
-            async for found, entry, same, *_ in unit_uploads(client, watcher, roots).without_surplus(candidates):
+            units = unit_uploads(client, watcher, roots)
+            async for found, entry, same, *_ in units.without_surplus(candidates):
                 try:
                     is_likely = entry is not None and same is ContentMatch.LIKELY
                     is_same = entry is not None and is_likely and await has_stored_content(client, found, entry)
@@ -188,6 +188,7 @@ async def files_to_store(
                     continue
                 if not is_same and same is not ContentMatch.SURE:
                     yield found
+            await units.preview()
 
 
 def require_uploadable(found: Found, opener: Callable[[Found], FileSource] | None = None) -> None:

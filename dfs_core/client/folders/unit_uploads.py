@@ -1,7 +1,8 @@
 """Upload databases and git directories as units in `store`, which otherwise treats files singly and removes nothing.
 
 A database is stored as one snapshot, and its stored journals are removed afterwards. A git directory is stored in three
-stages, each only if the one before has succeeded: objects, state, and the removal of the keys that it no longer has.
+stages, each only if the one before has succeeded: objects, state, and the removal of the keys that it no longer has
+(`units.git.upload`).
 """
 
 from __future__ import annotations
@@ -9,15 +10,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
-from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, is_folder_key
+from dfs_core.client.connection import with_reconnect
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.change_detection import ContentMatch
 from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.paged_listing import pages
@@ -25,22 +28,28 @@ from dfs_core.client.stored_database import stored_side_files
 from dfs_core.client.tree import Found, Problem
 from dfs_core.client.units.git.names import (
     Role,
+    holds_refs,
+    is_essential,
     is_git_directory,
     is_pack,
-    is_ref,
     possible_git_folders,
     role_of,
-    state_files,
 )
+from dfs_core.client.units.git.rescue import rescue_in_cluster
+from dfs_core.client.units.git.state import Base, own_entries, own_files, read_version
+from dfs_core.client.units.git.upload import UploadPlan, plan_upload
 from dfs_core.errors import FileUnusable
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 if TYPE_CHECKING:
     from dfs_core.client.client import Client
+    from dfs_core.client.folders.state_db import SyncBase
     from dfs_core.client.folders.store import UploadCandidate
     from dfs_core.encoding.control_messages import KeyEntry
 
     Candidates = AsyncIterator[UploadCandidate]
+
+T = TypeVar("T")
 
 
 class _Repository(msgspec.Struct):
@@ -48,6 +57,7 @@ class _Repository(msgspec.Struct):
     key: str
     state: list[UploadCandidate] = msgspec.field(default_factory=list)
     is_repacked: bool = False
+    plan: UploadPlan | None = None
 
 
 class UnitUploads:
@@ -59,6 +69,7 @@ class UnitUploads:
         self._directories = tuple(f"{path.rstrip('/')}/" for path in directories)
         self._repositories: dict[str, _Repository | None] = {}  # by key; None for a folder that only looks like one
         self._failed: list[str] = []
+        self._cluster = ""
         self._began_ns = time.time_ns()
         self.changed: list[str] = []  # the git directories in which a ref has moved during the pass
 
@@ -75,18 +86,29 @@ class UnitUploads:
         """Pass `candidates` to `upload` in stages. By then, `databases` has those that may have stored journals."""
         await upload(self.without_surplus(candidates, holds_state=True))
         found = [one for one in self._repositories.values() if one is not None]
-        complete = [one for one in found if self._is_complete(one)]
+        for repository in filter(self._is_complete, found):
+            with self._reporting_errors(repository):
+                plan = await self._plan(repository)
+                await rescue_in_cluster(self._client, repository.key, plan.kept)
+                repository.plan = plan
+        complete = [one for one in found if one.plan is not None]
         if complete:
             await upload(as_async(candidate for one in complete for candidate in one.state))
         for repository in found:
-            if self._is_complete(repository):
-                await self._finish(repository)
+            if repository.plan is not None and self._is_complete(repository):
+                await self._finish(repository, repository.plan)
             else:
                 text = "this repository was not stored completely, because some of its files failed"
                 self.failed(Problem(repository.path, FileUnusable(repository.path, text)))
         for key, database in databases.items():
             if database.path not in self._failed:
                 await self._remove((await stored_side_files(self._client, key)).values())
+
+    async def preview(self) -> None:
+        """Report what `run` would do to the git directories that `without_surplus` has met."""
+        for repository in filter(None, self._repositories.values()):
+            with self._reporting_errors(repository):
+                self._report(repository, await self._plan(repository), is_dry_run=True)
 
     async def without_surplus(self, candidates: Candidates, *, holds_state: bool = False) -> Candidates:
         """Yield `candidates` without the side files of databases and the locks of git."""
@@ -124,32 +146,59 @@ class UnitUploads:
     def _is_complete(self, repository: _Repository) -> bool:
         start = f"{repository.path.rstrip('/')}/"
         names = (path.removeprefix(start) for path in self._failed if path.startswith(start))
-        return not any(role_of(name) in (Role.OBJECT, Role.STATE) for name in names)
+        return not any(map(is_essential, names))
 
-    async def _finish(self, repository: _Repository) -> None:
-        """Remove the keys whose files git has deleted. Objects go only after a repack: they may be the last copy."""
-        start, uploaded = len(repository.key) + 1, {one.found.key for one in repository.state}
-        stored = [entry async for page in pages(self._client, f"{repository.key}/") for entry in page.entries]
+    @contextlib.contextmanager
+    def _reporting_errors(self, repository: _Repository) -> Iterator[None]:
+        try:
+            yield
+        except PER_FILE_ERRORS as error:
+            self.failed(Problem(repository.path, error))
+        except OSError as error:
+            self.failed(Problem(repository.path, FileUnusable(repository.path, str(error))))
 
-        def is_gone(entry: KeyEntry) -> bool:
-            name = entry.key[start:]
-            if (role := role_of(name)) is Role.INDEPENDENT or (role is Role.OBJECT and not repository.is_repacked):
-                return False
-            path = "/".join((repository.path, *map(file_name, name.removesuffix(f"/{FOLDER_PART}").split("/"))))
-            has_other_type = disk.lexists(path) and disk.is_dir(path) != is_folder_key(name)
-            return role is Role.TRANSIENT or has_other_type or (entry.key not in uploaded and disk.is_absent(path))
+    async def _in_sync_base(self, repository: _Repository, use: Callable[[SyncBase], T]) -> T:
+        """Call `use` in a thread, with the sync base of the uploaded directory that contains `repository`."""
+        from dfs_core.client.folders.state_db import SyncBase  # other files need no SQLite
 
-        def gone() -> list[KeyEntry]:
-            with contextlib.suppress(OSError):
-                refs = (one for one in state_files(repository.path) if is_ref(one.key))
-                if any(one.facts.st_ctime_ns > self._began_ns for one in refs):  # the walk may have missed its objects
-                    self.changed.append(repository.path)
-            entries = list(filter(is_gone, stored))
-            return entries if is_git_directory(repository.path) else []
+        self._cluster = self._cluster or (await with_reconnect(self._client.status)).cluster
+        path = f"{repository.path}/"
+        directory = next(filter(path.startswith, self._directories))
+        prefix = repository.key.rsplit("/", path.removeprefix(directory).count("/"))[0]
 
-        entries = await asyncio.to_thread(gone)
-        for is_object in (False, True):
-            await self._remove([one for one in entries if (role_of(one.key[start:]) is Role.OBJECT) == is_object])
+        def call() -> T:
+            with contextlib.closing(SyncBase(self._cluster, Path(directory), prefix, for_transfer=True)) as sync_base:
+                return use(sync_base)
+
+        return await asyncio.to_thread(call)
+
+    async def _plan(self, repository: _Repository) -> UploadPlan:
+        key = repository.key
+        listed = [entry async for page in pages(self._client, f"{key}/", hashes=True) for entry in page.entries]
+        rows = await self._in_sync_base(repository, lambda sync_base: sync_base.below(key).finish())
+        read = partial(read_version, self._client)
+        base = Base.of_rows(key, rows, read)
+        return await plan_upload(
+            repository.path, base, own_entries(key, listed), read, is_repacked=repository.is_repacked
+        )
+
+    async def _finish(self, repository: _Repository, plan: UploadPlan) -> None:
+        def has_moved_ref() -> bool:
+            refs = (one for one in own_files(repository.path) if holds_refs(one.key))
+            return any(one.facts.st_ctime_ns > self._began_ns for one in refs)
+
+        with contextlib.suppress(OSError):
+            if await asyncio.to_thread(has_moved_ref):  # the walk may have missed its objects
+                self.changed.append(repository.path)
+        await self._remove(plan.state)
+        await self._remove(plan.objects)
+        if removed := {entry.key for entry in (*plan.state, *plan.objects)}.difference(self._failed):
+            await self._in_sync_base(repository, lambda sync_base: sync_base.write({}, removed))
+        self._report(repository, plan, is_dry_run=False)
+
+    def _report(self, repository: _Repository, plan: UploadPlan, *, is_dry_run: bool) -> None:
+        for text in plan.notes(is_dry_run=is_dry_run):
+            getattr(self._watcher, "noted", lambda *_: None)(repository.path, text)
 
     async def _remove(self, entries: Collection[KeyEntry]) -> None:
         remover = Remover(self._client)

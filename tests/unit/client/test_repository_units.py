@@ -1,13 +1,14 @@
-"""A git directory is one unit in every command. `tests/sync_model/programs.py` checks the same with real git."""
+"""A git directory is one unit in every command. `test_git_states.py` has the cases that need real git."""
 
 import asyncio
 import shutil
 
 import pytest
 
-from dfs_core.client import IfExists
+from dfs_core.client import IfExists, Root
+from dfs_core.client.excludes import Excluded
 from dfs_core.client.folders import retrieve
-from dfs_core.client.folders.store import FolderUploader
+from dfs_core.client.folders.store import FolderUploader, files_to_store
 from dfs_core.encoding.control_messages import FileFollows
 from dfs_core.errors import FileThere
 from tests.sync_model.commands import run_command
@@ -106,68 +107,134 @@ async def test_retrieve_replaces_the_whole_state_or_nothing(world, a):
     collect(a)
     (problem,) = (await retrieve_all(world, a)).problems
     assert (type(problem.error), tips(a)) == (FileThere, [NEW])
-    await retrieve_all(world, a, IfExists.REPLACE)
-    (copy,) = (a / ".git").glob("packed-refs*")
-    assert (tips(a), ".conflict-" in copy.name) == ([OLD, NEW], True)
+    notes = (await retrieve_all(world, a, IfExists.REPLACE)).notes
+    assert tips(a) == [OLD, NEW]
+    assert notes[-1].endswith("deleted what the stored repository does not have: packed-refs")
 
 
 @pytest.mark.parametrize("if_exists", [IfExists.FAIL, IfExists.NUMBER, IfExists.SKIP])
 @pytest.mark.parametrize("differs", [False, True])
-async def test_a_repository_that_is_not_replaced_gets_no_surplus_files(world, a, if_exists, differs):
-    fill(a, ".git/hooks/pre-commit")
+async def test_a_repository_that_is_not_replaced_gets_its_lost_objects_and_no_copies(world, a, if_exists, differs):
+    commit(a, OTHER)
     await store_all(world, a)
-    before = on_disk(a / ".git")
-    (a / ".git/hooks/pre-commit").unlink()
     if differs:
         commit(a, NEW)
-        before = on_disk(a / ".git")
-    problems = (await retrieve_all(world, a, if_exists)).problems
-    assert (on_disk(a / ".git"), len(problems)) == (before, differs and if_exists is not IfExists.SKIP)
+    before = on_disk(a / ".git")
+    shutil.rmtree(a / ".git/objects" / OLD[:2])
+    watcher = await retrieve_all(world, a, if_exists)
+    assert on_disk(a / ".git") == before
+    assert len(watcher.problems) == (differs and if_exists is IfExists.FAIL)
+    assert len(watcher.problems + watcher.notes) == differs
 
 
-@pytest.mark.parametrize("command", ["retrieve --replace", "sync down"])
-@pytest.mark.parametrize("kind", ["packed", "loose"])
-async def test_a_download_leaves_a_branch_for_the_commits_that_only_the_disk_has(run, a, command, kind):
+@pytest.mark.parametrize("command", ["store", "sync up --delete", "sync both --delete"])
+async def test_a_lost_object_stays_in_the_cluster(run, a, b, command):
     collect(a)
     commit(a, NEW)
-    await run("store", a)
-    if kind == "packed":
-        write(a / ".git/packed-refs", f"{OLD} {MAIN}\n{OTHER} refs/heads/mine\n")
-    else:
-        commit(a, OTHER)
-    await run(command, a, a)
-    assert tips(a) == [NEW, OTHER]
+    await run(command, a)
+    before = on_disk(a)
+    shutil.rmtree(a / ".git/objects" / NEW[:2])
+    await run(command, a)
+    await run("retrieve", b)
+    assert on_disk(b) == before
 
 
-@pytest.mark.parametrize("down", ["retrieve --replace", "sync down", "sync down --delete", "sync both --delete"])
-@pytest.mark.parametrize("kind", ["loose", "packed", "advanced", "deleted"])
-async def test_a_stored_branch_goes_only_if_the_uploader_has_seen_its_commit(run, a, b, down, kind):
+async def test_only_the_names_of_git_are_state(world, run, a, b):
+    fill(a / ".git", "main/Cargo.lock", "main/deleted", "worktrees/x/yarn.lock")
+    (a / ".git/hooks").symlink_to(a)
+    before = on_disk(a)
+    await store_all(world, a)
+    (a / ".git/main/deleted").unlink()
+    await store_all(world, a)
+    write(b / ".git/main/src/new", "new")
+    await run("retrieve --replace", b)
+    assert on_disk(b) == before | {".git/main/src/new": b"new"}
+
+
+async def test_store_and_its_dry_run_report_removals(world, a):
+    await store_all(world, a)
+    collect(a)
+    planned = Watcher()
+    roots = [Root(str(a), world.key("k"), folder=True)]
+    assert [one async for one in files_to_store(world.client, roots, planned, keep_links=False, excluded=Excluded())]
+    text = f"what the repository no longer has: {MAIN}, 1 object file"
+    assert planned.notes == [f"{world.key('k/.git')}: would remove {text}"]
+    assert (await store_all(world, a)).notes == [f"{world.key('k/.git')}: removed {text}"]
+
+
+@pytest.mark.parametrize("command", ["store", "sync up"])
+async def test_a_new_clone_removes_only_what_would_falsify_its_state(run, a, b, command):
+    shutil.copytree(a, b)
+    write(a / ".git/refs/heads/unpushed", f"{OTHER}\n")
+    fill(a / ".git", "MERGE_HEAD", "ORIG_HEAD", f"objects/33/{OTHER[2:]}")
+    await run(command, a)
+    collect(b)
+    await run(command, b, b)
+    await run("retrieve", c := b.with_name("c"))
+    assert on_disk(a).keys() - on_disk(c).keys() == {".git/MERGE_HEAD", f".git/{MAIN}"}
+
+
+@pytest.mark.parametrize("down", ["retrieve --replace", "sync down", "sync both --delete"])
+@pytest.mark.parametrize("is_new_clone", [False, True])
+async def test_a_branch_that_was_checked_out_goes_only_if_the_uploader_knew_it(run, a, b, down, is_new_clone):
+    write(a / ".git/logs/HEAD", f"{OLD} {OTHER} somebody\n")
+    write(a / ".git/refs/heads/mine", f"{OTHER}\n")
     await run("store", a)
     await run(down, b)
-    mine = MAIN if kind == "advanced" else "refs/heads/mine"
-    write(b / ".git/logs/HEAD", f"{OLD} {OTHER} somebody\n")
-    write(pack := b / f".git/objects/pack/pack-{OTHER}.pack", "pack")
-    if kind == "packed":
-        write(b / ".git/packed-refs", f"{OTHER} {mine}\n")
-    else:
-        write(b / ".git" / mine, f"{OTHER}\n")
-    await run(down if "both" in down else "store", b)
-    if kind == "deleted":
-        await run("retrieve --replace", a)
-        (a / ".git" / mine).unlink()
-    commit(a, NEW)
-    collect(a)
+    (a / ".git/refs/heads/mine").unlink()
+    if is_new_clone:
+        write(a / ".git/logs/HEAD", f"{OLD} {OLD} somebody\n")
     await run("store", a)
-    assert not (await run(down, b, b)).problems
-    assert (tips(b), pack.exists()) == ([NEW] if kind == "deleted" else [NEW, OTHER], True)
+    await run(down, b, b)
+    assert tips(b) == ([OLD, OTHER] if is_new_clone else [OLD])
 
 
-async def test_retrieve_keeps_a_detached_commit_and_a_configuration_that_were_never_stored(run, a):
+@pytest.mark.parametrize("order", ["aba", "bab"])
+@pytest.mark.parametrize("meanwhile", ["nothing", "git status", "git commit"])
+async def test_a_deleted_repository_goes_whole_unless_the_other_side_has_worked(run, a, b, tmp_path, order, meanwhile):
+    write(a / ".git/logs/HEAD", f"{OLD} {OLD} somebody\n")
+    write(a / ".git/index", "one")
+    fill(a, *"cdefghijk")
+    await run("sync both --delete", a, b)
+    shutil.rmtree(a / ".git")
+    if meanwhile != "nothing":
+        write(b / ".git/index", "two")
+    if meanwhile == "git commit":
+        commit(b, NEW)
+    wanted = on_disk(b if meanwhile == "git commit" else a)
+    await run("sync both --delete", *(tmp_path / name for name in order))
+    assert on_disk(a) == on_disk(b) == wanted
+
+
+@pytest.mark.parametrize(
+    "command", ["store", "sync up --delete", "retrieve --replace", "sync down --delete", "sync both"]
+)
+async def test_a_losing_repository_with_unreadable_refs_is_kept_whole(run, a, b, command):
+    write(a / ".git/reftable/tables.list", "first")
+    await run("sync both", a, b)
+    for folder in (a, b):
+        write(folder / ".git/reftable/tables.list", folder.name)
+        fill(folder / ".git/reftable", folder.name)
+    loser = on_disk((a if command in ("store", "sync up --delete") else b) / ".git")
     await run("store", a)
-    write(a / ".git/HEAD", f"{OTHER}\n")
+    assert not (await run(command, b, b)).problems
+    await run("retrieve", b)
+    (copy,) = b.glob(".git/repository.conflict-*")
+    assert on_disk(copy) == loser
+
+
+async def test_a_submodule_is_a_repository_of_its_own(run, a):
+    shutil.copytree(a / ".git", a / ".git/modules/library")
+    await run("store", a)
+    write(a / ".git/modules/library" / MAIN, f"{NEW}\n")
+    await run("retrieve --replace", a)
+    assert [copy.read_text() for copy in a.glob(f".git/modules/library/{MAIN}.conflict-*")] == [f"{NEW}\n"]
+
+
+async def test_retrieve_keeps_a_configuration_that_was_never_stored(run, a):
+    await run("store", a)
     write(a / ".git/config", "a remote")
     await run("retrieve --replace", a, a)
-    assert sorted(tips(a)) == [OLD, OTHER]
     assert [copy.read_text() for copy in a.glob(".git/config.conflict-*")] == ["a remote"]
 
 
@@ -182,17 +249,6 @@ async def test_a_downloaded_copy_keeps_its_own_branch_as_the_dry_run_says(world,
     assert (listed.acts, again.acts) == (done.acts, [])
     assert listed.problems == done.problems == again.problems == []
     assert tips(b) == [OLD, OTHER] and (b / ".git" / pack).exists()
-
-
-@pytest.mark.parametrize("packing", ["a", "b", "ab"])
-async def test_simultaneous_commits_stay_on_a_branch_even_if_they_are_packed(run, a, b, packing):
-    await run("sync both --delete", a, b)
-    for folder, tip in ((a, NEW), (b, OTHER)):
-        commit(folder, tip)
-        if folder.name in packing:
-            collect(folder)
-    await run("sync both --delete", a, b, a)
-    assert tips(a) == tips(b) and sorted(tips(a)) == [NEW, OTHER]
 
 
 @pytest.mark.parametrize("command", ["retrieve --replace", "sync down --delete"])

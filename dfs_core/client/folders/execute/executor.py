@@ -32,7 +32,7 @@ from dfs_core.client.folders.execute.readonly_dirs import ReadOnlyDirs
 from dfs_core.client.folders.execute.real_names import restore_real_names
 from dfs_core.client.folders.execute.rename import change_cases, rename_keys
 from dfs_core.client.folders.execute.renamed_folder_copies import RenamedFolderCopies
-from dfs_core.client.folders.execute.repositories import has_moved_ref, ready_steps, save_refs
+from dfs_core.client.folders.execute.repositories import has_moved_ref, ready_steps, rescue_commits
 from dfs_core.client.folders.execute.transfers import Downloads, Uploads, touch_files
 from dfs_core.client.folders.execute.withheld_links import follow_directories
 from dfs_core.client.folders.observe.observation import Observation
@@ -79,7 +79,7 @@ class Executor:
             steps = await ignore_files.prepare(plan)
             await remove_abandoned_downloads(run, planned)
             await asyncio.to_thread(self._leftovers.note_new_folders, run, planned)
-            prepared = await save_refs(run, plan.saved_refs, await prepare_databases(run, steps))
+            prepared = await rescue_commits(run, plan.rescues, await prepare_databases(run, steps))
             substituted: dict[str, Path] = {}
             for wave in Wave:
                 if (ready := ready_steps(run, prepared, wave)) or wave is Wave.FIRST:

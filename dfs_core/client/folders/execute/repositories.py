@@ -5,34 +5,47 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Iterable, Sequence
-from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.folders.execute.execution import Execution
-from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, SavedRef, Step, SyncAction, Wave
+from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.steps import REMOVALS, RENAMES, HoldReason, Rescue, Step, SyncAction, Wave
+from dfs_core.client.folders.sync_reports import PassReport
 from dfs_core.client.tree import Found
-from dfs_core.client.units.git.names import Role, is_ref, role_of
-from dfs_core.client.units.git.rescue import write_ref
+from dfs_core.client.units.git.names import holds_refs, path_of
+from dfs_core.client.units.git.rescue import rescue_in_cluster, rescue_notes, rescue_on_disk
 
 _TRANSFERS = (SyncAction.STORE, SyncAction.RETRIEVE, SyncAction.CONFLICT)
 _DELAYS = (HoldReason.CHANGING, HoldReason.IN_FLIGHT, HoldReason.IN_USE, HoldReason.OUTDATED, HoldReason.ERROR)
 
 
-async def save_refs(run: Execution, refs: Iterable[SavedRef], steps: list[Step]) -> list[Step]:
-    """Write these refs, and return `steps` without those of the repositories in which that has failed."""
-    active, failed = {step.repository for step in steps if step.wave and step.hold is None}, set()
-    for ref in (ref for ref in refs if ref.repository in active):
-        key = f"{ref.repository}/{ref.name}"
-        path, written = Path(run.seen.disk_path(key)), None
+async def rescue_commits(run: Execution, rescues: Iterable[Rescue], steps: list[Step]) -> list[Step]:
+    """Carry out `rescues`, and return `steps` without those of the repositories in which that has failed."""
+    active = {step.repository for step in steps if step.action in (*_TRANSFERS, *REMOVALS, *RENAMES)}
+    failed = set()
+    for rescue in (one for one in rescues if one.repository in active):
+        path = run.seen.directory_path(rescue.repository)
+        failed.add(rescue.repository)
         with run.report.per_file_errors(path):
-            repository = Path(run.seen.directory_path(ref.repository))
-            written = await asyncio.to_thread(write_ref, repository, path, ref.content, is_conflict=ref.is_conflict)
-            if ref.is_conflict:
-                run.report.done("conflict", key, path, len(ref.content), written)
+            if rescue.is_local:
+                await asyncio.to_thread(rescue_on_disk, path, rescue.kept)
+            else:
+                await rescue_in_cluster(run.client, rescue.repository, rescue.kept)
+            failed.remove(rescue.repository)
+            report_rescue(run.seen, rescue, run.report)
             if run.seen.is_two_way:
-                run.report.retry()  # the next pass uploads it
-        failed.update([ref.repository] * (written is None))
+                run.report.retry()  # the next pass takes it to the other side
     return [step for step in steps if step.repository not in failed] if failed else steps
+
+
+def report_rescue(seen: Observation, rescue: Rescue, report: PassReport) -> None:
+    path = seen.directory_path(rescue.repository)
+    for text in rescue_notes(path if rescue.is_local else rescue.repository, rescue.kept):
+        report.noted(path, text)
+    for name, tip, original in rescue.kept.refs:
+        if name != original and (rescue.is_local or seen.is_two_way):
+            key = f"{rescue.repository}/{original}"
+            report.done("conflict", key, path_of(path, original), len(tip) + 1, path_of(path, name))
 
 
 def wave_of(step: Step) -> Wave:
@@ -52,7 +65,7 @@ def ready_steps(run: Execution, steps: Sequence[Step], wave: Wave) -> list[Step]
         if step.is_folder or step.intended not in _TRANSFERS or step.wave is Wave.REMOVALS:
             return False
         is_absent = step.is_held_for(*_DELAYS) or (step.hold is None and step.wave < wave and key not in done)
-        return is_absent and step.wave <= wave and role_of(key[len(step.repository) + 1 :]) is not Role.INDEPENDENT
+        return is_absent and step.wave <= wave
 
     waiting = {step.repository for step in steps if step.repository and is_missing(step)}
     return [step for step in wanted if step.repository not in waiting]
@@ -61,7 +74,7 @@ def ready_steps(run: Execution, steps: Sequence[Step], wave: Wave) -> list[Step]
 async def has_moved_ref(run: Execution, steps: Sequence[Step]) -> bool:
     """Return whether git has written an uploaded ref during the pass. The comparison may have missed its objects."""
     uploads = (step for step in steps if step.repository and step.action is SyncAction.STORE)
-    refs = [one.pair.found for one in uploads if one.pair.found and is_ref(one.pair.key[len(one.repository) + 1 :])]
+    refs = [one.pair.found for one in uploads if one.pair.found and holds_refs(one.pair.key[len(one.repository) + 1 :])]
 
     def is_moved(ref: Found) -> bool:
         with contextlib.suppress(OSError):

@@ -8,7 +8,7 @@ from functools import cache, partial
 from pathlib import Path
 
 from dfs_core.client.excludes import IGNORE_NAME, changes_rules, is_kept_copy
-from dfs_core.client.filename_key_mapping import file_name, folders_above, is_below, is_folder_key, key_part
+from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_below, is_folder_key, key_part
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.linked_files import LinkedFiles
 from dfs_core.client.folders.name_mapping import looks_like_substitute
@@ -80,8 +80,8 @@ class KeyWidener:
         return found | set(map(widen, self._links.other_names(self._root, partial(is_at_or_below, others=found))))
 
     def _with_repository(self, key: str) -> str:
-        """Return the key of the git directory in which `key` lies, or else `key`."""
-        for folder in possible_git_folders(key):
+        """Return the key of the git directory whose own file or directory `key` is, or else `key`."""
+        for folder in possible_git_folders(key) or possible_git_folders(folder_key(key)):
             is_inside = folder == self._root.key or is_below(folder, self._root.key)
             if is_inside and (folder.endswith(".git") or self._is_git(self._seen.directory_path(folder))):
                 return folder

@@ -89,7 +89,7 @@ class ClusterReader:
         return (await with_reconnect(partial(self._client.page_keys, prefix))).entries
 
     async def all_keys(self, prefix: str) -> list[KeyEntry]:
-        return [entry async for page in pages(self._client, prefix) for entry in page.entries]
+        return [entry async for page in pages(self._client, prefix, hashes=True) for entry in page.entries]
 
     async def had_prefix(self, prefix: str) -> bool:
         """Return whether a key that begins with `prefix` was removed or renamed."""
@@ -111,6 +111,9 @@ class ClusterReader:
 
     async def content(self, entry: KeyEntry, end: int = -1) -> bytes:
         return await with_reconnect(partial(self._client.retrieve, entry.key, version=entry.version, end=end))
+
+    async def version_content(self, key: str, version: int) -> bytes:
+        return await with_reconnect(partial(self._client.retrieve, key, version=version))
 
     async def link_text(self, entry: KeyEntry) -> str:
         """Return the target path of a stored symlink."""

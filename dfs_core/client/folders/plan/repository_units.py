@@ -1,10 +1,10 @@
-"""Sync a git directory as one unit, so that no mode combines its files of different times (see `git_directories`).
+"""Turn the decisions of `units.git.rules` into the steps for git's own files.
 
-- The state files that git has deleted on one side go on the other one too, even if the sync deletes nothing else.
+- The state that the winner lacks goes on the other side too, even if the sync deletes nothing else.
+- An object goes only after a repack, and only if the side that still has it has no work that may need it.
+- A repository that one side has deleted goes whole, or stays whole if the other side has worked in it.
 - Locks, and the leftovers of earlier releases, are never downloaded.
 - Objects are transferred first, then the state, and removals come last (`Step.wave`).
-- If both sides have changed, they are merged file by file. A commit that would lose its branch gets a conflict copy of
-  that branch, also if it was in `packed-refs`.
 """
 
 from __future__ import annotations
@@ -14,34 +14,37 @@ from collections import defaultdict
 from collections.abc import Iterable
 from functools import cache
 
-from blake3 import blake3
-
-from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above, is_folder_key
+from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
+from dfs_core.client.folders.batch_listing_and_hashing import local_hash
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.observation import Observation
-from dfs_core.client.folders.observe.readers import disk
-from dfs_core.client.folders.observe.repositories import Repository
 from dfs_core.client.folders.plan.safe_replace import is_dispensable
-from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, Plan, SavedRef, Step, SyncAction, Wave
+from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, Plan, Rescue, Step, SyncAction, Wave
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.tree import Found
+from dfs_core.client.tree import Found, Problem
+from dfs_core.client.units.git.leftovers import leftover_names, leftover_notes
 from dfs_core.client.units.git.names import (
+    CONFIG,
     HEAD,
-    PACKED_REFS,
     Role,
+    holds_refs,
+    is_fetched,
     is_git_directory,
+    is_index,
     is_pack,
-    is_ref,
+    name_in,
     possible_git_folders,
     role_of,
-    tip_of,
 )
-from dfs_core.client.units.git.rules import ref_file
+from dfs_core.client.units.git.rules import WHOLE_COPY, Work, falsifying, survivors, work_of
+from dfs_core.client.units.git.state import Base, State, own_entries, own_files
+from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.errors import FileUnusable
 
 _IDLE = (SyncAction.AGREE, SyncAction.NONE, SyncAction.KEEP)
-_TO_DISK = (SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)
-_TO_CLUSTER = (SyncAction.STORE, SyncAction.REMOVE)
+_STORED_CHANGES = (SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)
+_DISK_CHANGES = (SyncAction.STORE, SyncAction.CONFLICT, SyncAction.REMOVE)
 
 
 async def plan_repositories(seen: Observation, plan: Plan) -> None:
@@ -54,7 +57,7 @@ async def plan_repositories(seen: Observation, plan: Plan) -> None:
     for key, steps in groups.items():
         result = [step.held(HoldReason.ERROR) for step in steps]
         with seen.per_file_errors(seen.directory_path(key)):
-            result = await _Unit(seen, key, steps).plan(plan.saved_refs)
+            result = await _Unit(seen, plan, key, steps).steps()
         planned += result
     plan.steps = [*(step for step in plan.steps if step.pair.key not in replaced), *planned]
 
@@ -80,156 +83,190 @@ def _by_repository(seen: Observation, suspects: list[tuple[Step, list[str]]]) ->
 class _Unit:
     """The steps of one git directory, by name."""
 
-    def __init__(self, seen: Observation, key: str, steps: Iterable[Step]) -> None:
-        self._seen, self._repository = seen, Repository(seen, key)
+    def __init__(self, seen: Observation, plan: Plan, key: str, steps: Iterable[Step]) -> None:
+        self._seen = seen
+        self._plan = plan
+        self._key = key
+        self._path = seen.directory_path(key)
+        self._read = seen.cluster.version_content
         self._direction = seen.options.policy.direction
-        named = ((step.pair.key[len(key) + 1 :], step) for step in steps)
+        named = ((name_in(key, step.pair.key), step) for step in steps)
         self._steps = {
             name: one for name, one in named if one.action in REMOVALS or role_of(name) is not Role.TRANSIENT
         }
+        self._files: dict[str, Found] = {}  # the local state
+        self._stored: dict[str, KeyEntry] = {}
+        self._rows: dict[str, SyncBaseEntry] = {}  # by key
+        self._leftovers: set[str] = set()
 
-    async def plan(self, saved_refs: list[SavedRef]) -> list[Step]:
-        repository = self._repository
+    async def steps(self) -> list[Step]:
         if all(step.action is SyncAction.AGREE for step in self._steps.values()):
             return list(self._steps.values())
-        await repository.list_stored()
-        is_local = await asyncio.to_thread(is_git_directory, self._seen.directory_path(repository.key))
-        if is_local and HEAD in repository.stored and not self._seen.options.brings_back:
-            await self._follow_deletions()
+        self._stored = own_entries(self._key, await self._seen.cluster.all_keys(f"{self._key}/"))
+        self._files = {found.key: found for found in await asyncio.to_thread(list, own_files(self._path))}
+        self._rows = await asyncio.to_thread(lambda: self._seen.base.below(self._key).finish())
+        is_local = await asyncio.to_thread(is_git_directory, self._path)
         await self._drop_leftovers(removes=is_local and self._direction is not Direction.DOWN)
-        saved = list[SavedRef]()
-        if is_local and self._direction is not Direction.UP and self._actions(_TO_DISK + _TO_CLUSTER):
-            saved = [*await self._endangered_refs(), *await self._endangered_loose_refs()]
-            self._keep_needed_objects(has_saved_refs=bool(saved))
-        if is_local and self._direction is Direction.DOWN and HEAD in repository.stored:
-            self._keep_local_work(has_saved_refs=bool(saved))
-        saved_refs += saved
+        if is_local and HEAD in self._stored:
+            await self._take_one_state()
+        elif HEAD in self._steps and self._names(REMOVALS):
+            await self._delete_or_keep()
         return self._in_waves()
 
-    def _actions(self, actions: Iterable[SyncAction]) -> list[str]:
-        """Return the names of the refs that have one of `actions`."""
-        return [name for name, step in self._steps.items() if is_ref(name) and step.action in actions]
+    def _names(self, actions: Iterable[SyncAction], role: Role | None = None) -> list[str]:
+        """Return the files that have one of `actions`, and `role` if it is given."""
+        names = (name for name, step in self._steps.items() if step.action in actions and not step.is_folder)
+        return [name for name in names if name not in self._leftovers and role in (None, role_of(name))]
 
-    def _change(self, name: str, action: SyncAction) -> None:
+    def _change(self, name: str, action: SyncAction, *, is_obsolete: bool = False) -> None:
         if self._steps[name].hold is None:
-            self._steps[name] = self._steps[name]._replace(action=action)
+            self._steps[name] = self._steps[name]._replace(action=action, is_obsolete=is_obsolete)
 
-    # -- deletions
+    def _take(self, name: str, *, from_disk: bool) -> None:
+        """Give the other side what one side has under `name`. A one-way sync never changes its source."""
+        _, found, entry = self._steps[name].pair
+        if self._direction is (Direction.DOWN if from_disk else Direction.UP):
+            self._change(name, SyncAction.KEEP)
+        elif from_disk:
+            self._change(name, SyncAction.STORE if found else SyncAction.REMOVE)
+        elif entry is None or name not in self._stored:
+            self._change(name, SyncAction.DELETE, is_obsolete=True)
+        else:
+            self._change(name, SyncAction.RETRIEVE, is_obsolete=not self._is_restaged(name, on_disk=True))
 
-    async def _follow_deletions(self) -> None:
-        """Decide the files that only one side has. Objects are removed only after a repack has replaced them."""
-        direction = self._direction if self._direction is not Direction.BOTH else await self._side_ahead()
-        is_repacked = any(is_pack(name) and one.action is SyncAction.STORE for name, one in self._steps.items())
-        for name, step in list(self._steps.items()):
-            (_, found, entry), role = step.pair, role_of(name)
-            if role is Role.OBJECT and is_repacked and self._direction is Direction.UP and found is None:
-                self._change(name, SyncAction.REMOVE)
-            elif role is not Role.STATE or step.action in (SyncAction.AGREE, SyncAction.NONE):
-                continue
-            elif direction is Direction.UP:
-                self._change(name, SyncAction.REMOVE if found is None else SyncAction.STORE)
-            elif direction is Direction.DOWN:
-                self._change(name, SyncAction.DELETE if entry is None else SyncAction.RETRIEVE)
-            elif (found is None or entry is None) and step.base is not None and not step.base.was_unconfirmed:
-                self._change(name, _one_sided_action(step.pair, step.base))
+    def _keep(self, names: Iterable[str]) -> None:
+        """Undo the removals of `names`."""
+        for name in names:
+            self._take(name, from_disk=self._steps[name].pair.found is not None)
 
-    async def _side_ahead(self) -> Direction:
-        """Return the side that has been through all the other's commits, if the two have never been synced."""
-        repository = self._repository
-        if await repository.base(HEAD) is not None:
-            return Direction.BOTH
-        packed = {is_local: await repository.packed(is_local=is_local) for is_local in (True, False)}
-        ahead = {True, False}
-        for name in self._differing_refs(packed[True], packed[False]):
-            tips = {one: tip_of(name, await repository.content(name, is_local=one), packed[one]) for one in packed}
-            for side in list(ahead) if tips[True] != tips[False] else ():
-                if tips[not side] and tips[not side] not in await repository.logged(name, is_local=side):
-                    ahead.remove(side)
-        return Direction.BOTH if len(ahead) != 1 else Direction.UP if True in ahead else Direction.DOWN
+    def _is_restaged(self, name: str, *, on_disk: bool) -> bool:
+        """Return whether `name` is an index whose size has changed, which `git status` does not cause."""
+        step = self._steps[name]
+        if not is_index(name) or step.base is None:
+            return False
+        if on_disk:
+            return step.pair.found is not None and step.pair.found.facts.st_size != step.base.size
+        return step.pair.entry is not None and step.pair.entry.size != step.base.size
 
     async def _drop_leftovers(self, *, removes: bool) -> None:
-        """Act as if the cluster lacked its leftovers. With `removes`, remove those that this side lacks."""
-        repository = self._repository
-        for name, entry in repository.leftovers.items():
-            step = self._steps.get(name)
-            if role_of(name) is Role.TRANSIENT or (step is not None and step.hold is not None):
-                continue
-            found = step.pair.found if step is not None else await asyncio.to_thread(self._found, name)
-            is_changed = step is not None and step.action in (SyncAction.STORE, SyncAction.CONFLICT)
-            if found is None and step is not None:
+        """Act as if neither side had the stored leftovers. With `removes`, remove those that the disk lacks."""
+        for name in await leftover_names(self._stored, self._read):
+            entry = self._stored.pop(name)
+            found = self._files.get(name)
+            if found is None and name in self._steps and role_of(name) is Role.STATE:
+                self._leftovers.add(name)
                 self._change(name, SyncAction.REMOVE if removes else SyncAction.KEEP)
-            elif is_changed and self._direction is not Direction.DOWN:
-                self._change(name, SyncAction.STORE)
-            elif found is not None and self._direction is not Direction.UP:
-                self._steps[name] = Step(Pair(entry.key, found, None), SyncAction.DELETE, await repository.base(name))
+            elif found is not None and await local_hash(found) == await self._seen.cluster.hash_of(entry):
+                self._leftovers.add(name)
+                del self._files[name]
+                if self._direction is not Direction.UP:
+                    pair = Pair(entry.key, found._replace(key=self._seen.disk_key(found.path)), None)
+                    self._steps[name] = Step(pair, SyncAction.DELETE, self._rows.get(entry.key))
+        if not removes and self._direction is not Direction.UP:
+            self._plan.notices += [(self._path, text) for text in leftover_notes(self._key, self._leftovers)]
 
-    def _found(self, name: str) -> Found | None:
-        path = self._repository.path(name)
-        return Found(path, self._seen.disk_key(path), disk.lstat(path)) if disk.lexists(path) else None
+    async def _take_one_state(self) -> None:
+        """Plan a repository that both sides have."""
+        is_two_way = self._seen.is_two_way
+        names = [name for name in self._steps if self._follows_winner(name)]
+        for name in names:
+            step = self._steps[name]
+            if is_two_way and step.base is not None and None in (step.pair.found, step.pair.entry):
+                self._change(name, _one_sided_action(step.pair, step.base))
+        local = await State.on_disk(self._files)
+        stored = await State.in_cluster(self._stored, self._read, local)
+        base = Base.of_rows(self._key, self._rows, self._read)
+        disk_wins = await self._disk_wins(local, stored, base) if is_two_way else self._direction is Direction.UP
+        winner = local if disk_wins else stored
+        loser = stored if disk_wins else local
+        kept = await survivors(loser, winner, base, is_two_way=is_two_way)
+        if kept.refs or kept.whole_copy:
+            self._plan.rescues.append(Rescue(self._key, kept, loser.is_local))
+        foreign = set()
+        if self._direction is Direction.UP:
+            unasked = self._names([SyncAction.KEEP], Role.STATE)
+            foreign = {name for name in unasked if not await base.has_file(stored, name)}
+            foreign -= falsifying(foreign, local)
+        self._plan_objects(disk_wins=disk_wins, has_survivors=bool(kept) or any(map(holds_refs, foreign)))
+        for name in set(names) - foreign:
+            self._take(name, from_disk=loser.is_local if kept.has(name) else disk_wins)
+        for ref in kept.refs:
+            self._steps.pop(ref.name, None)  # it may replace a leftover
 
-    def _keep_needed_objects(self, *, has_saved_refs: bool) -> None:
-        """Undo the removals of objects if both sides have moved refs: the new commits of one may need them."""
-        conflicts = self._actions([SyncAction.CONFLICT])
-        if self._direction is Direction.BOTH and (
-            has_saved_refs or conflicts or (self._actions(_TO_DISK) and self._actions(_TO_CLUSTER))
-        ):
-            for name, step in list(self._steps.items()):
-                if step.action in REMOVALS and role_of(name) is Role.OBJECT and not step.is_folder:
-                    self._change(name, SyncAction.STORE if step.pair.found else SyncAction.RETRIEVE)
+    def _follows_winner(self, name: str) -> bool:
+        step = self._steps[name]
+        if role_of(name) is not Role.STATE or name in self._leftovers or step.action is SyncAction.AGREE:
+            return False
+        if step.base is not None and step.base.was_unconfirmed and self._seen.options.brings_back:
+            return False
+        return name != CONFIG  # it is valid with either state, and is synced like any file
 
-    def _keep_local_work(self, *, has_saved_refs: bool) -> None:
-        """Undo the deletions of the conflict copies and objects that a sync which only downloads has never synced.
+    async def _disk_wins(self, local: State, stored: State, base: Base) -> bool:
+        if not self._changes(on_disk=True):
+            return False
+        if not self._changes(on_disk=False):
+            return True
+        return await self._work(local, stored, base) > await self._work(stored, local, base)
 
-        While there is a branch that only this side has, its commits may need any of the other objects too.
-        """
-        deleted = {name: one for name, one in self._steps.items() if one.action is SyncAction.DELETE}
-        has_branch = has_saved_refs or any(is_ref(name) and one.base is None for name, one in deleted.items())
-        for name, step in deleted.items():
-            is_object = role_of(name) is Role.OBJECT
-            if (is_object and has_branch) or (step.base is None and (is_object or CONFLICT_MARK in name)):
-                self._change(name, SyncAction.KEEP)
+    def _changes(self, *, on_disk: bool) -> list[str]:
+        """Return the state that one side of a two-way sync has changed."""
+        actions = _DISK_CHANGES if on_disk else _STORED_CHANGES
+        return [name for name, step in self._steps.items() if step.action in actions and self._follows_winner(name)]
 
-    # -- refs
+    async def _work(self, side: State, other: State, base: Base) -> Work:
+        written = self._names((SyncAction.STORE if side.is_local else SyncAction.RETRIEVE, SyncAction.CONFLICT))
+        # Without `--delete`, the objects that the other side has repacked are transferred again.
+        written = [name for name in written if role_of(name) is Role.STATE or self._steps[name].base is None]
+        is_restaged = any(self._is_restaged(name, on_disk=side.is_local) for name in written)
+        return await work_of(side, other, base, written, is_restaged=is_restaged)
 
-    def _differing_refs(self, local: dict[str, str], stored: dict[str, str]) -> list[str]:
-        loose = {name for name, step in self._steps.items() if is_ref(name) and step.action is not SyncAction.AGREE}
-        names = {name for name, _ in local.items() ^ stored.items()} | loose
-        return sorted(name for name in names if name != PACKED_REFS and not name.startswith("refs/remotes/"))
+    def _plan_objects(self, *, disk_wins: bool, has_survivors: bool) -> None:
+        """Let only those objects go that both sides had, and that a later pack of the winner has replaced."""
+        new_packs = list(filter(is_pack, self._names([SyncAction.STORE])))
+        if new_packs and self._direction is Direction.UP:
+            for name in self._names([SyncAction.KEEP], Role.OBJECT):
+                self._change(name, SyncAction.REMOVE)
+        going = self._names(REMOVALS, Role.OBJECT)
+        packs = {*new_packs, *filter(is_pack, self._stored)}.difference(going)
+        packed_ns = max(map(self._mtime_ns, packs), default=0)
+        losers_removal = SyncAction.DELETE if disk_wins else SyncAction.REMOVE
+        winner_has_changed = bool(self._changes(on_disk=disk_wins))
+        for name in going:
+            step = self._steps[name]
+            may_be_needed = has_survivors or (winner_has_changed and step.action is losers_removal)
+            if may_be_needed or step.base is None or self._mtime_ns(name) > packed_ns:
+                self._keep([name])
 
-    def _stays_local(self, name: str) -> bool:
-        return name not in self._steps or self._steps[name].intended not in _TO_DISK
+    def _mtime_ns(self, name: str) -> int:
+        found = self._steps[name].pair.found if name in self._steps else None
+        if found is not None:
+            return found.facts.st_mtime_ns
+        return self._stored[name].mtime_ns if name in self._stored else 0
 
-    async def _endangered_refs(self) -> list[SavedRef]:
-        """Return the refs to write for the new packed commits that the merged files would leave without a branch."""
-        repository, saved = self._repository, list[SavedRef]()
-        packed = {is_local: await repository.packed(is_local=is_local) for is_local in (True, False)}
-        before = await repository.packed_before() if packed[True] or packed[False] else {}
-        for name in self._differing_refs(packed[True], packed[False]) if packed[True] or packed[False] else ():
-            loose = {is_local: await repository.content(name, is_local=is_local) for is_local in packed}
-            merged_file = loose[self._stays_local(name)]
-            merged = tip_of(name, merged_file, packed[self._stays_local(PACKED_REFS)])
-            for side in (True, False) if self._direction is Direction.BOTH else (True,):
-                tip = packed[side].get(name, "") if loose[side] is None else ""
-                if not await repository.needs_copy(name, tip, merged, is_local=side):
-                    continue
-                is_free = loose[True] is None and loose[False] is None and self._direction is Direction.BOTH
-                keeps_name = is_free and merged == before.get(name, "")
-                saved.append(SavedRef(repository.key, name, ref_file(tip), is_conflict=not keeps_name))
-        return saved
-
-    async def _endangered_loose_refs(self) -> list[SavedRef]:
-        """Return the copies for the loose refs that the cluster has had. Others get one like any other file."""
-        repository, saved = self._repository, list[SavedRef]()
-        for name in self._actions(_TO_DISK):
-            step, content = self._steps[name], await repository.content(name, is_local=True)
-            if not (tip := tip_of(name, content, {})) or CONFLICT_MARK in name:
-                continue
-            new_tip = tip_of(name, await repository.stored_content(name), await repository.packed(is_local=False))
-            if await repository.needs_copy(name, tip, new_tip, is_local=True) and await is_dispensable(
-                self._seen, step.pair, step.base, blake3(content or b"").hexdigest(), 0
-            ):
-                saved.append(SavedRef(repository.key, name, ref_file(tip), is_conflict=True))
-        return saved
+    async def _delete_or_keep(self) -> None:
+        """Plan a repository that one side has deleted."""
+        head = self._steps[HEAD]
+        on_disk = head.pair.found is not None
+        removals = [name for name, step in self._steps.items() if step.action in REMOVALS]
+        if self._seen.is_two_way:
+            changed = self._names((SyncAction.STORE if on_disk else SyncAction.RETRIEVE,))
+            if any(_is_work(name) or self._is_restaged(name, on_disk=on_disk) for name in changed):
+                self._keep(name for name in removals if role_of(name) is not Role.TRANSIENT)
+            elif head.action in REMOVALS:
+                for name, step in self._steps.items():
+                    if None in (step.pair.found, step.pair.entry):
+                        self._take(name, from_disk=not on_disk)
+        elif head.base is None and self._key.rpartition("/")[2].startswith(WHOLE_COPY):
+            self._keep(removals)
+        elif head.action is SyncAction.DELETE:
+            refs = [self._steps[name] for name in removals if _is_work(name)]
+            if all([await is_dispensable(self._seen, step.pair, step.base) for step in refs]):
+                for name in self._names(REMOVALS, Role.STATE):
+                    self._take(name, from_disk=False)
+            else:
+                self._keep(removals)
+                text = "was not deleted: it has work that is not in the cluster. Store it, or delete it yourself"
+                self._steps[HEAD] = head.held(HoldReason.ERROR, Problem(self._path, FileUnusable(self._path, text)))
 
     def _in_waves(self) -> list[Step]:
         added = {name for name, one in self._steps.items() if one.action not in (*REMOVALS, *_IDLE)}
@@ -242,8 +279,11 @@ class _Unit:
             is_state = role_of(name) is Role.STATE and not is_folder_key(name) and step.action not in _IDLE
             return Wave.STATE if is_state else Wave.FIRST
 
-        key = self._repository.key
-        return [step._replace(repository=key, wave=wave_of(name, step)) for name, step in self._steps.items()]
+        return [step._replace(repository=self._key, wave=wave_of(name, step)) for name, step in self._steps.items()]
+
+
+def _is_work(name: str) -> bool:
+    return name == CONFIG or (holds_refs(name) and not is_fetched(name))
 
 
 def _one_sided_action(pair: Pair, base: SyncBaseEntry) -> SyncAction:

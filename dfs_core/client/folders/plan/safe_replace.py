@@ -3,7 +3,7 @@
 The cluster keeps replaced and removed versions in its history, but a local disk does not. A local file is therefore
 overwritten or deleted only if it still has the content of the last sync, or else a content that is in the history of
 its key. Otherwise, a file that was to be deleted stays where it is, and a file that was to be overwritten is first
-renamed to a "conflict copy" (see `execute.conflict_copies`).
+renamed to a "conflict copy" (see `execute.conflict_copies`). For git's own files, `repository_units` decides instead.
 
 The decision holds only for the file as it is now, so its `lstat` result becomes the precondition of the step.
 """
@@ -31,7 +31,6 @@ from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.open_files import require_no_writer
 from dfs_core.client.symlink_following import stat_followed
 from dfs_core.client.tree import Problem
-from dfs_core.client.units.git.names import Role, role_of
 from dfs_core.errors import FileUnusable
 
 if TYPE_CHECKING:
@@ -95,6 +94,8 @@ async def _overwrite(seen: Observation, step: Step) -> Step:
             if has_other_names and not attributes_match(found, wanted):  # its hard links would get the attributes too
                 return download
             return download._replace(pair=pair._replace(entry=entry), action=SyncAction.TOUCH)
+    if step.is_obsolete:
+        return await _unless_changed(download)
     is_stored_unchanged = base is not None and base.has_content_of(entry)
     if is_stored_unchanged and seen.is_two_way and await asyncio.to_thread(_has_changed, step.pair):
         return step.held(HoldReason.OUTDATED)  # an edit since the comparison conflicts with nothing
@@ -109,17 +110,21 @@ async def _overwrite(seen: Observation, step: Step) -> Step:
 async def _deletion(seen: Observation, step: Step) -> Step:
     """Return the DELETE if the file may be deleted. A two-way sync uploads a file with local changes instead."""
     (pair, file_stat), base = await asyncio.to_thread(restat, step.pair), step.base
+    if step.is_obsolete:
+        return await _unless_changed(step._replace(expects=file_stat))
     unchanged = await is_unchanged(pair, base)
     is_edited = seen.is_two_way and not unchanged and base is not None and base.is_complete
     if not is_edited and await is_dispensable(seen, pair, base, base.hash if unchanged and base else ""):
         return step._replace(expects=file_stat)
     if seen.is_two_way and not unchanged:
         return with_upload_mode(seen, step._replace(pair=pair, action=SyncAction.STORE, expects=None))
-    if step.repository and role_of(pair.key[len(step.repository) + 1 :]) is Role.STATE:  # it must not stay
-        return step._replace(pair=pair, action=SyncAction.CONFLICT, expects=file_stat)
     assert pair.found is not None
     text = "was not deleted: its content is not in the cluster. Store it, or delete it yourself"
     raise FileUnusable(pair.found.path, text)
+
+
+async def _unless_changed(step: Step) -> Step:
+    return step.held(HoldReason.OUTDATED) if await asyncio.to_thread(_has_changed, step.pair) else step
 
 
 async def _last_synced_version(seen: Observation, step: Step) -> int | None:

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
     from dfs_core.client.folders.observe.databases import Database
     from dfs_core.client.tree import Problem
+    from dfs_core.client.units.git.rules import Survivors
     from dfs_core.errors import Unconfirmed
 
 
@@ -119,10 +120,11 @@ class Step(NamedTuple):
     hold: Hold | None = None
     prerequisite: Prerequisite | None = None
     database: Database | None = None
-    repository: str = ""  # the key of the git directory in which the file lies
+    repository: str = ""  # the key of the git directory whose own file this is
     wave: Wave = Wave.FIRST
     similar: str = ""  # the key of a synced file that has most of the content of this new one
     attributes: dict[str, str] | None = None  # of the version that an upload creates
+    is_obsolete: bool = False  # the local file, as it was compared, may go even if the cluster never had it
 
     @property
     def is_folder(self) -> bool:
@@ -188,13 +190,12 @@ def basic_steps(steps: Iterable[Step]) -> Iterator[Step]:
             yield step.source.step
 
 
-class SavedRef(NamedTuple):
-    """A ref to write before the steps of its repository: under its `name`, or as a conflict copy."""
+class Rescue(NamedTuple):
+    """What to write before the steps of a git directory, on the side whose state they replace."""
 
     repository: str
-    name: str
-    content: bytes
-    is_conflict: bool
+    kept: Survivors
+    is_local: bool
 
 
 class KeptCopy(NamedTuple):
@@ -227,7 +228,7 @@ class Plan:
     problems: list[Problem] = field(default_factory=list)  # for the parts of the folder that are not synced
     notices: list[tuple[str, str]] = field(default_factory=list)  # paths and texts
     kept_copies: list[KeptCopy] = field(default_factory=list)
-    saved_refs: list[SavedRef] = field(default_factory=list)
+    rescues: list[Rescue] = field(default_factory=list)
     changing_rules: list[str] = field(default_factory=list)  # paths of ignore files whose change needs another pass
     withheld_links: Container[str] = ()  # keys of the stored symlinks that are not created here
     directory_entries: dict[str, SyncBaseEntry] = field(default_factory=dict)  # for the sync base

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
-from dfs_core.client.units.git.names import HEAD, PACKED_REFS, Role, logged_tips, packed_refs, role_of, tip_of
+from dfs_core.client.units.git.names import HEAD, PACKED_REFS, Role, role_of
+from dfs_core.client.units.git.state import Read, logged_tips, packed_refs, tip_in
 from dfs_core.encoding.control_messages import KeyEntry
-
-Read = Callable[[KeyEntry], Awaitable[bytes]]
 
 _OPERATION = re.compile(r"(?:MERGE|CHERRY_PICK|REVERT)_HEAD$|MERGE_(?:MSG|MODE)$|rebase-(?:merge|apply)/")
 
@@ -19,11 +18,15 @@ async def leftover_names(files: Mapping[str, KeyEntry], read: Read) -> set[str]:
     `files` are the stored files of a git directory by name. Objects may be left out.
     """
     names = {name for name in files if role_of(name) is Role.TRANSIENT}
-    for top in (name.removesuffix(HEAD) for name in files if name.rpartition("/")[2] == HEAD):
-        if not top or top.startswith("modules/"):
-            own = {name[len(top) :]: entry for name, entry in files.items() if name.startswith(top)}
-            names.update(top + name for name in (*await _packed_since(own, read), *await _finished(own, read)))
+    if HEAD in files:
+        names.update(await _packed_since(files, read), await _finished(files, read))
     return names
+
+
+def leftover_notes(repository: str, names: Iterable[str]) -> Iterator[str]:
+    """Yield the sentence that reports the leftovers, apart from locks, that a download omits."""
+    if state := sorted(name for name in names if role_of(name) is Role.STATE):
+        yield f"{repository}: not downloaded, because git had deleted them before the last upload: {', '.join(state)}"
 
 
 def _is_before(entry: KeyEntry, other: KeyEntry | None) -> bool:
@@ -40,10 +43,12 @@ async def _packed_since(files: Mapping[str, KeyEntry], read: Read) -> list[str]:
     older = [name for name, entry in files.items() if name.startswith("refs/") and _is_before(entry, packed_file)]
     if packed_file is None or not older:
         return []
-    packed, names = packed_refs(await read(packed_file)), []
+    packed = packed_refs(await read(packed_file.key, packed_file.version))
+    names = []
     for name in filter(packed.__contains__, older):
-        loose, log = tip_of(name, await read(files[name]), {}), files.get(f"logs/{name}")
-        tips = logged_tips(await read(log)) if log is not None and loose != packed[name] else []
+        loose = tip_in(await read(files[name].key, files[name].version))
+        log = files.get(f"logs/{name}")
+        tips = logged_tips(await read(log.key, log.version)) if log is not None and loose != packed[name] else []
         # After a conflict, the log may be that of the other machine, whose branch never was at the loose ref.
         has_moved_on = tips[-1:] == [packed[name]] and loose in tips
         was_collected = _is_before(files[name], files.get("objects/info/packs"))  # `git gc` packs all refs
@@ -58,4 +63,5 @@ async def _finished(files: Mapping[str, KeyEntry], read: Read) -> list[str]:
     names = [name for name in files if _OPERATION.match(name)]
     running = {name.partition("/")[0] for name in names if not _is_before(files[name], log)}
     names = [name for name in names if name.partition("/")[0] not in running]
-    return names if names and (await read(files[HEAD])).startswith(b"ref:") else []  # a rebase detaches HEAD
+    head = await read(files[HEAD].key, files[HEAD].version) if names else b""
+    return names if head.startswith(b"ref:") else []  # a rebase detaches HEAD

@@ -1,33 +1,44 @@
-"""Recognise the directory of a git repository, the roles of its files, and its refs. git itself is never run.
+"""Recognise a git directory, and git's own files in it. Names are relative to the git directory.
 
 The *state* of a repository (refs, HEAD, index, logs, an unfinished merge) is valid only as a whole: a loose ref that
 git has deleted hides the packed one if it stays or returns. Objects never change, so a surplus one does no harm, but
-they must arrive before the state that refers to them. Names here are relative to the git directory.
+they must arrive before the state that refers to them. Any name that is not listed here is an ordinary file. The git
+directory of a submodule is a repository of its own.
 """
 
 from __future__ import annotations
 
 import re
-import stat
-from collections.abc import Iterator, Mapping
 from enum import Enum, auto
-from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.filename_key_mapping import CONFLICT_MARK, FOLDER_PART, key_part
-from dfs_core.client.tree import Found, is_partial
+from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, folder_key, is_folder_key, to_nfc
 
-HEAD, PACKED_REFS = "HEAD", "packed-refs"
-# A bare repository may have any name, so a directory is examined if it has one of these entries.
-_ENTRY = re.compile(
-    r"/(?:(?<=\.git/)|(?=(?:[A-Z_]*HEAD|config|index|logs|objects|packed-refs|refs"
-    r"|reftable|shallow|worktrees)(?:/|$)))"
+HEAD = "HEAD"
+CONFIG = "config"
+PACKED_REFS = "packed-refs"
+
+_FOLDER = re.escape(FOLDER_PART)
+_WORK_TREE = r"(?:worktrees/[^/]+/)?"
+_OPERATION = (
+    r"(?:MERGE|CHERRY_PICK|REVERT|REBASE)_HEAD|MERGE_(?:MSG|MODE|AUTOSTASH)|SQUASH_MSG"
+    r"|BISECT_(?:ANCESTORS_OK|EXPECTED_REV|FIRST_PARENT|HEAD|LOG|NAMES|RUN|START|TERMS)"
+    r"|(?:rebase-merge|rebase-apply|sequencer)/.+"
 )
-_NESTED = r"(?:(?:modules|worktrees)/.+?/)?"  # the git directory of a submodule or of another work tree
-_TRANSIENT = re.compile(rf".*\.lock|{_NESTED}(?:gc\.pid|fsmonitor--.*|objects/(?:.+/)?(?:tmp_|\.tmp-).*)", re.DOTALL)
-_OBJECT = re.compile(rf"{_NESTED}(?:(?:lfs|annex)/|objects/(?:[0-9a-f]{{2}}|pack)/(?!multi-pack-index))", re.DOTALL)
-_INDEPENDENT = re.compile(rf"{_NESTED}(?:hooks/|info/(?!refs$)|description$)", re.DOTALL)
-_OBJECT_ID = re.compile(r"[0-9a-f]{40}(?:[0-9a-f]{24})?")
+_STATE = (
+    rf"{_WORK_TREE}(?:(?:ORIG_|FETCH_|logs/)?HEAD|index|sharedindex\.[0-9a-f]+|(?:refs|logs/refs|reftable)/.+"
+    rf"|logs/{_FOLDER}|(?:COMMIT|TAG)_EDITMSG|AUTO_MERGE|MERGE_RR|config\.worktree|{_OPERATION})"
+    rf"|worktrees/[^/]+/(?:commondir|gitdir|locked|{_FOLDER})|config|packed-refs|shallow|gc\.log|info/refs"
+    r"|objects/(?:info/(?:packs|commit-graph|commit-graphs/.+)|pack/multi-pack-index.*)"
+)
+_OBJECT = rf"objects/(?:(?:[0-9a-f]{{2}}|pack)/[^/]+|(?:info/)?{_FOLDER})"
+_TRANSIENT = (
+    rf"(?:{_STATE}|{_WORK_TREE}(?:info/sparse-checkout|next-index-\d+)|gc\.pid|objects/(?:maintenance|schedule))\.lock"
+    rf"|gc\.pid|packed-refs\.new|{_WORK_TREE}fsmonitor--daemon.*|objects/(?:.+/)?(?:tmp_|\.tmp-).*"
+)
+_ROLES = re.compile(f"(?P<TRANSIENT>{_TRANSIENT})|(?P<STATE>{_STATE})|(?P<OBJECT>{_OBJECT})")
+_BEFORE_OWN_NAME = re.compile(rf"/(?=(?:{_TRANSIENT}|{_STATE}|{_OBJECT})\Z)")
+_REF = re.compile(rf"{_WORK_TREE}(?:refs/.+|HEAD|MERGE_AUTOSTASH|rebase-(?:merge|apply)/autostash)")
 
 
 class Role(Enum):
@@ -36,20 +47,22 @@ class Role(Enum):
     OBJECT = auto()
     STATE = auto()
     TRANSIENT = auto()  # a lock or temporary file, which blocks git on any other machine
-    INDEPENDENT = auto()  # a hook or a conflict copy, which is valid by itself
+    ORDINARY = auto()
 
 
 def role_of(name: str) -> Role:
-    if _TRANSIENT.fullmatch(name):
-        return Role.TRANSIENT
-    if _OBJECT.match(name):
-        return Role.OBJECT
-    return Role.INDEPENDENT if CONFLICT_MARK in name or name == FOLDER_PART or _INDEPENDENT.match(name) else Role.STATE
+    found = _ROLES.fullmatch(name)
+    return Role[found.lastgroup] if found and found.lastgroup else Role.ORDINARY
+
+
+def is_essential(name: str) -> bool:
+    """Return whether the file or directory `name` holds objects or state."""
+    return not {role_of(name), role_of(folder_key(name))}.isdisjoint((Role.OBJECT, Role.STATE))
 
 
 def possible_git_folders(key: str) -> list[str]:
-    """Return the folders above `key` that may be git directories, judging by names, the outermost first."""
-    return [key[: found.start()] for found in _ENTRY.finditer(key)] if _ENTRY.search(key) else []
+    """Return the folders in which `key` would be one of git's own files, the outermost first."""
+    return [key[: found.start()] for found in _BEFORE_OWN_NAME.finditer(key)]
 
 
 def is_git_directory(path: str) -> bool:
@@ -63,54 +76,50 @@ def is_transient(path: str) -> bool:
     return any(map(is_git_directory, folders))
 
 
+def name_in(repository: str, key: str) -> str:
+    """Return the name of `key` in the git directory with the key `repository`."""
+    return to_nfc(key[len(repository) + 1 :])
+
+
+def path_of(repository: str, name: str) -> str:
+    """Return the path of a file or folder entry in the git directory with the path `repository`."""
+    parts = name.removesuffix(f"/{FOLDER_PART}").split("/")
+    return "/".join((repository, *map(file_name, parts)))
+
+
 def is_ref(name: str) -> bool:
-    """Return whether the file says where a branch or tag of the repository itself points."""
-    return name == PACKED_REFS or (name.startswith("refs/") and not name.endswith(FOLDER_PART))
+    """Return whether the file names one commit, which may be reachable in no other way."""
+    return bool(_REF.fullmatch(name)) and not is_folder_key(name)
+
+
+def holds_refs(name: str) -> bool:
+    return is_ref(name) or name == PACKED_REFS or is_table_list(name)
+
+
+def is_fetched(name: str) -> bool:
+    """Return whether the ref only mirrors another repository."""
+    return name.startswith(("refs/remotes/", "refs/prefetch/"))
+
+
+def is_table_list(name: str) -> bool:
+    """Return whether the file lists the tables of the reftable format. It changes whenever a ref does."""
+    return name.removeprefix(work_tree_of(name)) == "reftable/tables.list"
+
+
+def is_index(name: str) -> bool:
+    return name.removeprefix(work_tree_of(name)) == "index"
+
+
+def is_operation(name: str) -> bool:
+    """Return whether the file belongs to an unfinished merge, rebase or the like in the main work tree."""
+    return bool(re.fullmatch(_OPERATION, name))
 
 
 def is_pack(name: str) -> bool:
     return name.endswith(".pack") and role_of(name) is Role.OBJECT
 
 
-def state_files(path: str, below: str = "") -> Iterator[Found]:
-    """Yield the state files of the git directory `path`, with their names as keys. Does blocking I/O."""
-    try:
-        entries = list(disk.entries(path))
-    except (FileNotFoundError, NotADirectoryError):
-        return
-    for entry, is_directory in entries:
-        name = below + key_part(entry)
-        if is_directory and role_of(f"{name}/x") is Role.STATE:
-            yield from state_files(f"{path}/{entry}", f"{name}/")
-        elif not is_directory and role_of(name) is Role.STATE and not is_partial(entry):
-            try:
-                facts = disk.lstat(f"{path}/{entry}")
-            except FileNotFoundError:
-                continue
-            if stat.S_ISREG(facts.st_mode):
-                yield Found(f"{path}/{entry}", name, facts)
-
-
-def read_file(path: Path | str) -> bytes:
-    """Return the content of a small file, or b"" if it is missing. Does blocking I/O."""
-    if disk.file_type(path) != stat.S_IFREG:
-        return b""
-    with disk.reader(path) as file:
-        return file.readall()
-
-
-def packed_refs(content: bytes) -> dict[str, str]:
-    """Return the object id of each ref in a `packed-refs` file."""
-    lines = (line.partition(" ") for line in content.decode(errors="replace").split("\n"))
-    return {name: tip for tip, _, name in lines if _OBJECT_ID.fullmatch(tip) and name.startswith("refs/")}
-
-
-def tip_of(name: str, loose: bytes | None, packed: Mapping[str, str]) -> str:
-    """Return the object id of a ref, given its file if it has one. Returns "" if it is missing or symbolic."""
-    text = packed.get(name, "") if loose is None else loose.decode(errors="replace").strip()
-    return text if _OBJECT_ID.fullmatch(text) else ""
-
-
-def logged_tips(log: bytes) -> list[str]:
-    """Return the object ids that a ref has had according to its reflog, the current one last."""
-    return [tip for line in log.decode(errors="replace").split("\n") for tip in line.split(" ")[:2] if tip]
+def work_tree_of(name: str) -> str:
+    """Return "worktrees/ID/" for a file of a linked work tree, and else ""."""
+    found = re.match(_WORK_TREE, name)
+    return found[0] if found else ""

@@ -1,71 +1,197 @@
-"""Decide whether a commit would lose its branch when the state of a git directory is replaced or merged."""
+"""Decide whose state of a git directory counts, and what survives of the other side's.
+
+1. The state comes whole from one side, the *winner*. That is the source of a one-way transfer, and in a two-way sync
+   the side that did the work (`work_of`).
+2. No commit of the loser's own work becomes unreachable (`survivors`). A ref keeps its name if that is free, and else
+   gets a conflict name. If dfs cannot read the refs, the losing repository is copied whole.
+3. An upload leaves what another directory has stored, unless that is `falsifying`.
+"""
 
 from __future__ import annotations
 
-import asyncio
-from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.filename_key_mapping import CONFLICT_MARK
-from dfs_core.client.units.git.names import HEAD, PACKED_REFS, logged_tips, packed_refs, read_file, tip_of
+from blake3 import blake3
+
+from dfs_core.client.conflict_names import conflict_name
+from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above
+from dfs_core.client.local_writer import numbered
+from dfs_core.client.units.git.names import (
+    HEAD,
+    Role,
+    is_fetched,
+    is_index,
+    is_operation,
+    is_table_list,
+    role_of,
+    work_tree_of,
+)
+from dfs_core.client.units.git.state import Base, State, logged_tips
+
+WHOLE_COPY = f"repository{CONFLICT_MARK}"  # how the name of a copied repository begins
+_STASH = "refs/stash"
 
 
-class RepositoryRefs(ABC):
-    """The refs of a git directory on the disk and in the cluster. Files are addressed by their names within it."""
+class Work(NamedTuple):
+    """What one side has done, the weightiest first. `git status`, `fetch` and `gc` change only the count of files."""
 
-    @abstractmethod
-    def path(self, name: str) -> str: ...
+    moved_head: bool
+    began_operation: bool
+    staged: bool
+    moved_ref: bool
+    files: int
 
-    @abstractmethod
-    async def stored_content(self, name: str) -> bytes | None: ...
 
-    @abstractmethod
-    async def was_stored_at(self, name: str, tip: str) -> bool:
-        """Return whether the cluster has had the ref `name` at `tip`."""
+async def work_of(side: State, other: State, base: Base, changed: Collection[str], *, is_restaged: bool) -> Work:
+    """Weigh the work of `side`, which has written the files `changed`. `is_restaged`: an index has a new size."""
+    differing = {name for name, _ in side.refs.items() ^ other.refs.items() if not is_fetched(name)}
+    moved = {name for name in differing if await _has_moved(side, other, base, name)}
+    # `git status` writes the index too, but keeps its size and adds no objects.
+    wrote_objects = "FETCH_HEAD" not in changed and any(role_of(name) is Role.OBJECT for name in changed)
+    return Work(
+        moved_head=HEAD in moved or side.branch in moved or any(map(is_table_list, changed)),
+        began_operation=any(map(is_operation, changed)),
+        staged=is_restaged or (wrote_objects and any(map(is_index, changed))),
+        moved_ref=bool(moved),
+        files=len(changed),
+    )
 
-    async def content(self, name: str, *, is_local: bool) -> bytes | None:
-        """Return the content of a file on one side, or None if that side lacks it."""
-        if not is_local:
-            return await self.stored_content(name)
-        path = self.path(name)
-        return await asyncio.to_thread(
-            lambda: read_file(path) if disk.lexists(path) and not disk.is_dir(path) else None
-        )
 
-    async def packed(self, *, is_local: bool) -> dict[str, str]:
-        return packed_refs(await self.content(PACKED_REFS, is_local=is_local) or b"")
+async def _has_moved(side: State, other: State, base: Base, name: str) -> bool:
+    if await base.has_ref(side, name):
+        return False
+    if await base.has_ref(other, name):
+        return True
+    # Both differ from the base, as in a first sync. `side` is merely behind if `other` has been where it is.
+    tip = side.tip(side.branch if name == HEAD else name)
+    return bool(tip) and not await other.has_been_at(name, tip)
 
-    async def logged(self, name: str, *, is_local: bool) -> set[str]:
-        """Return the commits at which one side has had HEAD or the ref `name`, as far as its reflogs show."""
-        logs = [await self.content(f"logs/{one}", is_local=is_local) for one in (HEAD, name)]
-        return {tip for log in logs for tip in logged_tips(log or b"")}
 
-    async def needs_copy(self, name: str, tip: str, new_tip: str, *, is_local: bool) -> bool:
-        """Return whether the commit `tip` of one side needs another branch if the ref `name` gets `new_tip`."""
-        if tip in ("", new_tip) or name.startswith("refs/remotes/"):
+def falsifying(names: set[str], local: State) -> set[str]:
+    """Return the files that would change the meaning of the state `local`, or that are in the way of its files."""
+    taken = {*local.refs, *local.names}
+    folders = {above for name in taken for above in folders_above(name)}
+    in_the_way = {name for name in names if name in folders or not taken.isdisjoint((name, *folders_above(name)))}
+    return in_the_way | set(filter(is_operation, names)) | {"shallow"}
+
+
+class SavedRef(NamedTuple):
+    """A loose ref to write for the commit `tip`, at which the loser has the ref `original`."""
+
+    name: str
+    tip: str
+    original: str
+
+
+@dataclass
+class Survivors:
+    """What remains of the losing state. While anything does, it may need any of the loser's objects."""
+
+    files: set[str] = field(default_factory=set)  # they stay as they are
+    refs: list[SavedRef] = field(default_factory=list)
+    whole_copy: str = ""  # the directory, within the git directory, to which the repository is copied
+
+    def has(self, name: str) -> bool:
+        """Return whether the loser decides about this file. A linked work tree survives as a whole."""
+        return name in self.files or work_tree_of(name) + HEAD in self.files
+
+    def __bool__(self) -> bool:
+        return bool(self.files or self.refs or self.whole_copy)
+
+
+async def survivors(loser: State, winner: State, base: Base, *, is_two_way: bool = False) -> Survivors:
+    """Return what must remain of `loser` when it gets the state of `winner`."""
+    return await _Replacement(loser, winner, base, is_two_way).survivors()
+
+
+@dataclass
+class _Replacement:
+    loser: State
+    winner: State
+    base: Base
+    is_two_way: bool
+
+    async def survivors(self) -> Survivors:
+        loser = self.loser
+        kept = Survivors(await self._own_work_trees(), whole_copy=await self._whole_copy())
+        reachable = set(map(self.winner.tip, self.winner.refs))
+        endangered = []
+        for name, _ in sorted(loser.refs.items() - self.winner.refs.items()):
+            tip = loser.tip(name)
+            if not tip or is_fetched(name) or name in kept.files:
+                continue
+            if await self.base.has_ref(loser, name):
+                if await self._is_forgotten(name):
+                    endangered.append((name, tip))
+            elif await self._keeps_name(name):
+                kept.files |= {name, f"logs/{name}"}.intersection(loser.names)
+                reachable.add(tip)
+                if name not in loser.names:
+                    kept.refs.append(SavedRef(name, tip, name))
+            else:
+                endangered.append((name, tip))
+                if name == _STASH:  # the older stashes are only in its log
+                    endangered += [(name, one) for one in logged_tips(await loser.content(f"logs/{name}"))]
+        for name, tip in endangered:
+            if tip not in reachable and not await self.winner.has_been_at(name, tip):
+                reachable.add(tip)
+                kept.refs.append(SavedRef(self._conflict_name(name, kept), tip, name))
+        return kept
+
+    async def _is_forgotten(self, name: str) -> bool:
+        """Return whether a local branch was checked out here, and the winner's reflog knows nothing of that.
+
+        The winner is then a new clone or a restored backup. Unlike the cluster, the disk has no history.
+        """
+        if not self.loser.is_local or not name.startswith("refs/heads/") or f"logs/{HEAD}" not in self.winner.names:
             return False
-        # The cluster also loses a branch through the upload of a directory that never had it. Only reflogs tell that
-        # from a deletion.
-        if await self.was_stored_at(name, tip) and not (is_local and await self._was_worked_on(name, tip)):
+        return await self.loser.has_been_at(HEAD, self.loser.tip(name))
+
+    async def _keeps_name(self, name: str) -> bool:
+        """Return whether a ref that the loser has moved fits into the winner's state."""
+        winner = self.winner
+        if not name.startswith("refs/"):
             return False
-        is_known = tip in await self.logged(name, is_local=not is_local)
-        return not is_known and not await asyncio.to_thread(self._has_conflict_copy, name, tip)
-
-    async def _was_worked_on(self, name: str, tip: str) -> bool:
-        """Return whether the local reflogs show more of a branch at `tip` than that it was created from another ref."""
-        if name != HEAD and not name.startswith("refs/heads/"):
+        if name not in winner.refs:
+            return not any(one.startswith(f"{name}/") or name.startswith(f"{one}/") for one in winner.refs)
+        if not self.is_two_way or name == winner.branch or name not in self.loser.names:
             return False
-        own = await self.content(f"logs/{name}", is_local=True) or b""
-        moves = b"\n".join(line for line in own.split(b"\n") if b"\tbranch: Created from " not in line)
-        return tip in logged_tips(moves) or tip in await self.logged(HEAD, is_local=True)
+        if name in winner.packed and f"logs/{name}" not in self.loser.names:
+            return False  # `leftovers` could take it for outdated
+        return await self.base.has_ref(winner, name)
 
-    def _has_conflict_copy(self, name: str, tip: str) -> bool:
-        folder = self.path(name).rpartition("/")[0]
-        names: Iterable[str] = disk.listdir(folder) if disk.is_dir(folder) else ()
-        return any(CONFLICT_MARK in one and tip_of("", read_file(f"{folder}/{one}"), {}) == tip for one in names)
+    def _conflict_name(self, name: str, kept: Survivors) -> str:
+        if not name.startswith("refs/"):
+            name = "refs/heads/detached"
+        # The directory of the copy must not have the name of a ref.
+        path = Path(next((above for above in folders_above(name) if above in self.winner.refs), name))
+        taken = {*self.loser.refs, *self.winner.refs, *(ref.name for ref in kept.refs)}
+        names = map(str, numbered(path.with_name(conflict_name(path.name))))
+        return next(one for one in names if one not in taken)
 
+    async def _own_work_trees(self) -> set[str]:
+        """Return the files of the linked work trees that only the loser has added or used."""
 
-def ref_file(tip: str) -> bytes:
-    """Return the content of a loose ref."""
-    return f"{tip}\n".encode()
+        async def has_used(side: State, tree: str) -> bool:
+            return not all([await self.base.has_file(side, tree + name) for name in (HEAD, f"logs/{HEAD}")])
+
+        trees = set()
+        for tree in set(map(work_tree_of, self.loser.names)) - {""}:
+            is_free = tree + HEAD not in self.winner.names
+            if self.is_two_way and not is_free:
+                is_free = not await has_used(self.winner, tree)
+            if is_free and await has_used(self.loser, tree):
+                trees.add(tree)
+        return {name for name in self.loser.names if work_tree_of(name) in trees}
+
+    async def _whole_copy(self) -> str:
+        """Return the name for a copy if the loser has changed refs that dfs cannot read. A retry gets the same name."""
+        changed = b""
+        for name in sorted(filter(is_table_list, self.loser.names)):
+            content = await self.loser.content(name)
+            if content != await self.winner.content(name) and not await self.base.has_file(self.loser, name):
+                changed += content
+        return WHOLE_COPY + blake3(changed).hexdigest(4) if changed else ""

@@ -1,0 +1,81 @@
+"""Plan what `store -r` does to a stored git directory besides uploading files."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+
+from dfs_core.client import confined_disk as disk
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.units.git.leftovers import leftover_names
+from dfs_core.client.units.git.names import Role, holds_refs, is_git_directory, path_of, role_of
+from dfs_core.client.units.git.rescue import rescue_notes
+from dfs_core.client.units.git.rules import Survivors, falsifying, survivors
+from dfs_core.client.units.git.state import Base, Read, State, own_files
+from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.util.format import counted
+
+
+@dataclass
+class UploadPlan:
+    """What to write before the state of the git directory `key` is uploaded, and what to remove afterwards."""
+
+    key: str
+    kept: Survivors = field(default_factory=Survivors)
+    state: list[KeyEntry] = field(default_factory=list)
+    objects: list[KeyEntry] = field(default_factory=list)
+    foreign_refs: list[str] = field(default_factory=list)  # those of another directory, which stay
+
+    def notes(self, *, is_dry_run: bool) -> Iterator[str]:
+        yield from rescue_notes(self.key, self.kept)
+        if self.foreign_refs:
+            yield f"{self.key}: keeps what another directory has stored: {', '.join(self.foreign_refs)}"
+        removed = [entry.key[len(self.key) + 1 :] for entry in self.state if not is_folder_key(entry.key)]
+        if count := sum(not is_folder_key(entry.key) for entry in self.objects):
+            removed.append(counted(count, "object file"))
+        if removed:
+            verb = "would remove" if is_dry_run else "removed"
+            yield f"{self.key}: {verb} what the repository no longer has: {', '.join(removed)}"
+
+
+async def plan_upload(
+    path: str, base: Base, stored: Mapping[str, KeyEntry], read: Read, *, is_repacked: bool
+) -> UploadPlan:
+    """Plan the upload of the git directory `path` over git's `stored` files. `is_repacked` says that a pack is new."""
+    plan = UploadPlan(base.key)
+    files = {found.key: found for found in await asyncio.to_thread(list, own_files(path))}
+    # Without a new pack, a missing object was lost, and the stored one may be the last copy.
+    examined = [name for name in stored if is_repacked or role_of(name) is not Role.OBJECT]
+    gone = await asyncio.to_thread(_missing, path, [name for name in examined if name not in files])
+    foreign = {name for name in examined if not await base.has_version(name, stored[name])}
+    foreign = {name for name in foreign if not is_folder_key(name) and role_of(name) is not Role.TRANSIENT}
+    if any(role_of(name) is Role.STATE for name in foreign):
+        leftovers = await leftover_names(stored, read)
+        local = await State.on_disk(files)
+        valid = {name: entry for name, entry in stored.items() if name not in leftovers}
+        plan.kept = await survivors(await State.in_cluster(valid, read, local), local, base)
+        foreign -= leftovers | falsifying(foreign, local)
+    staying = foreign | plan.kept.files
+    plan.foreign_refs = [name for name in gone if name in staying and holds_refs(name)]
+    plan.foreign_refs += [ref.name for ref in plan.kept.refs if ref.name == ref.original]
+    for name in gone:
+        if name in staying or name in plan.foreign_refs:
+            continue
+        if role_of(name) is not Role.OBJECT:
+            plan.state.append(stored[name])
+        elif not plan.kept and not plan.foreign_refs:
+            plan.objects.append(stored[name])
+    return plan
+
+
+def _missing(repository: str, names: list[str]) -> list[str]:
+    """Return the locks among `names`, and those that the git directory lacks. Does blocking I/O."""
+
+    def is_missing(name: str) -> bool:
+        path = path_of(repository, name)
+        has_other_type = disk.lexists(path) and disk.is_dir(path) != is_folder_key(name)
+        return role_of(name) is Role.TRANSIENT or has_other_type or disk.is_absent(path)
+
+    missing = list(filter(is_missing, names))
+    return missing if is_git_directory(repository) else []
