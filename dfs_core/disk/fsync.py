@@ -145,6 +145,7 @@ def fsync_tree(directory: Path | str) -> None:
 
 
 def _paths_in(directory: Path | str) -> Iterator[str]:
+    """Yield the directories and regular files of a tree. A damaged inode must not stop the flush of the others."""
     for path, _, names in os.walk(directory):
-        yield from (f"{path}/{name}" for name in names)
+        yield from filter(os.path.isfile, (f"{path}/{name}" for name in names))
         yield path

@@ -31,8 +31,11 @@ class _Entries:
         self._entries.close()
 
     def __iter__(self) -> Iterator[Any]:
-        for entry in self._entries:
-            yield _Entry(entry, self._number) if entry.path in self._damaged else entry
+        return self
+
+    def __next__(self) -> Any:
+        entry = next(self._entries)
+        return _Entry(entry, self._number) if entry.path in self._damaged else entry
 
 
 class _Entry:

@@ -48,7 +48,7 @@ PROGRAMS = {  # what a test may need: how to get it
     "msmtp": "apt install msmtp",
     "setpriv": "apt install util-linux",
     "mount": "permission to mount file systems",
-    "linux": "they use inotify, /proc or systemd",
+    "linux": "they use inotify, /proc, systemd or GNU programs",
 }
 _COMMON_WORDS = {"history", "root"}  # a fixture or parameter with such a name means something else
 MISSING = "missing: "

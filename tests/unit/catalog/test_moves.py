@@ -176,7 +176,7 @@ def test_thinning_keeps_the_first_version_under_a_new_name(files):
     moved = files.move("a", "b")
     for _ in range(150):
         files.store("b")
-    files.expire(1)
+    files.expire(120 * MINUTE)
     assert moved in files.history("b") and len(files.history("b")) < 110
 
 

@@ -124,7 +124,7 @@ def test_the_reserve_is_written_where_allocating_takes_no_space(tmp_path, monkey
     if allocate is None:  # macOS
         monkeypatch.delattr(os, "posix_fallocate", raising=False)
     else:
-        monkeypatch.setattr(os, "posix_fallocate", allocate)
+        monkeypatch.setattr(os, "posix_fallocate", allocate, raising=False)
     assert DiskReserve(tmp_path, SIZE).adjust()
     made = tmp_path / RESERVE_NAME
     assert made.stat().st_size == SIZE
@@ -149,7 +149,7 @@ def test_under_a_quota_the_reserve_is_released_when_a_write_is_refused(tmp_path,
 
     while kept.release():
         pass
-    monkeypatch.setattr(disk_module.os, "posix_fallocate", exceeded)
+    monkeypatch.setattr(disk_module.os, "posix_fallocate", exceeded, raising=False)
     for _ in range(2 * looks):
         assert not kept.adjust()
         assert not (tmp_path / RESERVE_NAME).exists(), "a part of it would take the room that it stands for"

@@ -124,6 +124,6 @@ def test_a_pointer_file_without_a_socket_is_an_error(tmp_path, content):
 
 def test_finding_the_socket_imports_few_modules():
     program = "import sys, dfs_core.transport.control_socket; print(*sys.modules)"
-    ran = subprocess.run([sys.executable, "-c", program], check=True, capture_output=True, text=True, timeout=60)
+    ran = subprocess.run([sys.executable, "-I", "-c", program], check=True, capture_output=True, text=True, timeout=60)
     loaded = set(ran.stdout.split())
     assert not loaded & {"asyncio", "ssl", "socket", "sqlite3", "cryptography", "dfs_core.store"}
