@@ -190,9 +190,11 @@ class UnitUploads:
         with contextlib.suppress(OSError):
             if await asyncio.to_thread(has_moved_ref):  # the walk may have missed its objects
                 self.changed.append(repository.path)
-        await self._remove(plan.state)
-        await self._remove(plan.objects)
-        if removed := {entry.key for entry in (*plan.state, *plan.objects)}.difference(self._failed):
+        for entries in (plan.state, plan.objects):
+            await self._remove(entries)
+            failed = set(self._failed)
+            entries[:] = [entry for entry in entries if entry.key not in failed]
+        if removed := [entry.key for entry in (*plan.state, *plan.objects)]:
             await self._in_sync_base(repository, lambda sync_base: sync_base.write({}, removed))
         self._report(repository, plan, is_dry_run=False)
 

@@ -33,9 +33,9 @@ STATES = {
     "stashes on both": ("commit a; stage a; git stash -q", "stage b; git stash -q; stage c; git stash -q", 2),
     "commits on both": ("commit a", "commit b", 1),
     "packed commits on both": ("commit a; git gc -q", "commit b; git gc -q", 1),
-    "a detached commit": ("commit a", "git switch -q --detach; commit b", 1),
+    "detached commits on both": ("git switch -q --detach; commit a", "git switch -q --detach; commit b", 1),
 }
-_EVEN = ("commits on both", "packed commits on both", "a detached commit")  # in a two-way sync, either may win
+_EVEN = ("commits on both", "packed commits on both", "detached commits on both")  # the first to sync wins
 # The commands, each after the directory that runs it. The last directory has the result.
 WAYS = {
     "sync": ("a: sync both --delete", "b: sync both --delete", "a: sync both --delete"),
@@ -95,17 +95,14 @@ async def test_the_state_comes_whole_from_one_side_and_no_commit_is_lost(run, st
     shell(a, winner_does)
     shell(b, loser_does)
     wanted = commits(a) | (commits(b) - before)
-    winners = [checkout(a)]
-    if state in _EVEN and "both" in WAYS[way][0]:
-        winners.append(checkout(b))
+    winner = checkout(b if state in _EVEN and way == "sync, the loser first" else a)
 
     result = await run(*WAYS[way])
 
     refs = shell(result, "git fsck --no-dangling; git for-each-ref")
-    assert checkout(result) in winners
+    assert checkout(result) == winner
     assert commits(result) == wanted
-    if checkout(result) == winners[0]:
-        assert refs.count(".conflict-") == conflicts
+    assert refs.count(".conflict-") == conflicts
     if not conflicts:
         assert list(result.rglob("*.conflict-*")) == []
 

@@ -38,24 +38,25 @@ _STASH = "refs/stash"
 class Work(NamedTuple):
     """What one side has done, the weightiest first. `git status`, `fetch` and `gc` change only the count of files."""
 
-    moved_head: bool
-    began_operation: bool
-    staged: bool
-    moved_ref: bool
-    files: int
+    moved_head: bool = False
+    began_operation: bool = False
+    staged: bool = False
+    moved_ref: bool = False
+    files: int = 0
 
 
 async def work_of(side: State, other: State, base: Base, changed: Collection[str], *, is_restaged: bool) -> Work:
     """Weigh the work of `side`, which has written the files `changed`. `is_restaged`: an index has a new size."""
     differing = {name for name, _ in side.refs.items() ^ other.refs.items() if not is_fetched(name)}
     moved = {name for name in differing if await _has_moved(side, other, base, name)}
+    if HEAD in moved or side.branch in moved:
+        return Work(moved_head=True)  # if both have, they are even, and the stored state wins like any stored file
     # `git status` writes the index too, but keeps its size and adds no objects.
     wrote_objects = "FETCH_HEAD" not in changed and any(role_of(name) is Role.OBJECT for name in changed)
     return Work(
-        moved_head=HEAD in moved or side.branch in moved or any(map(is_table_list, changed)),
         began_operation=any(map(is_operation, changed)),
         staged=is_restaged or (wrote_objects and any(map(is_index, changed))),
-        moved_ref=bool(moved),
+        moved_ref=bool(moved) or any(map(is_table_list, changed)),
         files=len(changed),
     )
 
