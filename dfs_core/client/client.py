@@ -48,12 +48,12 @@ from dfs_core.client.connection import (
     uses_deltas,
     with_reconnect,
 )
-from dfs_core.client.database_sources import open_whole
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.client.job_reporter import JobReporter
 from dfs_core.client.read_confirmation import Dials, OtherNodes, is_confirmed, unconfirmed_error
 from dfs_core.client.read_scope import Demand, confirmed_if, current_demand, is_tracked, record_stale_read
+from dfs_core.client.units.sqlite.sources import open_whole
 from dfs_core.client.version_history import HistoryCalls, wall_ms
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding.admin_messages import SEARCHING, LockKeyVersion

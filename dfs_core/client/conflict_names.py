@@ -12,7 +12,7 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK
 from dfs_core.client.local_writer import numbered, rename_no_replace
 from dfs_core.client.open_files import require_no_writer
-from dfs_core.client.sqlite_files import require_replaceable
+from dfs_core.client.units.sqlite.files import require_replaceable
 from dfs_core.errors import FileUnusable
 
 _NAME_BYTES_MAX = 255

@@ -37,8 +37,8 @@ from dfs_core.client.local_writer import (
     resolve_target,
     where_supported,
 )
-from dfs_core.client.sqlite_files import has_database_size, is_database
 from dfs_core.client.symlink_following import SYMLINK_DEPTH_MAX, mark_from_cluster
+from dfs_core.client.units.sqlite.files import has_database_size, is_database
 from dfs_core.encoding.control_messages import FileFollows, FileMoved, KeyEntry, RetrieveFile
 from dfs_core.errors import (
     Cancelled,
@@ -673,7 +673,7 @@ async def _finish(
         mode = final_name.mode or entry.mode
         put: Callable[[Path], Path] = final_name.put
         if final_name.replaces is None and has_database_size(entry.size) and is_database(partial.path):
-            from dfs_core.client.sqlite_journals import database_putter  # other files need no SQLite
+            from dfs_core.client.units.sqlite.journals import database_putter  # other files need no SQLite
 
             put = database_putter(final_name)
         try:

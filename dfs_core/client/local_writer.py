@@ -33,7 +33,9 @@ from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.client.local_attributes import keep_local_attributes
 from dfs_core.client.open_files import require_no_writer
-from dfs_core.client.sqlite_files import (
+from dfs_core.client.symlink_following import open_followed, stat_followed, target_of
+from dfs_core.client.tree import Found, has_mtime
+from dfs_core.client.units.sqlite.files import (
     HEADER,
     has_database_size,
     is_database,
@@ -41,8 +43,6 @@ from dfs_core.client.sqlite_files import (
     require_replaceable,
     side_file,
 )
-from dfs_core.client.symlink_following import open_followed, stat_followed, target_of
-from dfs_core.client.tree import Found, has_mtime
 from dfs_core.disk.fsync import drop_cached, fsync_file, fsync_files, fsync_path, split_path, start_writeback
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import Cancelled, FileChanged, FileThere, FileUnusable, IntegrityError
@@ -576,7 +576,7 @@ def has_content(path: Path, entry: KeyEntry) -> bool:
     with contextlib.suppress(OSError):
         file_stat = stat_followed(path)
         if has_database_size(file_stat.st_size) and live_journals(path) and is_database(path):
-            from dfs_core.client.sqlite_snapshot import snapshot_hash  # other files need no SQLite
+            from dfs_core.client.units.sqlite.snapshot import snapshot_hash  # other files need no SQLite
 
             with contextlib.suppress(FileChanged, FileUnusable):
                 return snapshot_hash(path) == entry.hash

@@ -11,7 +11,7 @@ DECODER = "dfs_core/released_texts.py"
 # The number of expressions in each module that only look like parsers of our messages.
 EXCEPTIONS = {
     # the messages of other programs and libraries
-    "dfs_core/client/sqlite_snapshot.py": 1,
+    "dfs_core/client/units/sqlite/snapshot.py": 1,
     "dfs_core/db/connection.py": 1,
     "dfs_core/local/systemd.py": 2,
     "dfs_core/s3_import/source_description.py": 1,

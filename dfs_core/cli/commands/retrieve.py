@@ -276,7 +276,9 @@ async def _retrieve_file(
         resumed = f", {format_size(done.resumed)} of it from an earlier run" if done.resumed else ""
         replaced = ", existing file replaced" if done.replaced else ""
         out(f"retrieved {key} to {path} ({format_size(done.length)}{resumed}){replaced}")
-        from dfs_core.client.stored_database import missing_journal_warning  # `cat` starts faster without it
+        from dfs_core.client.units.sqlite.stored_journals import (
+            missing_journal_warning,  # `cat` starts faster without it
+        )
 
         if not version and (warning := await missing_journal_warning(client, done.entry, done.path)):
             say(warning)

@@ -23,10 +23,10 @@ from dfs_core.client.folders.upload_exclusions import UploadExclusions
 from dfs_core.client.local_writer import has_content
 from dfs_core.client.omissions import copied_links_notes, failures, own_data_note, special_file_notes
 from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.client.sqlite_files import database_key, has_database_size, is_database, live_journals
-from dfs_core.client.stored_database import stored_side_files
 from dfs_core.client.tree import Found, Problem, Root, Walked
 from dfs_core.client.units.git.names import is_transient
+from dfs_core.client.units.sqlite.files import database_key, has_database_size, is_database, live_journals
+from dfs_core.client.units.sqlite.stored_journals import stored_side_files
 from dfs_core.errors import IntegrityError
 
 if TYPE_CHECKING:

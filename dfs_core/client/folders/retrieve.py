@@ -75,11 +75,11 @@ from dfs_core.client.local_writer import (
 )
 from dfs_core.client.open_files import require_no_writer
 from dfs_core.client.read_scope import confirmed_if, track_reads
-from dfs_core.client.stored_database import fitting_journals
 from dfs_core.client.symlink_following import is_from_cluster
 from dfs_core.client.tree import Problem, has_files, path_below
 from dfs_core.client.units.git.download import RepositoryDownload
 from dfs_core.client.units.git.names import HEAD, is_essential
+from dfs_core.client.units.sqlite.stored_journals import fitting_journals
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, PeerError
 from dfs_core.model.ids import normal_forms, to_nfc

@@ -16,11 +16,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.database_sources import open_whole_blocking
 from dfs_core.client.excludes import Excluded, is_ignore_file
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import (
@@ -57,6 +55,8 @@ from dfs_core.client.tree import (
     needs_entry,
     walk,
 )
+from dfs_core.client.units.sqlite import files as sqlite
+from dfs_core.client.units.sqlite.sources import open_whole_blocking
 from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking, translate_read_errors
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
 from dfs_core.errors import (
@@ -438,7 +438,7 @@ def _names_with_journals(folder: str) -> set[str]:
 
 
 def _compare_database(found: Found, entry: KeyEntry | None, lost: frozenset[str]) -> UploadCandidate:
-    from dfs_core.client.sqlite_snapshot import snapshot_hash, with_journal_time  # other files need no SQLite
+    from dfs_core.client.units.sqlite.snapshot import snapshot_hash, with_journal_time  # other files need no SQLite
 
     found = with_journal_time(found)
     with contextlib.suppress(FileChanged, FileUnusable):  # the upload reports it

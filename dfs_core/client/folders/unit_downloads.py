@@ -15,19 +15,19 @@ from functools import partial
 import msgspec
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.download import Retrieved, existing_file_result
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.local_writer import Afterwards, FinalName
-from dfs_core.client.stored_database import retrieve_combined
 from dfs_core.client.units.git.names import (
     HEAD,
     Role,
     possible_git_folders,
     role_of,
 )
+from dfs_core.client.units.sqlite import files as sqlite
+from dfs_core.client.units.sqlite.stored_journals import retrieve_combined
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileThere
 
@@ -100,8 +100,8 @@ async def is_stored_database(client: Client, entry: KeyEntry) -> bool:
 
 async def retrieve_database(client: Client, main: KeyEntry, journals: dict[str, KeyEntry], place: Place) -> Retrieved:
     """Download a stored database with its `journals` into one file."""
-    from dfs_core.client.sqlite_journals import database_putter, install  # other calls need no SQLite
-    from dfs_core.client.sqlite_snapshot import hash_copy, private_path
+    from dfs_core.client.units.sqlite.journals import database_putter, install  # other calls need no SQLite
+    from dfs_core.client.units.sqlite.snapshot import hash_copy, private_path
 
     with private_path() as copy:
         await retrieve_combined(client, main, journals, copy, str(place.path))

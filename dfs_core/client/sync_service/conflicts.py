@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Literal
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.filename_key_mapping import original_name
 from dfs_core.client.local_writer import move_users_file, numbered
-from dfs_core.client.sqlite_journals import apply_journals, set_journals_aside
+from dfs_core.client.units.sqlite import files as sqlite
+from dfs_core.client.units.sqlite.journals import apply_journals, set_journals_aside
 from dfs_core.errors import FileUnusable
 
 ConflictChoice = Literal["current", "copy", "both"]

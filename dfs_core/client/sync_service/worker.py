@@ -36,12 +36,12 @@ from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.folders.watch import PendingChanges, watch_changes
 from dfs_core.client.gateway_sync_registration import FolderAnnouncement
 from dfs_core.client.read_confirmation import unconfirmed_error
-from dfs_core.client.sqlite_files import database_key
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, now_ms
 from dfs_core.client.sync_service.conflicts import is_side_file
 from dfs_core.client.sync_service.connections import Connections
 from dfs_core.client.sync_service.state import LISTED_MAX, FolderState, PendingFile, Question, RecentAction
 from dfs_core.client.tree import Problem, is_folder
+from dfs_core.client.units.sqlite.files import database_key
 from dfs_core.encoding.control_messages import WatchedFolder
 from dfs_core.errors import (
     ConfigError,

@@ -18,10 +18,10 @@ from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.sqlite_files import JOURNAL_MAGIC
 from dfs_core.client.sync_service.conflicts import resolve_conflict
 from dfs_core.client.sync_service.status_text import database_advice
 from dfs_core.client.sync_service.worker import existing_conflict_copies
+from dfs_core.client.units.sqlite.files import JOURNAL_MAGIC
 from dfs_core.errors import FileUnusable, Unconfirmed
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance_until

@@ -8,7 +8,6 @@ import stat
 import msgspec
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.folders.batch_listing_and_hashing import local_hash
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
@@ -22,9 +21,10 @@ from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.local_writer import FinalName, SupportedNames, set_metadata
 from dfs_core.client.operations.conditional_removal import Remover
-from dfs_core.client.sqlite_journals import apply_journals, install, set_journals_aside
-from dfs_core.client.sqlite_snapshot import hash_copy, private_path, snapshot_hash
-from dfs_core.client.stored_database import retrieve_combined
+from dfs_core.client.units.sqlite import files as sqlite
+from dfs_core.client.units.sqlite.journals import apply_journals, install, set_journals_aside
+from dfs_core.client.units.sqlite.snapshot import hash_copy, private_path, snapshot_hash
+from dfs_core.client.units.sqlite.stored_journals import retrieve_combined
 from dfs_core.encoding.control_messages import KeyEntry
 
 

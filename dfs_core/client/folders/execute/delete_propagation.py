@@ -27,8 +27,8 @@ from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, move_users_file, random_partial_name
 from dfs_core.client.open_files import require_no_writer
 from dfs_core.client.operations.conditional_removal import Remover
-from dfs_core.client.sqlite_files import require_replaceable
 from dfs_core.client.tree import Problem
+from dfs_core.client.units.sqlite.files import require_replaceable
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT

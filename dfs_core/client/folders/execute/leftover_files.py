@@ -28,8 +28,8 @@ from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.kept_copies import write_kept_copy
 from dfs_core.client.local_writer import move_users_file, numbered, partial_prefix, remove_unused_partial
-from dfs_core.client.sqlite_files import database_key, is_database
 from dfs_core.client.tree import is_partial
+from dfs_core.client.units.sqlite.files import database_key, is_database
 
 
 async def move_leftover_aside(run: Execution, path: Path) -> bool:

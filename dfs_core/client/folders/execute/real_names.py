@@ -18,7 +18,7 @@ from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.execute.leftover_files import move_leftover_aside
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.local_writer import SupportedNames, move_users_file, substitute_name
-from dfs_core.client.sqlite_files import require_replaceable
+from dfs_core.client.units.sqlite.files import require_replaceable
 from dfs_core.errors import FileUnusable
 
 

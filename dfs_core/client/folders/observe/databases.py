@@ -5,17 +5,17 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.folders.attribute_merge import with_usual_mode
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.journal_owners import has_foreign_journal
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.sqlite_journals import was_set_aside
-from dfs_core.client.sqlite_snapshot import with_journal_time
-from dfs_core.client.stored_database import fitting_journals
 from dfs_core.client.tree import Found
+from dfs_core.client.units.sqlite import files as sqlite
+from dfs_core.client.units.sqlite.journals import was_set_aside
+from dfs_core.client.units.sqlite.snapshot import with_journal_time
+from dfs_core.client.units.sqlite.stored_journals import fitting_journals
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
 

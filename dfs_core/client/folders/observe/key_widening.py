@@ -16,8 +16,8 @@ from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_writer import substitute_name
-from dfs_core.client.sqlite_files import JOURNALS, database_key
 from dfs_core.client.units.git.names import is_git_directory, possible_git_folders
+from dfs_core.client.units.sqlite.files import JOURNALS, database_key
 from dfs_core.model.ids import normal_forms
 
 _KEYS_MAX = 1000  # with more keys, comparing everything is faster

@@ -1,8 +1,8 @@
 """Sync an SQLite database and its -wal, -journal and -shm files as one unit, so that no committed row is lost.
 
-The content of a unit is its snapshot (`sqlite_snapshot`), and only that is uploaded, under the key of the database. One
+The content of a unit is its snapshot (`sqlite.snapshot`), and only that is uploaded, under the key of the database. One
 version therefore has the whole database, and a sync never creates a journal. Journals that an older release has stored
-(`stored_database`) are applied during the download, and merged into the stored file before the next upload.
+(`sqlite.stored_journals`) are applied during the download, and merged into the stored file before the next upload.
 
 A local database is replaced, deleted or set aside only while no program has it open. Its journals are first
 applied to it, so that the later stages of a sync handle one ordinary file. A journal that belongs to another
@@ -20,7 +20,6 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.folders.batch_listing_and_hashing import local_hash
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.content_comparison import Contents, recorded_hash
@@ -41,10 +40,11 @@ from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
 from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.omissions import Note
-from dfs_core.client.sqlite_snapshot import (
+from dfs_core.client.tree import Found, Problem, Walked
+from dfs_core.client.units.sqlite import files as sqlite
+from dfs_core.client.units.sqlite.snapshot import (
     snapshot_hash,
 )
-from dfs_core.client.tree import Found, Problem, Walked
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 

@@ -7,8 +7,8 @@ import os
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.tree import Found
+from dfs_core.client.units.sqlite import files as sqlite
 from dfs_core.client.upload import FileSource, open_file_blocking, open_found_blocking
 
 
@@ -30,7 +30,7 @@ def _with_journal(source: FileSource) -> FileSource:
     path = source.path if disk.is_confined() else Path(os.path.realpath(source.path))
     if not sqlite.needs_snapshot(path):
         return source
-    from dfs_core.client.sqlite_snapshot import open_consistent, with_journal_time  # other files need no SQLite
+    from dfs_core.client.units.sqlite.snapshot import open_consistent, with_journal_time  # other files need no SQLite
 
     source.release()
     return open_consistent(with_journal_time(Found(str(path), "", source.file_stat)), replaces=False)

@@ -22,7 +22,8 @@ from typing import cast
 from blake3 import blake3
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.sqlite_files import (
+from dfs_core.client.tree import STATE_DIR, Found, PackedStat
+from dfs_core.client.units.sqlite.files import (
     JOURNAL,
     JOURNAL_MAGIC,
     JOURNALS,
@@ -33,7 +34,6 @@ from dfs_core.client.sqlite_files import (
     needs_snapshot,
     side_file,
 )
-from dfs_core.client.tree import STATE_DIR, Found, PackedStat
 from dfs_core.client.upload import FileSource, open_file_blocking, open_found_blocking
 from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileChanged, FileUnusable

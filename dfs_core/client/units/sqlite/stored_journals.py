@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.connection import with_reconnect
+from dfs_core.client.units.sqlite import files as sqlite
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ async def retrieve_combined(
 
     Raises FileUnusable for the path `name` if the database is damaged both with and without them.
     """
-    from dfs_core.client.sqlite_snapshot import recover, require_sound  # other calls need no SQLite
+    from dfs_core.client.units.sqlite.snapshot import recover, require_sound  # other calls need no SQLite
 
     async def retrieve(used: Mapping[str, KeyEntry]) -> None:
         for suffix in sqlite.SIDE_FILES:
