@@ -88,6 +88,7 @@ async def stored_hashes(client):
     }
 
 
+@pytest.mark.smoke
 async def test_all_disks_and_files_are_intact_and_the_scrub_is_remembered(old_home, facts, client):
     disks = await client.disks()
     assert [Path(disk.path).name for disk in disks] == ["data", *DISKS]

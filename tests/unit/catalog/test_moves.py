@@ -5,7 +5,7 @@ import pytest
 from dfs_core.encoding.commands import EndVersion, Expire, LockVersion, Recount, SecretEpoch, SetCopies, SetSetting
 from dfs_core.model.file_history import deletable, names_kept_after
 from dfs_core.model.ids import FOLDER_PART, UPLOADS
-from dfs_core.model.version_retention import Policy
+from dfs_core.model.version_retention import RECENT_VERSIONS_MAX, Policy
 
 MINUTE = 60_000
 
@@ -174,10 +174,10 @@ def test_thinning_keeps_the_first_version_under_a_new_name(files):
     for key in "aa":
         files.store(key)
     moved = files.move("a", "b")
-    for _ in range(150):
+    for _ in range(RECENT_VERSIONS_MAX + 60):
         files.store("b")
-    files.expire(120 * MINUTE)
-    assert moved in files.history("b") and len(files.history("b")) < 110
+    files.expire(MINUTE // 2)
+    assert moved in files.history("b") and len(files.history("b")) < RECENT_VERSIONS_MAX + 30
 
 
 def test_a_lock_under_an_old_name_prevents_the_purge(files):

@@ -43,7 +43,7 @@ def events(folder):
     watched.close()
 
 
-def changed(events: FolderEvents, folder: Path) -> set[str]:
+def changed(events, folder):
     noticed = events.read(everywhere=False)
     assert not noticed.lost
     return {str(path.relative_to(folder)) for path in noticed.paths}
