@@ -17,7 +17,7 @@ from .conftest import Watcher, fill, on_disk, write
 from .test_folder_sync import BOTH, in_store, put
 
 PAGES = [f"page{number:02}" for number in range(12)]
-OTHERS = [f"other{number}" for number in range(14)]
+OTHERS = [f"other{number}" for number in range(7)]
 
 
 @pytest.fixture
@@ -101,6 +101,18 @@ async def test_only_the_spoiled_files_wait_for_the_answer(world, folder, sync, a
     assert await sync() == []
 
 
+async def test_a_deletion_outside_a_restored_directory_does_not_wait(world, folder, sync):
+    fill(folder, *OTHERS, "book/newer")
+    for edition in ("first", "second"):
+        edit(folder / "book", edition)
+        await sync()
+    shutil.rmtree(folder / "book")
+    edit(folder / "book", "first")
+    (folder / "other0").unlink()
+    await asks(sync, "12 files .* went back.* remove 1 missing file")
+    assert (await in_store(world)).keys() & {"other0", "book/newer"} == {"book/newer"}
+
+
 async def test_files_that_are_emptied_one_by_one_add_up(world, folder, sync):
     fill(folder, *PAGES, *OTHERS)
     await sync()
@@ -117,11 +129,11 @@ async def test_deleted_and_emptied_files_add_up(world, folder, sync):
     fill(folder, *PAGES, *OTHERS)
     await sync()
     before = await in_store(world)
-    for name in (*PAGES, *OTHERS[:5]):
+    for name in PAGES:
         (folder / name).unlink()
-    for name in OTHERS[5:11]:
+    for name in OTHERS[:6]:
         os.truncate(folder / name, 0)
-    assert (await asks(sync, "6 files .* became empty.* remove 17 missing files")).count == 23
+    assert (await asks(sync, "6 files .* became empty.* remove 12 missing files")).count == 18
     assert await in_store(world) == before
 
 
@@ -185,52 +197,38 @@ def git(folder, *words):
 def commit(folder):
     git(folder, "add", "--all")
     git(folder, "commit", "-m", "work")
-    git(folder, "gc")
 
 
 @pytest.mark.needs("git")
-@pytest.mark.parametrize("kind", ["plain", "index version 4", "sha256", "above the folder"])
-async def test_work_with_git_asks_nothing_on_any_machine(world, folder, tmp_path, sync, kind):
-    top = tmp_path / "repository"
-    path = top / "part" if kind == "above the folder" else top
-    edit(path, "first")
-    git(top, "init", "--template=", "-b", "main", *["--object-format=sha256"] * (kind == "sha256"))
-    git(top, "config", "index.version", "4" if kind == "index version 4" else "2")
-    commit(top)
-    await sync(path=path)
-    git(top, "checkout", "-b", "large")
-    edit(path, "second", [*PAGES, *map(str, range(100 if kind in ("plain", "above the folder") else 0))])
-    commit(top)
-    await sync(path=path)
-    await sync()
-    edit(path, "unfinished")
-    await sync(path=path)
-    for command in ("stash", "stash pop", "reset --hard", "checkout main"):
-        git(top, *command.split())
-        await sync(path=path)
-    await sync()
-    assert on_disk(folder) == on_disk(path)
-    assert (folder / "page00").read_text() == "first page00"
-
-
-@pytest.mark.needs("git")
-async def test_a_work_tree_is_guarded_against_other_programs(world, folder, sync):
-    edit(folder, "first")
+async def test_git_may_set_back_or_pack_most_of_a_folder(world, folder, tmp_path, sync):
+    names = [str(number) for number in range(30)]
     git(folder, "init", "--template=", "-b", "main")
-    git(folder, "add", "--all")
-    git(folder, "commit", "-m", "work")
+    for edition in ("first", "second", "third", "fourth", "fifth"):
+        edit(folder, edition, names)
+        commit(folder)
     await sync()
-    edit(folder, "second")
-    await sync()
-    edit(folder, "first", when_ns=10**18)
-    git(folder, "status")
-    await asks(sync, "12 files .* went back")
+    await sync(path=tmp_path / "other")
+    for command in ("gc", "checkout HEAD~", "checkout main"):
+        git(folder, *command.split())
+        await sync()
+    await sync(path=tmp_path / "other")
+    assert on_disk(tmp_path / "other") == on_disk(folder)
+
+
+@pytest.mark.needs("git")
+async def test_a_restored_project_waits_and_returns_with_its_repository(world, folder, tmp_path, sync):
+    names = [str(number) for number in range(30)]
+    git(folder, "init", "--template=", "-b", "main")
+    for edition in ("first", "second"):
+        edit(folder, edition, names)
+        commit(folder)
+        git(folder, "gc")
+        await sync()
+        shutil.copytree(folder, tmp_path / edition)
+    good = await in_store(world)
+    shutil.rmtree(folder)
+    shutil.copytree(tmp_path / "first", folder)
+    await asks(sync, "went back")
+    assert await in_store(world) == good
     await sync(undo=True)
-    write(log := folder / ".git/logs/refs/remotes/origin/HEAD", "an entry that expires")
-    await sync()
-    os.truncate(log, 0)
-    await sync()
-    damaged = next(path for path in (folder / ".git/objects").glob("??/*"))
-    damaged.chmod(0o644)
-    os.truncate(damaged, 0)
-    await asks(sync, r"1 file \(.git/objects/.*\) became empty")
+    assert on_disk(folder) == good

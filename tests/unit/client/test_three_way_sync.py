@@ -5,7 +5,6 @@ import errno
 import os
 import shutil
 import sqlite3
-import subprocess
 from unittest.mock import patch
 
 import pytest
@@ -32,7 +31,6 @@ from dfs_core.errors import OutcomeUnknown, Unconfirmed
 from dfs_core.limits import CLIENT_BLOCK_BYTES
 from dfs_core.model.object_acl import ACL
 from dfs_core.replication.log.number_skip import NumberSkip
-from tests.support.programs import found
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance_until
 
@@ -343,29 +341,6 @@ async def test_the_sync_service_brings_back_the_newer_files_of_a_restored_folder
         machine.wish("keep")
         await advance_until(machine.state, lambda state: state.state == "same")
     assert on_disk(folder) == dict.fromkeys("abc", b"newer")
-
-
-@pytest.mark.needs("git")
-async def test_a_restored_git_branch_waits_for_an_answer_but_git_commands_do_not(world, folder, other):
-    def git(*words):
-        command = [found("git"), "-c", "user.name=a", "-c", "user.email=a@example.org", *words]
-        subprocess.run(command, cwd=folder, env={"PATH": os.environ["PATH"]}, check=True, capture_output=True)
-
-    fill(folder, *"abcdefghijkl")
-    git("init", "--template=", "-b", "main")
-    git("commit", "--allow-empty", "-m", "first")
-    await both(world, folder)
-    shutil.copytree(folder, other, dirs_exist_ok=True)
-    git("commit", "--allow-empty", "-m", "second")
-    await both(world, folder)
-    shutil.rmtree(folder / ".git")
-    shutil.copytree(other / ".git", folder / ".git")
-    with pytest.raises(Unconfirmed, match="went back"):
-        await both(world, folder)
-    await synchronise(world, folder, BOTH, brings_back=True)
-    git("reset", "--hard", "HEAD~")
-    git("repack", "-ad")
-    assert "store .git/refs/heads/main" in await both(world, folder)
 
 
 @pytest.mark.parametrize("start", ["missing", "created by folder add", "has files"])

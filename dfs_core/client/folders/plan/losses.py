@@ -41,10 +41,6 @@ class Loss(IntEnum):
     def is_deletion(self) -> bool:
         return self >= Loss.BEHIND_SYMLINK
 
-    @classmethod
-    def of_deletion(cls, step: Step) -> Loss:
-        return cls.MISSING_HERE if step.intended is SyncAction.REMOVE else cls.MISSING_THERE
-
 
 def net_deletions(steps: Sequence[Step]) -> list[Step]:
     """Return the REMOVE and DELETE steps that make a file disappear without a replacement.
@@ -93,7 +89,7 @@ def replaces_synced_version(step: Step) -> bool:
     return base.version > 0 and base.has_content_of(entry)
 
 
-def is_emptied(step: Step) -> bool:
+def _is_emptied(step: Step) -> bool:
     has_journal = step.database is not None and bool(step.database.journals)
     return not step.size and step.pair.entry is not None and step.pair.entry.size > 0 and not has_journal
 
@@ -112,7 +108,7 @@ class SpoiledFiles:
         for step in uploads:
             (key, local, entry), base = step.pair, step.base
             assert local is not None and entry is not None and base is not None
-            if is_emptied(step):
+            if _is_emptied(step):
                 found[key] = Loss.EMPTIED
             elif is_symlink(step) and not stat.S_ISLNK(entry.mode):
                 found[key] = Loss.LINKED

@@ -10,7 +10,7 @@ from dataclasses import replace
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.database_units import hold_unusable_databases
-from dfs_core.client.folders.plan.guard import Guard, Verdict, hold_formerly_excluded
+from dfs_core.client.folders.plan.guard import Verdict, hold_formerly_excluded, judge
 from dfs_core.client.folders.plan.ignore_file_changes import hold_exposed, protect_rules
 from dfs_core.client.folders.plan.leftover_folders import hold_leftover_folders
 from dfs_core.client.folders.plan.losses import SpoiledFiles
@@ -53,7 +53,7 @@ class Planner:
             return Plan(steps, Judgement(question), plan.problems, plan.notices, lacks_own_disk=True)
         hold_formerly_excluded(seen, plan)
         finished = await _finish(seen, plan, plan.steps, (), unsettled)
-        verdict = Verdict() if seen.summary.stale else await Guard(seen, finished.steps, self._spoiled_files).judge()
+        verdict = Verdict() if seen.summary.stale else await judge(seen, finished.steps, self._spoiled_files)
         if verdict:
             finished = await _finish(seen, plan, verdict.applied_to(plan.steps), verdict.restored_rules, unsettled)
         finished.judgement = verdict.judgement
