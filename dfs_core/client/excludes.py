@@ -12,7 +12,7 @@ excludes any other ignore file, because the machines that lack it would upload t
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from dfs_core.client import confined_disk as disk
@@ -79,12 +79,10 @@ class _Patterns(NamedTuple):
                 return pattern.excludes
         return None
 
-    def lines_in(self, folder: str, *, by_name: bool = True) -> list[str]:
-        """Return the lines that have the same effect in an ignore file in `folder`, with or without those for names."""
+    def names_to(self, folder: str) -> list[str]:
+        """Return the path components that lead from the directory of these patterns to `folder`."""
         below = to_nfc(folder[len(self.folder) :].strip("/"))
-        names = below.split("/") if below else []
-        patterns = (one for one in reversed(self.patterns) if by_name or not one.name_only)
-        return [line for pattern in patterns for line in pattern.lines_below(names)]
+        return below.split("/") if below else []
 
 
 class _IgnoreFiles(NamedTuple):
@@ -162,11 +160,32 @@ class Rules(NamedTuple):
         at = sum(all(one.folder != folder for one in above.files.values()) for above in self.patterns)
         return self._replace(patterns=(*self.patterns[:at], level, *self.patterns[at:]))
 
+    def _seen_from(self, folder: str) -> Iterator[tuple[Pattern, list[str]]]:
+        """Yield all patterns, the strongest last, each with the path from its own directory to `folder`."""
+        for source in (*(one for level in self.patterns for one in level.files.values()), *self.own):
+            names = source.names_to(folder)
+            for pattern in reversed(source.patterns):
+                yield pattern, names
+
     def lines_in(self, folder: str) -> list[str]:
         """Return the lines of an ignore file in `folder` that has the effect of these rules there."""
-        sources = (*(one for level in self.patterns for one in level.files.values()), *self.own)
-        lines = [line for source in sources for line in source.lines_in(folder)]
-        return [*dict.fromkeys(reversed(lines))][::-1]
+        return [line for pattern, names in self._seen_from(folder) for line in pattern.lines_below(names)]
+
+    def lines_naming(self, folder: str) -> list[str]:
+        """Return those of `lines_in` whose pattern names `folder`, and the exceptions that begin with "!"."""
+        return [
+            line
+            for pattern, names in self._seen_from(folder)
+            if not pattern.excludes or _leads_through(pattern, names)
+            for line in pattern.lines_below(names)
+        ]
+
+    def exclude_by_name(self, folder: str) -> bool:
+        """Return whether the directory `folder` is excluded by a pattern that names it, unlike "*.part" or "tmp/*"."""
+        return self.leave_out(folder, is_folder=True) and any(
+            pattern.excludes and pattern.matches("/".join(names), is_folder=True) and pattern.names(names)
+            for pattern, names in self._seen_from(folder)
+        )
 
     def has_lines(self, folder: str, lines: Iterable[str]) -> bool:
         """Return whether these rules have each line that excludes something, among those for an ignore file there."""
@@ -174,20 +193,9 @@ class Rules(NamedTuple):
 
     def depend_on_path(self, folder: str) -> bool:
         """Return whether `folder`, whose rules these are, could lose patterns by a move, or has kept them after one."""
-        for level in self.patterns:
-            for path, one in level.files.items():
-                if one.folder == folder:
-                    if MOVED_PREFIX in path:
-                        return True
-                elif one.folder != self.top or self._reach(one, folder):
-                    return True
-        return any(self._reach(one, folder) for one in self.own)
-
-    def _reach(self, patterns: _Patterns, folder: str) -> bool:
-        lines = patterns.lines_in(folder, by_name=False)
-        return bool(lines) and not set(lines) <= {
-            line for line in patterns.lines_in(self.top, by_name=False) if line.lstrip("!").startswith("/**/")
-        }
+        if any(path.startswith(f"{folder}/{MOVED_PREFIX}") for level in self.patterns for path in level.files):
+            return True
+        return any(pattern.excludes and _leads_through(pattern, names) for pattern, names in self._seen_from(folder))
 
     def without(self, ignore_file: str) -> Rules:
         """Return the rules that would be in effect if the ignore file at this path did not exist."""
@@ -227,6 +235,11 @@ class Rules(NamedTuple):
             if decided is not None:
                 return decided
         return False
+
+
+def _leads_through(pattern: Pattern, names: Sequence[str]) -> bool:
+    """Return whether the pattern is a path that names the directory with these path components."""
+    return bool(names) and not pattern.name_only and pattern.names(names)
 
 
 def _parsed(lines: Iterable[str]) -> Sequence[Pattern]:

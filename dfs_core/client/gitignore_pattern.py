@@ -67,12 +67,17 @@ class Pattern(NamedTuple):
         """Return the lines that have this pattern's effect in the subdirectory with these path components."""
         rests = [self.text]
         if not self.name_only:
-            parts, states = _components(self.text), {0}  # the numbers of components that can have matched
-            for name in names:
-                if not (states := {after for at in states for after in _advanced(parts, at, name)}):
-                    return []
+            parts = _components(self.text)
+            states = _positions(parts, names)
             rests = ["/" + "/".join(text for text, _ in parts[at:]) for at in sorted(states) if at < len(parts)]
         return [f"{'!' * (not self.excludes)}{rest}{'/' * self.folders_only}" for rest in rests]
+
+    def names(self, path: Sequence[str]) -> bool:
+        """Return whether the pattern matches the last directory of `path` by a component without a "*"."""
+        parts = _components(self.text)
+        positions = {0} if self.name_only else _positions(parts, path[:-1])
+        reached = (after - 1 for at in positions for after in _advanced(parts, at, path[-1]) if after > at)
+        return any("*" not in parts[at][0] for at in reached)
 
 
 _Components = tuple[tuple[str, re.Pattern[str]], ...]
@@ -82,6 +87,16 @@ _Components = tuple[tuple[str, re.Pattern[str]], ...]
 def _components(text: str) -> _Components:
     parts = text.removeprefix("/").split("/")
     return tuple((part, re.compile(translate_wildcards(part, paths=False) or "(?!)", re.DOTALL)) for part in parts)
+
+
+def _positions(parts: _Components, names: Sequence[str]) -> set[int]:
+    """Return the numbers of components that can have matched the directories `names`."""
+    positions = {0}
+    for name in names:
+        positions = {after for at in positions for after in _advanced(parts, at, name)}
+        if not positions:
+            break
+    return positions
 
 
 def _advanced(parts: _Components, at: int, name: str) -> list[int]:

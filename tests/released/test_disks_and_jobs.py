@@ -160,7 +160,7 @@ def change(directory: Path, hashes: dict[str, str]) -> dict[str, str]:
 async def test_a_backup_continues_with_its_repository_and_exclusions(old_home, facts, client):
     expected = change(old_home / BACKUP, facts["hashes"])
     done = await asyncio.to_thread(Cli(old_home).run, "put", "-r", old_home / BACKUP)
-    assert b"office" in done.stderr
+    assert all(name in done.stderr for name in (b"office", b"/tax.pdf", b"/trip"))
     assert await stored_hashes(client) == expected
     assert not [key for key in expected if key.endswith((".pdf", ".jpg", "private"))]
 

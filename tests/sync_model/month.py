@@ -260,7 +260,7 @@ class Month:
         raise AssertionError("convergence: the services never report that they are in sync")
 
     def _lift_moved_exclusions(self) -> bool:
-        """Delete the rules that keep moved files excluded, as their notice offers. Return whether there were any."""
+        """Delete the rules that a renamed directory got, as their notice offers. Return whether there were any."""
         copies = [path for one in self._computers for path in one.folder.rglob(".dfsignore.kept-*")]
         copies = [path for path in copies if path.read_text().startswith(MOVED_MARK)]
         for path in copies:

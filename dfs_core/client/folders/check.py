@@ -67,10 +67,15 @@ def _is_never_stored(path: str) -> bool:
     return bool((main := database_key(path)) and is_database(main)) or is_transient(path)
 
 
-async def _storable(client: Client, root: Root, how: Walked, files: list[Found]) -> set[str]:
-    """Return the paths of those `files` that `store -r` would not keep excluded."""
-    allowed = (await UploadExclusions.load(client, root, how)).filter(files, writes=False)
-    return await asyncio.to_thread(lambda: {one.path for one in allowed if isinstance(one, Found)})
+async def _storable(exclusions: UploadExclusions, files: list[Found], watcher: CheckWatcher) -> set[str]:
+    """Return the paths of those `files` that `store -r` would not keep excluded, and report why it would."""
+    allowed = await asyncio.to_thread(list, exclusions.filter(files, writes=False))
+    for path, text in exclusions.notices.items():
+        getattr(watcher, "noted", lambda *_: None)(path, text)
+    for one in allowed:
+        if isinstance(one, Problem):
+            watcher.failed(one)
+    return {one.path for one in allowed if isinstance(one, Found)}
 
 
 async def check_folder(
@@ -121,7 +126,9 @@ async def check_folder(
                     yield pair
         merged = (await merge_remapped(one_sided, root, [problem.key for problem in scan.problems]))[0]
         added = [pair.found for pair in merged if pair.found is not None and pair.entry is None]
-        storable = await _storable(client, root, how, added) if added else set()
+        exclusions = await UploadExclusions.load(client, root, how)
+        exclusions.excluded += scan.excluded
+        storable = await _storable(exclusions, added, watcher)
         for pair in merged:
             if pair.found is None or pair.entry is not None or pair.found.path in storable:
                 yield pair

@@ -30,6 +30,8 @@ async def report_plan(seen: Observation, plan: Plan, report: PassReport) -> None
     """Report each step as if it were done. Steps that need confirmation are included, after their question."""
     if (question := plan.judgement.question) is not None:
         report.noted(question.path, str(question) if seen.options.suggests_options else question.problem)
+    for copy in plan.kept_copies:
+        report.noted(copy.path, copy.notice)
     if waiting := sum(step.is_held_for(HoldReason.IGNORE_FILE) and not step.is_folder for step in plan.steps):
         text = f"not listed: {counted(waiting, 'file')} that will be compared again when an ignore file has arrived"
         report.noted(seen.root.path, text)

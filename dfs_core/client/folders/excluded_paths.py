@@ -1,8 +1,7 @@
-"""Recognise an excluded file or directory at a new path, where no pattern excludes it any more.
+"""Recognise a directory that a pattern names after it was renamed.
 
-A pattern such as `work/private` stops matching when `work` is renamed or copied. So the sync base remembers what was
-excluded, and under the keys of their folder entries the directories that such patterns reach into.
-A file that gets a name of its own is a different matter: `film.part` becomes `film` in order to be synced.
+A pattern such as `work/private` stops matching when `work` or `private` is renamed. So the sync base remembers the
+excluded directories, and under the keys of their folder entries those that a pattern leads through.
 All functions do blocking I/O, and change nothing.
 """
 
@@ -11,14 +10,13 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import stat
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import lru_cache
+from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import islice
+from typing import Protocol
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.excludes import is_kept_copy
 from dfs_core.client.filename_key_mapping import file_name, folder_key, is_folder_key, key_part, to_nfc
 from dfs_core.client.folders.state_db import ExcludedPath
 from dfs_core.client.tree import Root, mtime_of
@@ -26,33 +24,37 @@ from dfs_core.client.tree import Root, mtime_of
 MOVED_MARK = "# This was excluded before its path or the rules changed."
 _SEARCHED_ENTRIES = 8  # of each directory, for a file by which to recognise it
 _SEARCHED_DEPTH = 4
-_COMPARED_BYTES = 64 * 1024
 
 
 def describe(root: Root, paths: Iterable[str]) -> dict[str, ExcludedPath]:
-    """Return by key the records for these excluded paths below `root`."""
-    records, inode_of = {}, lru_cache(maxsize=1)(_inode_of)
-    start = len(root.path.rstrip("/")) + 1
+    """Return by key the records for the directories among these paths below `root`."""
+    records = {}
     with disk.batch():
-        for path in (path for path in paths if not is_kept_copy(path)):
+        for path in filter(disk.is_dir, paths):
             with contextlib.suppress(OSError):
-                facts = disk.lstat(path)
-                sample = _sample_in(path, _SEARCHED_DEPTH) if stat.S_ISDIR(facts.st_mode) else ""
-                sampled = disk.lstat(path + sample) if sample else facts
-                key = "/".join((root.key, *map(key_part, path[start:].split("/"))))
-                parent = inode_of(path.rpartition("/")[0] + "/")
-                records[key] = ExcludedPath(
-                    _number(facts), parent, os.fsencode(sample), sampled.st_size, mtime_of(sampled)
-                )
+                inode = _inode_of(path)
+                parent = _inode_of(path.rpartition("/")[0] + "/")
+                sample = _sample_in(path, _SEARCHED_DEPTH)
+                facts = disk.lstat(path + sample)
+                record = ExcludedPath(inode, parent, os.fsencode(sample), facts.st_size, mtime_of(facts))
+                records[_key_of(root, path)] = record
     return records
 
 
-def _number(facts: os.stat_result) -> int:
-    return facts.st_ino % 2**63  # SQLite's integers are signed
+def _key_of(root: Root, path: str) -> str:
+    """Return the key of a path below `root`."""
+    names = path[len(root.path.rstrip("/")) + 1 :].split("/")
+    return "/".join((root.key, *map(key_part, names)))
+
+
+def path_of(root: Root, key: str) -> str:
+    """Return the path of a key below `root`, as a walk spells it."""
+    parts = key[len(root.key) + 1 :].split("/")
+    return "/".join((root.path.rstrip("/"), *map(file_name, parts)))
 
 
 def _inode_of(path: str) -> int:
-    return _number(disk.lstat(path))
+    return disk.lstat(path).st_ino % 2**63  # SQLite's integers are signed
 
 
 def _sample_in(folder: str, depth: int) -> str:
@@ -65,78 +67,64 @@ def _sample_in(folder: str, depth: int) -> str:
     return "/"
 
 
-class MovedExclusions:
-    """Recognises the files and directories below `root` that have a record under another path."""
+class _Records(Protocol):
+    """The methods of `SyncBase` that `RenamedDirectories` needs."""
 
-    def __init__(self, root: Root, records: Mapping[str, ExcludedPath], was_synced: Callable[[str], bool]) -> None:
-        """`was_synced` returns whether a key, or any key below it, has been transferred."""
-        self._root, self._records, self._was_synced = root, records, was_synced
-        self._similar: defaultdict[str | int, list[str]] = defaultdict(list)  # keys by name and by inode
-        self._similar_folders: defaultdict[str | int, list[str]] = defaultdict(list)
-        for key, record in records.items():
-            index, own = (self._similar_folders, key.rpartition("/")[0]) if is_folder_key(key) else (self._similar, key)
-            index[own.rpartition("/")[2]].append(own)
-            index[record.inode].append(own)
+    def has(self, key: str, *, or_below: bool = False) -> bool: ...
+    def excluded_paths(self, key: str) -> dict[str, ExcludedPath]: ...
+    def origins(self) -> dict[str, str]: ...
 
-    def excluded_as(self, key: str, path: str, facts: os.stat_result) -> str:
-        """Return the path under which this new file or directory was excluded, or ""."""
-        name = key.rpartition("/")[2]
-        others = [*self._similar.get(_number(facts), ()), *self._similar.get(name, ())]
-        if not others or key in others or self._was_synced(key):  # at its own path, the user has lifted the exclusion
-            return ""
-        for other in others:
-            old_name = other.rpartition("/")[2]
-            # A directory keeps its meaning under any name, unless it only loses an ending such as ".tmp".
-            keeps_meaning = old_name in name or (stat.S_ISDIR(facts.st_mode) and name not in old_name)
-            if keeps_meaning and self._is_same(self._records[other], other, key, path, facts):
-                return self._path(other)
-        return ""
 
-    def earlier_names(self, key: str, path: str, facts: os.stat_result) -> Iterator[tuple[str, str]]:
-        """Yield the keys and paths that this directory had while patterns reached into it."""
-        own = self._records.get(folder_key(key))
-        if own is not None and own.inode == _number(facts):
+class RenamedDirectories:
+    """Recognises the directories below `root` that have a record under another path. False if there are no records."""
+
+    def __init__(self, root: Root, sync_base: _Records) -> None:
+        self._root = root
+        self._was_synced = partial(sync_base.has, or_below=True)
+        self._origins = sync_base.origins()
+        # Release 0.11.0 has also recorded files, which have no sample.
+        self._records = {key: one for key, one in sync_base.excluded_paths(root.key).items() if one.sample}
+        self._by_inode: defaultdict[int, list[str]] = defaultdict(list)
+        for key, record in self._records.items():
+            self._by_inode[record.inode].append(key)
+
+    def __bool__(self) -> bool:
+        return bool(self._records or self._origins)
+
+    def earlier_keys(self, key: str, path: str) -> Iterator[str]:
+        """Yield the keys under which a pattern may name this directory."""
+        renamed = list(self._renamed_from(key, path))
+        origins = [self._origins[one] for one in (key, *renamed) if one in self._origins]
+        for old_key in (*origins, *renamed):
+            yield old_key
+            if not disk.is_dir(path_of(self._root, old_key).rpartition("/")[0] + "/"):
+                # The parent was renamed too, perhaps with the ignore file.
+                yield f"{key.rpartition('/')[0]}/{old_key.rpartition('/')[2]}"
+
+    def _renamed_from(self, key: str, path: str) -> Iterator[str]:
+        others = self._by_inode.get(_inode_of(path), [])
+        others = [other for other in others if not self._records[other].is_gone] or others
+        if key in others or folder_key(key) in others:  # an earlier run has dealt with the rename
             return
-        for other in self._similar_folders.get(_number(facts), ()):
-            if self._is_same(self._records[folder_key(other)], other, key, path, facts) or self._has_files(other, path):
-                yield other, self._path(other)
-        namesakes = self._similar_folders.get(key.rpartition("/")[2], ())
-        for other in namesakes if namesakes and not own and not self._was_synced(key) else ():
-            if self._is_same(self._records[folder_key(other)], other, key, path, facts):
-                yield other, self._path(other)
+        for other in others:
+            if is_folder_key(other):
+                old_key = other.rpartition("/")[0]
+                if self._has_sample(other, path) or self._has_files(old_key, path):
+                    yield old_key
+            elif self._has_sample(other, path) and not self._was_synced(key):
+                yield other
+
+    def _has_sample(self, other: str, path: str) -> bool:
+        """Return whether a directory has the file of the record `other`. An inode alone may have been used again."""
+        record = self._records[other]
+        if record.sample == b"/":
+            return record.mtime_ns == mtime_of(disk.lstat(path))
+        return disk.lexists(path + os.fsdecode(record.sample))
 
     def _has_files(self, old_key: str, path: str) -> bool:
-        """Return whether a directory has names that `old_key` had. An inode alone may have been used again."""
+        """Return whether a directory has names that `old_key` had."""
         keys = (f"{old_key}/{key_part(name)}" for name, _ in islice(disk.entries(path), _SEARCHED_ENTRIES))
         return any(key in self._records or self._was_synced(key) for key in keys)
-
-    def _path(self, key: str) -> str:
-        return "/".join((self._root.path.rstrip("/"), *map(file_name, key[len(self._root.key) + 1 :].split("/"))))
-
-    def _is_same(self, record: ExcludedPath, old_key: str, key: str, path: str, facts: os.stat_result) -> bool:
-        with contextlib.suppress(OSError):
-            return self._compare(record, old_key, key, path, facts)
-        return False
-
-    def _compare(self, record: ExcludedPath, old_key: str, key: str, path: str, facts: os.stat_result) -> bool:
-        old_name, name = old_key.rpartition("/")[2], key.rpartition("/")[2]
-        is_folder, sample = stat.S_ISDIR(facts.st_mode), os.fsdecode(record.sample)
-        if is_folder != bool(sample):
-            return False
-        if old_name == name and record.parent == _inode_of(path.rpartition("/")[0] + "/"):
-            return True
-        if sample == "/":
-            return record.inode == _number(facts) and (old_name in name or record.mtime_ns == mtime_of(facts))
-        sampled = disk.lstat(path + sample)
-        is_untouched = (sampled.st_size, mtime_of(sampled)) == (record.size, record.mtime_ns)
-        if is_untouched or (record.inode == _number(facts) and (is_folder or old_name == name)):
-            return True
-        return old_name == name and _beginning(path + sample) == _beginning(self._path(old_key) + sample) != b""
-
-
-def _beginning(path: str) -> bytes:
-    with disk.reader(path) as file:
-        return file.read(_COMPARED_BYTES)
 
 
 def rules_for(path: str) -> bytes:

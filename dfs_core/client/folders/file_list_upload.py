@@ -9,7 +9,7 @@ from itertools import groupby
 from pathlib import Path
 
 from dfs_core.client.client import Client
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.excludes import Excluded, is_ignore_file
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.folders.comparison_policy import STORE
 from dfs_core.client.folders.store import (
@@ -92,6 +92,8 @@ async def _held(
         wanted = [one for one in found if not is_at_or_below(one.path, reasons)]
         results = list(exclusions.filter(wanted, writes=True))
         allowed = {one.key for one in results if isinstance(one, Found)}
+        for path, text in exclusions.notices.items():
+            reasons[path.rpartition("/")[0] if is_ignore_file(path) else path] = text
         reasons |= {
             one.name: one.text.removeprefix(one.name).lstrip(": ") for one in results if isinstance(one, Problem)
         }
@@ -102,8 +104,8 @@ async def _held(
         if not is_folder_key(key):
             top = next((above for above in (path, *folders_above(path)) if above in reasons), path)
             watcher.failed(Problem(path, FileUnusable(top, reasons.get(top, "is excluded")), key))
-    for kept in exclusions.notes:
-        getattr(watcher, "noted", lambda *_: None)(kept.subject, kept.notice)
+    for path, text in exclusions.notices.items():
+        getattr(watcher, "noted", lambda *_: None)(path, text)
     return {(one.path, one.key) for one in held}
 
 

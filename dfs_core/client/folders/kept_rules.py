@@ -1,4 +1,4 @@
-"""Find the files that only a changed path, or the restore of an older ignore file, has left without an exclusion.
+"""Find the files that only a renamed directory, or the restore of an older ignore file, has left without an exclusion.
 
 Sync, `store -r`, `check` and the dashboard all ask here. Everything does blocking I/O, and changes nothing.
 """
@@ -9,14 +9,14 @@ import contextlib
 import os
 import re
 import stat
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.excludes import IGNORE_BYTES_MAX, IGNORE_NAME, MOVED_PREFIX, Excluded, Rules
+from dfs_core.client.excludes import IGNORE_BYTES_MAX, IGNORE_NAME, MOVED_PREFIX, Excluded, Rules, is_kept_copy
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.folders.excluded_paths import MOVED_MARK, MovedExclusions, rules_for
+from dfs_core.client.folders.excluded_paths import MOVED_MARK, RenamedDirectories, path_of, rules_for
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.gitignore_pattern import Pattern
@@ -27,6 +27,7 @@ from dfs_core.errors import FileUnusable
 from dfs_core.util.typed_text import TypingMistake
 
 _EVERYTHING = Rules(left_out=True)  # the rules inside an excluded directory
+_PATTERNS_SHOWN = 5
 
 
 class LostRules(NamedTuple):
@@ -47,23 +48,41 @@ def went_back_text(path: str) -> str:
     return f"{path} went back to an older version, but the newer patterns still apply"
 
 
+def restore_notice(path: str) -> str:
+    """Return what a backup says about a restored ignore file, for which it makes no kept copy."""
+    return f"{went_back_text(path)}. To store it and the files that they exclude, save it again"
+
+
+def rename_notice(lost: LostRules) -> str:
+    """Return what a backup says about a renamed directory, for which it makes no kept copy."""
+    return f"{lost.notice}. To store the excluded files, remove the patterns with the old name"
+
+
+def kept_copy_notices(excluded_paths: Iterable[str]) -> dict[str, str]:
+    """Return a notice for each kept copy among these paths. No user wrote its patterns, so every run reports them."""
+    notices = {}
+    for path in filter(is_kept_copy, excluded_paths):
+        with contextlib.suppress(OSError), disk.reader(path) as file:  # the sync may have deleted it
+            folder = path.rpartition("/")[0]
+            patterns = [one.text for one in _patterns(file.read(IGNORE_BYTES_MAX), folder) if one.excludes]
+            if len(patterns) > _PATTERNS_SHOWN:
+                patterns[_PATTERNS_SHOWN:] = ["…"]
+            fact = f"earlier patterns that dfs has kept still exclude {', '.join(patterns)}"
+            notices[path] = f"{folder}: {fact}. To store these files, delete {path}"
+    return notices
+
+
 def has_patterns(entry: KeyEntry) -> bool:
     """Return whether the content of this version of an ignore file can be used as patterns."""
     return not stat.S_ISLNK(entry.mode) and entry.size <= IGNORE_BYTES_MAX
 
 
-def moved_item(path: str, old_path: str) -> LostRules:
-    """Return the rules for a file or directory that was itself excluded at its old path."""
-    notice = f"{path} was excluded as {old_path}, so new rules exclude it here too"
-    return LostRules(path, f"{path.rpartition('/')[0]}/{IGNORE_NAME}", rules_for(path), notice)
-
-
 def rules_to_move(old: Rules, old_path: str, new: Rules, path: str) -> LostRules | None:
     """Return the rules that a directory loses by its move, if any. `old` apply above it before, `new` in it after."""
-    lines = [usable for line in old.lines_in(old_path) if (usable := _usable(line))]
+    lines = [usable for line in old.lines_naming(old_path) if (usable := _usable(line))]
     if new.has_lines(path, lines):
         return None
-    notice = f"{path} was {old_path} before, so the patterns that applied there apply here too"
+    notice = f"{path} was {old_path} before, so the patterns that name it apply here too"
     return LostRules(path, f"{path}/{MOVED_PREFIX}", "\n".join((MOVED_MARK, *lines, "")).encode(), notice)
 
 
@@ -90,34 +109,28 @@ class KeptRules:
         self,
         root: Root,
         excluded: Excluded,
-        moved: MovedExclusions | None = None,
+        renamed: RenamedDirectories | None = None,
         newer: Mapping[str, bytes] | None = None,
     ) -> None:
         """`newer` has, by key, the content that each restored ignore file had before."""
-        self._root, self._moved = root, moved
+        self._root = root
+        self._renamed = renamed
         self._newer: dict[str, dict[str, bytes]] = {}  # by the key of the directory, and the name of the file
         for key, content in (newer or {}).items():
             folder, _, name = key.rpartition("/")
             self._newer.setdefault(folder, {})[name] = content
         self._in_effect = IgnoredKeys(root, Walked(excluded=excluded))
         self._rules_in = lru_cache(maxsize=256)(self._find_rules)
-        self.moved_rules: dict[str, LostRules] = {}  # by the new path of what was moved
-        self.held: set[str] = set()  # the outermost paths that `covers` has found excluded
-        self.folders: set[str] = set()  # the directories in which such rules apply
+        self.moved_rules: dict[str, LostRules] = {}  # by the new path of each renamed directory
+        self.origins: dict[str, str] = {}  # by their keys: the key that a pattern names, or "" if none does any more
 
     def covers(self, found: Found) -> bool:
         """Return whether a file or folder entry must stay excluded."""
         is_folder = is_folder_key(found.key)
         rules = self._rules_in(found.key.rpartition("/")[0], found.path if is_folder else found.path.rpartition("/")[0])
-        return rules is _EVERYTHING or (not is_folder and self._excludes(rules, found.key, found.path, found.facts))
-
-    def _excludes(self, rules: Rules | None, key: str, path: str, facts: os.stat_result) -> bool:
-        if rules is None or not rules.exclude(path, is_folder=stat.S_ISDIR(facts.st_mode)):
-            if self._moved is None or not (old := self._moved.excluded_as(key, path, facts)):
-                return False
-            self.moved_rules[path] = moved_item(path, old)
-        self.held.add(path)
-        return True
+        if rules is None:
+            return False
+        return rules is _EVERYTHING or (not is_folder and rules.exclude(found.path, is_folder=False))
 
     def _find_rules(self, key: str, path: str) -> Rules | None:
         """Return all rules inside a directory, or None if they are only those that its ignore files have now."""
@@ -127,23 +140,38 @@ class KeptRules:
                 path = self._root.path
             else:
                 above = self._rules_in(parent, path.rpartition("/")[0])
-                if above is _EVERYTHING or self._excludes(above, key, path, facts := disk.lstat(path)):
+                if above is _EVERYTHING or (above is not None and above.exclude(path, is_folder=True)):
                     return _EVERYTHING
                 if above is not None:
                     rules = above.entering(path, disk.listdir(path)) or _EVERYTHING
-                for old_key, old_path in self._moved.earlier_names(key, path, facts) if self._moved else ():
-                    old, new = self._in_effect.folder(old_key.rpartition("/")[0])[1], rules or self._current(key)
-                    if old and new is not _EVERYTHING and (kept := rules_to_move(old, old_path, new, path)):
-                        self.moved_rules[path] = kept
-                        rules = new.with_moved(path, _patterns(kept.content, path))
-                        break
+                rules = self._with_followed(key, path, rules)
         except (OSError, FileUnusable):  # it has changed since the walk
             return None if above is None else _EVERYTHING
         for name, content in self._newer.get(key, {}).items():
             if (rules := rules or self._current(key)) is not _EVERYTHING:
                 rules = rules.with_copy(os.path.join(path, name), _patterns(content, path))  # noqa: PTH118
-        if rules is not None:
-            self.folders.add(path)
+        return rules
+
+    def _with_followed(self, key: str, path: str, rules: Rules | None) -> Rules | None:
+        """Add to the `rules` of a directory the patterns that name it by an earlier name."""
+        if not self._renamed:
+            return rules
+        for old_key in self._renamed.earlier_keys(key, path):
+            old_path = path_of(self._root, old_key)
+            old = self._in_effect.folder(old_key.rpartition("/")[0])[1]
+            new = rules or self._current(key)
+            if old is None or new.left_out:
+                continue
+            self.origins[key] = old_key
+            if old.exclude_by_name(old_path):
+                notice = f"{path} was excluded as {old_path}, so it is excluded here too"
+                beside = f"{path.rpartition('/')[0]}/{IGNORE_NAME}"
+                self.moved_rules[path] = LostRules(path, beside, rules_for(path), notice)
+                return _EVERYTHING
+            if lost := rules_to_move(old, old_path, new, path):
+                self.moved_rules[path] = lost
+                return new.with_moved(path, _patterns(lost.content, path))
+            self.origins[key] = ""
         return rules
 
     def _current(self, key: str) -> Rules:

@@ -412,7 +412,10 @@ class GuardRecord(NamedTuple):
 
 
 class ExcludedPath(NamedTuple):
-    """An excluded file or directory (`excluded_paths`). `size` and `mtime_ns` are those of its path plus `sample`."""
+    """A directory of `excluded_paths`. `size` and `mtime_ns` are those of its path plus `sample`.
+
+    Only release 0.11.0 reads `parent` and `size`.
+    """
 
     inode: int
     parent: int
@@ -448,6 +451,7 @@ CREATE TABLE IF NOT EXISTS journals (
 CREATE TABLE IF NOT EXISTS excluded (
     key BLOB UNIQUE, inode INTEGER, parent INTEGER, sample BLOB, size INTEGER, mtime_ns INTEGER, is_gone INTEGER
 );
+CREATE TABLE IF NOT EXISTS origins (key BLOB PRIMARY KEY, origin BLOB) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS identity (id BLOB);
 CREATE TABLE IF NOT EXISTS mounts (path BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS sent (key BLOB PRIMARY KEY, size INTEGER, mtime_ns INTEGER, mode INTEGER) WITHOUT ROWID;
@@ -648,6 +652,15 @@ class SyncBase:
             ("DELETE FROM excluded WHERE key = ?", ((key.encode(),) for key in deleted_keys)),
             (f"DELETE FROM excluded WHERE rowid IN ({oldest})", [(_GONE_PATHS_MAX,)]),
         )
+
+    def origins(self) -> dict[str, str]:
+        """Return for each renamed directory without a kept copy the key under which a pattern names it."""
+        return {key.decode(): origin.decode() for key, origin in self._state_file.read("SELECT * FROM origins")}
+
+    def write_origins(self, origins: Mapping[str, str]) -> None:
+        """Replace all `origins`."""
+        rows = ((key.encode(), origin.encode()) for key, origin in origins.items())
+        self._state_file.write(("DELETE FROM origins", [()]), ("INSERT INTO origins VALUES (?, ?)", rows))
 
     def with_sizes(self, smallest: int, largest: int) -> dict[str, SyncBaseEntry]:
         """Return the entries whose sizes lie in this range."""

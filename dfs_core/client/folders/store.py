@@ -362,8 +362,8 @@ class ChangeScanner:
         files = exclusions.filter(walk(root, exclusions.how), writes=writes)
         async for candidate in self.compare_below(f"{root.key}/", files, name_mapper):
             yield candidate
-        for kept in exclusions.notes:
-            _call_optional(self._watcher, "noted", kept.subject, kept.notice)
+        for path, text in exclusions.notices.items():
+            _call_optional(self._watcher, "noted", path, text)
 
     async def without_comparing(self, files: Iterator[Found | Problem]) -> AsyncIterator[UploadCandidate]:
         """Yield each file as a candidate that must be uploaded, without comparing it with the cluster."""

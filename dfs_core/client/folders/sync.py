@@ -27,6 +27,7 @@ from dfs_core.client.folders.execute.executor import Executor
 from dfs_core.client.folders.execute.leftover_files import LeftoverFiles
 from dfs_core.client.folders.execute.transfers import Downloads, Uploads
 from dfs_core.client.folders.execute.withheld_links import probe_symlinks
+from dfs_core.client.folders.kept_rules import kept_copy_notices
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.observe.mount_guard import check_no_mount
 from dfs_core.client.folders.observe.observation import ComparisonSummary, Observation
@@ -42,6 +43,7 @@ from dfs_core.client.folders.state_db import StatCache, SyncBase
 from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.sync_reports import PassReport, SyncWatcher
 from dfs_core.client.folders.transfer_queue import Batch
+from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.omissions import Note, own_data_note
 from dfs_core.client.read_confirmation import unconfirmed_error
 from dfs_core.client.read_scope import confirmed_reads, track_reads
@@ -75,6 +77,7 @@ class Synchroniser:
                 watcher.noted("", f"{folder} does not exist yet and will be created")
         self._identity: tuple[int, int] | None = None  # the directory's device and inode at the last full comparison
         self.comparison: ComparisonSummary | None = None  # of the last run, even if that ended with Unconfirmed
+        self.exclusions: dict[str, str] = {}  # those of `PassReport.exclusions` that are still in force
         self.took_s = 0.0  # time that the last run spent comparing, without transfers
         self.on_plan: Callable[[Sequence[Step]], None] = lambda steps: None  # called before the steps are carried out
         self.scope, self._planner, self._leftovers = ComparisonScope(), Planner(), LeftoverFiles()
@@ -148,6 +151,7 @@ class Synchroniser:
                 report = PassReport(self.watcher, self.on_failure, reported, may_repeat=left > 0)
                 seen, draft = await self._observe(observe, only, changed)
                 question = await self._pass(seen, draft, sync_base, report)
+                await self._update_exclusions(seen, report)
                 self.comparison = seen.summary
                 only, changed = self.scope.keys, ()  # the changed files were read in this pass
                 if self.options.dry_run or not report.needs_repeat:
@@ -164,12 +168,23 @@ class Synchroniser:
     def _report_omissions(self, seen: Observation) -> None:
         """Report what the run has skipped. A continuous sync does not repeat itself, or name its running downloads."""
         notes = {*map(own_data_note, seen.summary.left_out), *seen.omissions}
+        notes.update(Note(path, text) for path, text in self.exclusions.items())
         if self.scheduler is not None:
             known = self._omissions
             self._omissions = notes if seen.is_whole else known | notes
             notes = {note for note in notes - known if not is_partial(Path(note.path).name)}
         for note in sorted(notes):
             self.watcher.noted(*note)
+
+    async def _update_exclusions(self, seen: Observation, report: PassReport) -> None:
+        """Update `exclusions` for the keys that a pass has compared."""
+        current = dict(report.exclusions)
+        if seen.excluded_paths:
+            current = await asyncio.to_thread(kept_copy_notices, seen.excluded_paths) | current
+        for path in self.exclusions.keys() - current.keys():
+            if is_at_or_below(seen.disk_key(path), seen.compared_keys):
+                del self.exclusions[path]
+        self.exclusions = current | self.exclusions  # the first notice of a kept copy says why it was made
 
     async def _observe(
         self, observe: Callable[[], Observation], only: Collection[str], changed: Collection[str] | None
@@ -203,6 +218,7 @@ class Synchroniser:
             report.failed(problem)
         for path, text in plan.notices:
             report.noted(path, text)
+        report.exclusions |= plan.unsaved_rules
         report_holds(report, plan.steps)
         question = plan.judgement.question
         if question is not None and plan.lacks_own_disk and not self.options.dry_run:

@@ -68,6 +68,7 @@ class PassReport:
         """`reported` has the errors of the run so far. `may_repeat` says whether another pass can follow."""
         self.watcher, self._on_failure, self._reported, self._may_repeat = watcher, on_failure, reported, may_repeat
         self._needs_repeat = self._has_vanished = False
+        self.exclusions: dict[str, str] = {}  # by path: the notices of rules that apply although no user wrote them
 
     @property
     def needs_repeat(self) -> bool:
@@ -107,6 +108,10 @@ class PassReport:
 
     def noted(self, path: str, text: str) -> None:
         self.watcher.noted(path, text)
+
+    def kept(self, copy: str, reason: str) -> None:
+        """Report that the kept copy at this path was made."""
+        self.exclusions[copy] = f"{reason}. To sync the excluded files, delete {copy}"
 
     def per_file_errors(self, path: Path | str) -> AbstractContextManager[None]:
         return per_file_errors(path, self.failed)

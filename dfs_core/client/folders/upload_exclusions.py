@@ -1,12 +1,14 @@
-"""Apply `kept_rules` outside a sync: to `store -r`, to the dashboard's uploads, and to `check`."""
+"""Apply `kept_rules` outside a sync: to `store -r`, to the dashboard's uploads, and to `check`.
+
+These never write into the directory. Instead of a kept copy, the sync base has the old name of a renamed directory, and
+the cluster keeps the newer version of a restored ignore file.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
-from collections.abc import Callable, Iterable, Iterator
-from functools import partial
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
@@ -14,14 +16,19 @@ from dfs_core.client.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import IGNORE_NAME, is_ignore_file
-from dfs_core.client.filename_key_mapping import file_name
-from dfs_core.client.folders.excluded_paths import MovedExclusions
-from dfs_core.client.folders.kept_rules import KeptRules, LostRules, has_patterns, went_back, went_back_text
+from dfs_core.client.folders.excluded_paths import RenamedDirectories, path_of
+from dfs_core.client.folders.kept_rules import (
+    KeptRules,
+    has_patterns,
+    kept_copy_notices,
+    rename_notice,
+    restore_notice,
+    went_back,
+)
 from dfs_core.client.folders.observe.readers import ClusterReader
 from dfs_core.client.folders.record.excluded_records import record_excluded
 from dfs_core.client.folders.state_db import SyncBase, has_sync_base
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.kept_copies import write_kept_copy
 from dfs_core.client.tree import Found, Problem, Root, Walked, stat_path
 from dfs_core.errors import FileUnusable
 
@@ -33,10 +40,9 @@ class UploadExclusions:
         self._cluster, self._root = cluster, root
         self.excluded, self._reached = list[str](), list[str]()
         self.how = how._replace(passed_over=self.excluded.append, reached=self._reached.append)
-        self._newer: dict[str, LostRules] = {}  # by the key of each restored ignore file
+        self._newer: dict[str, bytes] = {}  # by the key of each restored ignore file
         self._unreadable: dict[str, Problem] = {}  # by directory, if the newer version cannot be downloaded
-        self.notes: list[LostRules] = []  # moved rules that exclude nothing yet
-        self._reasons: dict[str, str] = {}  # why files were left out, by a path at or above them
+        self.notices: dict[str, str] = {}  # by path: what is left out although no pattern of the user matches it
 
     @classmethod
     async def load(cls, client: Client, root: Root, how: Walked) -> UploadExclusions:
@@ -46,8 +52,7 @@ class UploadExclusions:
             folder = found.path.rpartition("/")[0]
             try:
                 if (entry := await cluster.current(found.key)) is not None and has_patterns(entry):
-                    content = await cluster.content(entry)
-                    self._newer[found.key] = LostRules(folder, found.path, content, went_back_text(found.path))
+                    self._newer[found.key] = await cluster.content(entry)
             except PER_FILE_ERRORS as error:
                 text = f"was not stored, because {found.path} went back from a version that is unreadable: {error}"
                 self._unreadable[folder] = Problem(folder, FileUnusable(folder, text))
@@ -67,66 +72,44 @@ class UploadExclusions:
         restored, root = [], self._root
         with disk.confined_to(root.path):
             for key in filter(is_ignore_file, rows):
-                path = os.path.join(root.path, *map(file_name, key[len(root.key) + 1 :].split("/")))  # noqa: PTH118 - as the walk spells it
+                path = path_of(root, key)
                 if isinstance(found := stat_path(path, key, self.how), Found) and went_back(found, rows[key]):
                     restored.append(found)
         return restored
 
     def filter(self, files: Iterable[Found | Problem], *, writes: bool) -> Iterator[Found | Problem]:
-        """Yield the `files` that may be stored, and then a Problem for each reason why others may not.
+        """Yield the `files` that may be stored, and fill in `notices`. Does blocking I/O.
 
-        With `writes`, the rules are saved in kept copies, and what is excluded is recorded. Does blocking I/O.
+        With `writes`, the sync base records the directories that patterns name.
         """
-        if not writes and not self._has_base():
-            yield from files
-            return
-        with self._base() as sync_base:
-            records = sync_base.excluded_paths(self._root.key)
-            moved = MovedExclusions(self._root, records, partial(sync_base.has, or_below=True))
-            newer = {key: kept.content for key, kept in self._newer.items()}
-            rules = KeptRules(self._root, self.how.excluded, moved, newer)
-            unsaved: set[str] = set()
-            save = partial(self._save, rules, unsaved, writes=writes)
-            if records or newer or self._unreadable:
-                files = (one for one in files if not (isinstance(one, Found) and self._covers(rules, one)))
-            yield from self._without_older_rules(list(files), rules, save) if newer else files
-            for kept in rules.moved_rules.values():
-                save(kept)
-            yield from (Problem(path, FileUnusable(path, text)) for path, text in self._reasons.items())
-            yield from self._unreadable.values()
-            if writes:
-                held = (path for path in rules.held if not is_at_or_below(path, unsaved))
-                folders = (*self._reached, *rules.folders - {self._root.path})
-                record_excluded(sync_base, self._root, [self._root.key], (*self.excluded, *held), folders, unsaved)
-
-    def _covers(self, rules: KeptRules, found: Found) -> bool:
-        return is_at_or_below(found.path, self._unreadable) or rules.covers(found)
-
-    def _without_older_rules(
-        self, files: list[Found | Problem], rules: KeptRules, save: Callable[[LostRules], bool]
-    ) -> list[Found | Problem]:
-        """Save the newer patterns. Where that fails, the stored version stays, so that the next upload finds them."""
-        unsaved = {kept.path for kept in self._newer.values() if _holds(rules, kept) and not save(kept)}
-        return [one for one in files if not (isinstance(one, Found) and one.path in unsaved)]
-
-    def _save(self, rules: KeptRules, unsaved: set[str], kept: LostRules, *, writes: bool) -> bool:
-        """Write a kept copy if possible, and return whether it exists."""
-        advice, copy = "", ""
-        try:
-            if writes:
-                copy = write_kept_copy(kept.path, kept.content)
-                advice = f". To store the files that they exclude, delete {copy}"
-        except OSError as error:
-            advice = f". They cannot be saved there ({error.strerror}): add a pattern for these files"
-        if not copy:
-            unsaved.add(kept.subject)
-        if _holds(rules, kept):
-            what = "was not stored" if kept.subject in rules.held else "has files that were not stored"
-            self._reasons[kept.subject] = f"{what}: {kept.notice}{advice}"
+        if writes or self._has_base():
+            with self._base() as sync_base:
+                renamed = RenamedDirectories(self._root, sync_base)
+                rules = KeptRules(self._root, self.how.excluded, renamed)
+                if renamed:
+                    files = (one for one in files if not (isinstance(one, Found) and rules.covers(one)))
+                yield from self._without_exposed(files)
+                self.notices |= {path: rename_notice(lost) for path, lost in rules.moved_rules.items()}
+                if writes:
+                    record_excluded(
+                        sync_base, self._root, [self._root.key], self.excluded, self._reached, rules.origins
+                    )
         else:
-            self.notes.append(kept._replace(notice=kept.notice + advice))
-        return bool(copy)
+            yield from files
+        self.notices |= kept_copy_notices(self.excluded)
 
-
-def _holds(rules: KeptRules, kept: LostRules) -> bool:
-    return any(is_at_or_below(path, (kept.subject,)) for path in rules.held)
+    def _without_exposed(self, files: Iterable[Found | Problem]) -> Iterable[Found | Problem]:
+        """Leave out what the newer version of a restored ignore file excludes, and then that ignore file too."""
+        if not self._newer and not self._unreadable:
+            return files
+        files = list(files)
+        found = [one for one in files if isinstance(one, Found)]
+        held = {one.key for one in found if is_at_or_below(one.path, self._unreadable)}
+        for key, content in self._newer.items():
+            rules = KeptRules(self._root, self.how.excluded, newer={key: content})
+            if exposed := {one.key for one in found if rules.covers(one)}:
+                held |= {key, *exposed}
+                path = path_of(self._root, key)
+                self.notices[path] = restore_notice(path)
+        allowed = [one for one in files if not (isinstance(one, Found) and one.key in held)]
+        return [*allowed, *self._unreadable.values()]

@@ -92,6 +92,7 @@ class FolderWorker:
         self._pending: dict[str, PendingFile] = {}  # the files of the current run, and those that failed, by key
         self._unconfirmed: list[Unconfirmed] = []  # confirmations that the current run needs
         self._ignore_file_notes: dict[str, set[str]] = {}  # by path; they end with the next version of the file
+        self._exclusion_notes: Collection[str] = ()  # the notes that come from `Synchroniser.exclusions`
         self._conflict_copies: set[str] = set()  # paths of conflict copies that this run made, downloaded or renamed
         self._replaced: set[str] = set()  # keys of planned steps whose file counts in `state.files` already
         self._replaced_count = 0  # their number in the last plan
@@ -263,9 +264,16 @@ class FolderWorker:
         self._bytes_left = sum(one.size for one in self._pending.values())
         if not self._loop.scheduler.has_transfers:  # otherwise the error of a transfer may come back
             self._failures = 0
+        self._show_exclusions(tuple(self._sync.exclusions.values()))
         wish_ms = self._request.at_ms or self.state.wish_ms
         self._report(tuple(questions.values()), existing, run_ms=now_ms(), problem="", wish_ms=wish_ms)
         return bool(questions)
+
+    def _show_exclusions(self, notes: Collection[str]) -> None:
+        replaced = {*self._exclusion_notes, *notes}
+        self._exclusion_notes = notes
+        if replaced:
+            self._set(notes=(*(note for note in self.state.notes if note not in replaced), *notes))
 
     def transfers_changed(self) -> None:
         if self._loop is not None and not self._loop.is_running:

@@ -8,21 +8,23 @@ from types import SimpleNamespace
 
 import pytest
 
-from dfs_core.client.folders import upload_exclusions
+from dfs_core.client.excludes import Excluded
 from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.execute import ignore_files
 from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.plan import ignore_file_saves
+from dfs_core.client.folders.store import files_to_store
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.local_writer import PartialFile, partial_name
 from dfs_core.client.tree import Root, walk
 from dfs_core.errors import Unconfirmed
+from tests.support.sync_machines import Machine as Service
 from tests.support.virtual_time import advance_until
 
 from .conftest import Watcher, damage, fill, on_disk, refusing, store_all, write
-from .test_folder_sync import in_store, put, sync_options
+from .test_folder_sync import in_store, put, sync_options, synchronise
 from .test_watch import watching
 
 
@@ -125,7 +127,7 @@ async def test_excluded_files_of_a_deleted_directory_stay_excluded_without_the_s
     await share_project(a, b)
     shutil.rmtree(a / "p")
     await a.sync()
-    assert "To sync them, delete" in (await b.sync("p/.dfsignore", "p/main", "p/src/code")).notes[0]
+    assert "To sync the excluded files, delete" in (await b.sync("p/.dfsignore", "p/main", "p/src/code")).notes[0]
     shutil.rmtree(own_record.parent)
     b.restart()
     (b / "p").chmod(0o700)
@@ -485,7 +487,6 @@ async def test_a_line_that_cannot_work_is_reported(a, lines, warning):
 MOVES = {
     "parent": lambda top: (top / "work").rename(top / "old"),
     "itself": lambda top: (top / "work/private").rename(top / "work/hidden"),
-    "copy": lambda top: shutil.copytree(top / "work", top / "copy", copy_function=shutil.copyfile),
 }
 
 
@@ -500,26 +501,96 @@ async def upload_list(machine, files=None):
     return watcher
 
 
-UPLOADS = {"sync": Machine.sync, "store": lambda one: store_all(one.world, one.path), "dashboard": upload_list}
+async def check(machine):
+    watcher = Watcher()
+    callbacks = SimpleNamespace(same=lambda _: None, differs=lambda _: None, failed=watcher.failed, noted=watcher.noted)
+    await check_folder(machine.world.client, root_of(machine), callbacks)
+    return watcher
+
+
+async def store_dry_run(machine):
+    watcher = Watcher()
+    async for _ in files_to_store(
+        machine.world.client, [root_of(machine)], watcher, keep_links=False, excluded=Excluded()
+    ):
+        pass
+    return watcher
+
+
+BACKUPS = {
+    "store": lambda one: store_all(one.world, one.path),
+    "sync up": lambda one: synchronise(one.world, one.path, Direction.UP, delete=True),
+    "dashboard": upload_list,
+}
+UPLOADS = {"sync": Machine.sync, **BACKUPS}
+PREVIEWS = (check, store_dry_run, lambda one: synchronise(one.world, one.path, Direction.UP, dry_run=True))
+
+
+async def stored_pay(world):
+    return [name for name in await in_store(world) if name.endswith("pay")]
+
+
+@pytest.mark.parametrize("command", UPLOADS)
+async def test_what_leaves_an_excluded_place_is_stored(world, a, command):
+    fill(a.path, "Downloads/tax", "Downloads/trip/1", "tmp/album/2", "p/main", "p/w/3.key", "private/4", "p/note")
+    write(a / ".dfsignore", "Downloads/*\ntmp/**\n/private\np/note")
+    write(a / "p/.dfsignore", "*.key")
+    await UPLOADS[command](a)
+    before = await in_store(world)
+    for name in ("Downloads/tax", "Downloads/trip", "tmp/album", "p/w", "p/note"):
+        shutil.move(a / name, a.path)
+    shutil.copytree(a / "private", a / "p/private")
+    done = await UPLOADS[command](a)
+    assert (done.notes, done.problems) == ([], [])
+    assert (await in_store(world)).keys() - before == {"tax", "trip/1", "album/2", "w/3.key", "note", "p/private/4"}
 
 
 @pytest.mark.parametrize("command", UPLOADS)
 @pytest.mark.parametrize("move", MOVES)
-async def test_an_excluded_file_stays_excluded_under_a_new_path_until_the_user_lifts_that(world, a, move, command):
-    async def upload():
-        done = await UPLOADS[command](a)
-        return [name for name in await in_store(world) if name.endswith("pay")], done.notes + done.problems
-
+async def test_a_pattern_follows_a_directory_that_it_names_until_the_user_lifts_that(world, a, move, command):
     fill(a.path, "other", "work/plan", "work/private/pay")
     write(a / ".dfsignore", "work/private")
-    await upload()
-    MOVES[move](a.path)
-    stored, (notice,) = await upload()
-    (copy,) = a.path.rglob(".dfsignore.kept-*")
-    assert not stored and str(copy) in str(notice)
-    assert await upload() == ([], [])
-    copy.unlink()
-    assert (await upload())[0]
+    await UPLOADS[command](a)
+    renamed = MOVES[move](a.path)
+    fill(a.path, "work/private/new")  # the old name is used again
+    for run in (UPLOADS[command], UPLOADS[command], *PREVIEWS):
+        (notice,) = (await run(a)).notes
+        assert renamed.name in notice
+    renamed.rename(a / "again")
+    await UPLOADS[command](a)
+    assert not await stored_pay(world)
+    copies = list(a.path.rglob(".dfsignore.kept-*"))
+    assert bool(copies) == (command not in BACKUPS)
+    for path in copies or [a / ".dfsignore"]:
+        path.unlink()
+    assert (await UPLOADS[command](a)).notes == []
+    assert await stored_pay(world)
+
+
+async def test_a_backup_follows_a_directory_whose_ignore_file_moves_later(world, a):
+    fill(a.path, "p/work/plan", "p/work/pay")
+    write(a / "p/.dfsignore", "work/pay")
+    await store_all(world, a.path)
+    for old, new in (("p/work", "p/old"), ("p", "q")):
+        (a / old).rename(a / new)
+        await store_all(world, a.path)
+    assert not await stored_pay(world)
+
+
+async def test_a_kept_copy_for_a_moved_file_stays_in_force_and_is_always_reported(world, a, tmp_path):
+    fill(a.path, "other", "d/pay")
+    copy = write(a / "d/.dfsignore.kept-1a2b3c4d", "/pay")  # as release 0.11.0 has made them
+    for run in (*PREVIEWS, *UPLOADS.values()):
+        (notice,) = (await run(a)).notes
+        assert "exclude /pay" in notice and notice.endswith(f"delete {copy}")
+    service = Service(world, tmp_path / "service")
+    service.add(a.path)
+    async with service.running():
+        await advance_until(service.state, lambda state: state.state == "same" and notice in state.notes)
+        assert not await stored_pay(world)
+        copy.unlink()
+        await advance_until(service.state, lambda state: state.state == "same" and not state.notes)
+    assert await stored_pay(world)
 
 
 @pytest.mark.parametrize("command", UPLOADS)
@@ -527,8 +598,8 @@ async def test_an_excluded_file_stays_excluded_under_a_new_path_until_the_user_l
     ("ignore_file", "lines"),
     [
         (".dfsignore", "p/w/secret/*\n!p/w/secret/open"),
-        (".dfsignore", "/p/*/**/*.key"),
-        ("p/.dfsignore", "*.key"),
+        (".dfsignore", "/*/w/**/*.key"),
+        ("p/.dfsignore", "**/w/secret/*.key"),
     ],
 )
 async def test_patterns_move_with_a_directory_and_apply_to_its_later_files(world, a, ignore_file, lines, command):
@@ -585,28 +656,18 @@ async def expose(machine, how, command="store"):
     EXPOSURES[how](machine)
 
 
-@pytest.mark.parametrize("command", ["store", "dashboard"])
-async def test_an_upload_keeps_the_newer_patterns_of_a_restored_ignore_file(world, a, command):
+@pytest.mark.parametrize("command", BACKUPS)
+async def test_a_backup_keeps_the_newer_patterns_of_a_restored_ignore_file(world, a, command):
     await expose(a, "restore", command)
-    (problem,) = (await UPLOADS[command](a)).problems
-    (copy,) = a.path.glob(".dfsignore.kept-*")
-    assert "went back" in problem.text and str(copy) in problem.text
-    assert not (await UPLOADS[command](a)).problems
-    stored = await in_store(world)
-    assert stored[".dfsignore"] == b"*.tmp" and "work/pay" not in stored
-    copy.unlink()
-    await UPLOADS[command](a)
-    assert "work/pay" in await in_store(world)
-
-
-@pytest.mark.parametrize("how", EXPOSURES)
-async def test_a_read_only_directory_keeps_its_exclusions_without_a_kept_copy(world, a, how, monkeypatch):
-    await expose(a, how)
-    monkeypatch.setattr(upload_exclusions, "write_kept_copy", refusing(errno.EROFS))
-    for name in ("pay", "payment"):
-        write(next(a.path.glob("*/plan")).with_name(name), "secret")
-        assert len((await store_all(world, a.path)).problems) == 1
-    assert not [name for name in await in_store(world) if "pay" in name]
+    before = on_disk(a.path)
+    for run in (BACKUPS[command], BACKUPS[command], *PREVIEWS):
+        (notice,) = (await run(a)).notes
+        assert "went back" in notice
+    assert not await stored_pay(world)
+    assert on_disk(a.path) == before
+    (a / ".dfsignore").touch()
+    await BACKUPS[command](a)
+    assert await stored_pay(world)
 
 
 async def test_a_repeated_upload_of_a_list_leaves_out_what_the_first_kept_excluded(world, a):

@@ -37,7 +37,7 @@ class IgnoreFiles:
             dropped.add(key)
             with run.report.per_file_errors(path):
                 copy = await asyncio.to_thread(write_kept_copy, path, content)
-                run.report.noted(path, f"{notice}. To sync the files that they exclude, delete {copy}")
+                run.report.kept(copy, notice)
                 run.report.retry()
                 dropped.remove(key)
         for step in basic_steps(plan.steps):

@@ -86,12 +86,14 @@ class LeftoverFiles:
 
     async def tidy(self, run: Execution, steps: Sequence[Step], new_copies: Collection[str]) -> None:
         """Deal with the excluded files that this pass has left behind. `new_copies` are its kept ignore files."""
+        if run.seen.is_backup:
+            return
         self._renamed |= (renamed := self._renamed_folders(run, steps))
         for old, new in sorted(renamed.items()):
             with run.report.per_file_errors(run.seen.directory_path(new)):
                 if kept := await asyncio.to_thread(LocalTree(run.seen).lost_rules, old, new):
                     copy = await asyncio.to_thread(write_kept_copy, kept.path, kept.content)
-                    run.report.noted(kept.subject, f"{kept.notice}. To sync the files that they exclude, delete {copy}")
+                    run.report.kept(copy, kept.notice)
                     run.report.retry()
         shrunk = {above for found in run.removed_locally for above in folders_above(found.key)}
         if not shrunk and run.seen.is_whole:  # the other files did not follow
@@ -147,7 +149,7 @@ async def _review_copy(run: Execution, path: str, *, is_new: bool, is_deleted: b
     if await asyncio.to_thread(LocalTree(run.seen).depends_on, path):
         if is_new:
             text = "its ignore file was removed or replaced, but the files that it excluded stay on this machine"
-            run.report.noted(folder, f"{folder}: {text}. To sync them, delete {path}")
+            run.report.kept(path, f"{folder}: {text}")
         return
     await asyncio.to_thread(disk.unlink, path)
     if not is_new:  # the copy may have excluded stored files

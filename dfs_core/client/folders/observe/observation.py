@@ -91,6 +91,7 @@ class Observation:
         self._client, self._policy = client, options.policy
         self.root, self.folder, self.options = root, Path(root.path), options
         self.is_two_way = options.policy.direction is Direction.BOTH
+        self.is_backup = options.policy.direction is Direction.UP  # it must not write into the directory
         self.cluster, self.base = ClusterReader(client, root.key), sync_base
         self.began_ns = time.time_ns()
         self.problems: list[Problem] = []  # the files that could not be read

@@ -21,7 +21,7 @@ from collections.abc import Collection, Sequence
 
 from dfs_core.client.excludes import Rules, is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below, is_folder_key
-from dfs_core.client.folders.kept_rules import KeptRules, has_patterns, went_back, went_back_text
+from dfs_core.client.folders.kept_rules import KeptRules, has_patterns, restore_notice, went_back, went_back_text
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.plan.steps import (
@@ -51,8 +51,11 @@ _DOWNLOADS = (SyncAction.RETRIEVE, SyncAction.CONFLICT)
 async def hold_exposed(seen: Observation, plan: Plan, restored: Collection[str]) -> None:
     """Hold the uploads that only the restore of an older ignore file allows, and plan to keep their files excluded.
 
-    `restored` are the keys of the ignore files that count as restored, whatever their mtimes are.
+    `restored` are the keys of the ignore files that count as restored, whatever their mtimes are. A backup makes no
+    kept copy: it leaves the newer version in the cluster, and needs the mtime to recognise the restore on every run.
     """
+    if seen.is_backup:
+        restored = ()
     changes = [
         step for step in plan.steps if _uploads_older_rules(step) or (step.pair.key in restored and drops_rules(step))
     ]
@@ -67,7 +70,10 @@ async def hold_exposed(seen: Observation, plan: Plan, restored: Collection[str])
         with seen.per_file_errors(path):
             newer = await seen.cluster.content(entry)
             held = await asyncio.to_thread(_excluded_by, seen, newer, path, files)
-            if held:
+            if held and seen.is_backup:
+                held.add(seen.disk_key(path))
+                plan.unsaved_rules[path] = restore_notice(path)
+            elif held:
                 text = went_back_text(path)
                 if found is None:
                     text = f"{path} is missing after a restore, but its patterns still apply"

@@ -1,84 +1,50 @@
-"""Keep excluded files on their machine when their path changes, or when a pattern follows a directory that they left.
-
-They get a kept ignore file, which the user can delete (see `ignore_file_changes`).
-"""
+"""Keep excluded files on their machine when a directory that their pattern names is renamed, here or elsewhere."""
 
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Mapping
 
 from dfs_core.client.excludes import IGNORE_NAME, is_ignore_file, is_kept_copy
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
-from dfs_core.client.folders.excluded_paths import MovedExclusions, rules_for
-from dfs_core.client.folders.kept_rules import KeptRules, LostRules, moved_item
+from dfs_core.client.folders.excluded_paths import RenamedDirectories, rules_for
+from dfs_core.client.folders.kept_rules import KeptRules, rename_notice
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.plan.ignore_file_changes import excluded_in_cluster
 from dfs_core.client.folders.plan.steps import HoldReason, KeptCopy, Plan, Step, SyncAction, holding
-from dfs_core.client.folders.tree_diff import IgnoredKeys, is_at_or_below
-from dfs_core.client.tree import Walked
+from dfs_core.client.tree import Found
 
 
 async def hold_moved_exclusions(seen: Observation, plan: Plan) -> None:
-    """Hold the uploads of what was excluded under another path, and plan to keep it excluded."""
-    new = [step for step in plan.steps if step.intended is SyncAction.STORE and step.pair.entry is None]
-    moved, paths = await asyncio.to_thread(_moved, seen, new, plan.steps) if new else ([], set[str]())
-    if moved:
-        keys = {seen.disk_key(path) for path in paths}
-        # A new directory may have nothing else in it. The next pass sees that, since the rules then exist.
-        above = {folder_key(folder) for key in keys for folder in folders_above(key)}
-        found = ((step.pair.key, step.pair.found.key) for step in new if step.pair.found)
-        held = {key for key, local in found if local in above or is_at_or_below(local, keys)}
-        plan.steps = holding(plan.steps, held, HoldReason.EXCLUDED)
-        plan.kept_copies += [KeptCopy(seen.disk_key(kept.subject), *kept[1:]) for kept in moved]
-    for step in plan.steps if seen.excluded_paths else ():
+    """Hold the uploads that only the rename of a directory allows, and plan to keep their files excluded."""
+    new = {
+        step.pair.key: step.pair.found
+        for step in plan.steps
+        if step.intended is SyncAction.STORE and step.pair.found and step.pair.entry is None
+    }
+    if new:
+        await asyncio.to_thread(_follow_renames, seen, plan, new)
+    for step in plan.steps:
         if step.action is SyncAction.RETRIEVE and step.pair.found is not None and is_ignore_file(step.pair.key):
             plan.kept_copies += await _left_behind(seen, step)
 
 
-def _moved(seen: Observation, new: Sequence[Step], steps: Sequence[Step]) -> tuple[list[LostRules], set[str]]:
-    """Return the rules for what was moved, and the paths that they exclude. Does blocking I/O."""
-    was_synced = partial(seen.base.has, or_below=True)
-    records = seen.base.excluded_paths(seen.root.key)
-    rules = KeptRules(seen.root, seen.options.excluded, MovedExclusions(seen.root, records, was_synced))
-    others = [step for step in new if step.pair.found and not rules.covers(step.pair.found)] if records else new
-    moved, held = [*rules.moved_rules.values()], rules.held
-    for key, old_key in _excluded_before_rename(seen, others, steps).items():
-        if key not in records and not was_synced(key):
-            held.add(path := seen.disk_path(key))
-            moved.append(moved_item(path, seen.disk_path(old_key)))
-    return moved, held
-
-
-def _excluded_before_rename(seen: Observation, new: Sequence[Step], steps: Sequence[Step]) -> dict[str, str]:
-    """Return the old keys of what no comparison has seen before its directory was renamed. Does blocking I/O."""
-    gone = defaultdict(list)
-    for step in steps:
-        if step.pair.found is None and step.base is not None and not step.is_folder:
-            gone[step.pair.key.rpartition("/")[2], step.base.size, step.base.mtime_ns].append(step.pair.key)
-    folders: dict[str, str] = {}  # the old key of each renamed directory
-    for key, found, _ in (step.pair for step in new if gone):
-        assert found is not None
-        for old in gone.get((key.rpartition("/")[2], found.facts.st_size, found.facts.st_mtime_ns), ())[:1]:
-            pairs = zip(folders_above(key), folders_above(old), strict=False)
-            folders |= {one: other for one, other in pairs if key[len(one) :] == old[len(other) :]}
-    folders = {
-        one: other
-        for one, other in folders.items()
-        if is_below(one, seen.root.key) and is_below(other, seen.root.key) and not disk.is_dir(seen.disk_path(other))
-    }
-    ignored, excluded = IgnoredKeys(seen.root, Walked(excluded=seen.options.excluded)), dict[str, str]()
-    for key in (step.pair.key for step in new if folders and not step.is_folder):
-        top = next((above for above in folders_above(key) if above in folders), "")
-        if top and ignored.excludes(folders[top] + key[len(top) :]):
-            inner = [above for above in folders_above(key) if is_below(above, top)]
-            outermost = (one for one in reversed(inner) if ignored.folder(folders[top] + one[len(top) :])[1] is None)
-            item = next(outermost, key)
-            excluded[item] = folders[top] + item[len(top) :]
-    return excluded
+def _follow_renames(seen: Observation, plan: Plan, new: Mapping[str, Found]) -> None:
+    """Apply the patterns of renamed directories to the `new` files. Does blocking I/O."""
+    renamed = RenamedDirectories(seen.root, seen.base)
+    if not renamed:
+        return
+    rules = KeptRules(seen.root, seen.options.excluded, renamed)
+    held = {key for key, found in new.items() if rules.covers(found)}
+    plan.origins = rules.origins
+    if seen.is_backup:
+        plan.unsaved_rules |= {path: rename_notice(lost) for path, lost in rules.moved_rules.items()}
+    else:
+        plan.kept_copies += [KeptCopy(seen.disk_key(path), *lost[1:]) for path, lost in rules.moved_rules.items()]
+        # A new directory may have nothing else in it. The next pass sees that, since the kept copy then exists.
+        held |= new.keys() & {folder_key(folder) for key in held for folder in folders_above(key)}
+    plan.steps = holding(plan.steps, held, HoldReason.EXCLUDED)
 
 
 async def _left_behind(seen: Observation, step: Step) -> list[KeptCopy]:

@@ -65,7 +65,7 @@ async def _finish(
     seen: Observation, begun: Plan, steps: list[Step], restored: Collection[str], unsettled: Collection[str]
 ) -> Plan:
     """Return a copy of the plan `begun` in which `steps` have their final actions, for the guard to judge."""
-    plan = replace(begun, steps=steps, problems=[*begun.problems], kept_copies=[], changing_rules=[])
+    plan = replace(begun, steps=steps, problems=[*begun.problems], kept_copies=[], unsaved_rules={}, changing_rules=[])
     await hold_moved_exclusions(seen, plan)
     await hold_exposed(seen, plan, restored)
     await protect_rules(seen, plan, restored, unsettled)

@@ -229,6 +229,8 @@ class Plan:
     notices: list[tuple[str, str]] = field(default_factory=list)  # paths and texts
     kept_copies: list[KeptCopy] = field(default_factory=list)
     rescues: list[Rescue] = field(default_factory=list)
+    unsaved_rules: dict[str, str] = field(default_factory=dict)  # by path: notices of rules that get no kept copy
+    origins: dict[str, str] = field(default_factory=dict)  # for the sync base; see `KeptRules.origins`
     changing_rules: list[str] = field(default_factory=list)  # paths of ignore files whose change needs another pass
     withheld_links: Container[str] = ()  # keys of the stored symlinks that are not created here
     directory_entries: dict[str, SyncBaseEntry] = field(default_factory=dict)  # for the sync base

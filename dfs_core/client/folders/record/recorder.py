@@ -46,8 +46,9 @@ class Recorder:
             sync_base.write_journal_owner(key, owner)
         if plan.judgement.records is not None:
             sync_base.write_guard_records(plan.judgement.records)
-        unsaved = {copy.path.rpartition("/")[0] for copy in plan.kept_copies}
-        record_excluded(sync_base, seen.root, seen.compared_keys, seen.excluded_paths, seen.reached_folders, unsaved)
+        record_excluded(
+            sync_base, seen.root, seen.compared_keys, seen.excluded_paths, seen.reached_folders, plan.origins
+        )
         self.directories = seen.directory_modes.adopted | plan.directory_entries
 
     def write_now(self, entries: Mapping[str, SyncBaseEntry]) -> None:
