@@ -366,6 +366,7 @@ class ScrubStatus(Message, frozen=True, tag="scrub_status"):
     last_damaged: int = 0
     catalog: str = ""  # a problem with one of the node's databases, found at the end of the last pass; empty if none
     begins_in_s: float = 0.0  # 0 while a pass is running or due
+    last_skipped: int = 0  # chunks that the last pass should have read, but did not
 
 
 class GetScrub(ClientRequest, frozen=True, tag="get_scrub"):

@@ -459,10 +459,12 @@ class Packs:
             if self._in_order[:2] != (pack, pack.size):
                 self._in_order = pack, pack.size, self._records_of(pack)
             records = self._in_order[2]
+            if pack.id != first:  # the position is in a pack that is gone, or on another disk
+                at = 0
             start = bisect_right(records, at, key=lambda record: record.at)
             if page := records[start : start + limit]:
                 return [(pack.id + struct.pack(">I", each.at), Address(each.digest), each.size) for each in page]
-            first, at = pack.id + b"\0", 0  # the next pack
+            first = pack.id + b"\0"  # the next pack
 
     # -- deleting
 

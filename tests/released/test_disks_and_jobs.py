@@ -89,16 +89,14 @@ async def stored_hashes(client):
 
 
 @pytest.mark.smoke
-async def test_all_disks_and_files_are_intact_and_the_scrub_is_remembered(old_home, facts, client):
+async def test_all_disks_and_files_are_intact_and_the_scrub_is_repeated(old_home, facts, client):
     disks = await client.disks()
     assert [Path(disk.path).name for disk in disks] == ["data", *DISKS]
     assert all(disk.state == "working" and disk.chunks > 0 for disk in disks)
     assert await stored_hashes(client) == facts["hashes"]
-    before = await client.scrub()
-    assert [before.tours, before.last_checked] == facts["scrub"]
-
-    await client.start_scrub()
-    after = await eventually(client.scrub, lambda status: status.tours > before.tours)
+    old_passes, _ = facts["scrub"]
+    after = await eventually(client.scrub, lambda status: status.tours > old_passes)
+    assert after.last_checked > 0 == after.last_skipped
     assert (after.last_damaged, after.missing, after.catalog) == (0, 0, "")
 
     await client.remove_disk(old_home / DISKS[0])

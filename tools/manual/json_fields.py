@@ -500,6 +500,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "hurried": "true if a user has requested this scrub pass",
         "tours": "number of scrub passes that the node has completed",
         "last_checked": "number of chunks checked in the last pass",
+        "last_skipped": "number of chunks that the last pass should have read, but did not",
         "last_damaged": "number of damaged chunks found in the last pass",
         "catalog": "a problem with one of the node's databases, found at the end of the last pass; empty if none",
         "begins_in_s": "seconds until the next pass begins; 0 while a pass is running or due",

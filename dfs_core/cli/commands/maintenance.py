@@ -386,7 +386,7 @@ async def scrub(client: Client, now: bool, as_json: bool) -> int:
     A scrub pass reads every chunk and verifies it against its hash, and finally verifies the catalog against its
     digest. A pass runs in one stretch, as often as the setting scrub_ms says.
     Damaged copies are quarantined, replaced from other nodes, and reported in the node's log. The exit code
-    is 1 if --now found damage.
+    is 1 if --now found damage, or could not read every chunk.
     """
     status = await client.start_scrub() if now else await client.scrub()
     if now:
@@ -403,14 +403,15 @@ async def scrub(client: Client, now: bool, as_json: bool) -> int:
         out(_last_pass_text(status))
     else:
         out_fields(_scrub_fields(status))
-    return PARTIAL if now and (status.last_damaged or status.missing or status.catalog) else OK
+    return PARTIAL if now and (status.last_damaged or status.missing or status.last_skipped or status.catalog) else OK
 
 
 def _last_pass_text(status: ScrubStatus) -> str:
     found = f"{counted(status.last_checked, 'chunk')} checked, {status.last_damaged:,} damaged"
     gone = f", {status.missing:,} missing" if status.missing else ""
     again = "; damaged and missing copies are being replaced" if status.last_damaged or status.missing else ""
-    return found + gone + again + (f"; {status.catalog}" if status.catalog else "")
+    skipped = f", {status.last_skipped:,} could not be read" if status.last_skipped else ""
+    return found + gone + skipped + again + (f"; {status.catalog}" if status.catalog else "")
 
 
 def _scrub_fields(status: ScrubStatus) -> list[tuple[str, str]]:

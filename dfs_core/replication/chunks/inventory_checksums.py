@@ -62,6 +62,7 @@ class Inventory:
     def __init__(self, nonce: bytes) -> None:
         """Create an inventory in which nothing is counted yet. `nonce` must be different each time the node starts."""
         self._nonce = nonce
+        self.operations = 0  # those that have ended; each may have added or deleted one chunk
         self._sums: dict[int, PartitionSum] = {}  # empty partitions are omitted
         self._changed: dict[int, int] = {}  # partition → sequence number of its last change, oldest first
         self._sequence = 0
@@ -82,6 +83,11 @@ class Inventory:
     def counted(self) -> bool:
         """Whether every partition has been counted since the node started."""
         return not self._uncounted
+
+    @property
+    def chunks(self) -> int:
+        """The number of chunks in the partitions that have been counted."""
+        return sum(each.chunks for each in self._sums.values())
 
     def sum_of(self, partition: int) -> PartitionSum:
         """Return the checksum of `partition`, or the empty checksum if it has not been counted yet."""
@@ -141,6 +147,7 @@ class Inventory:
             overlaps = overlaps or self._changing[address] > 1
             _decrement(self._changing, address)
             _decrement(self._busy, partition)
+            self.operations += 1
             self._touch(partition)
             if partition not in self._uncounted:
                 if change.delta:

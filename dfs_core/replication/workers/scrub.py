@@ -4,10 +4,13 @@ Disks fail silently: a bad sector is noticed only when it is read. Without scrub
 first failure is noticed.
 
 A pass runs in one stretch, so that the disks can sleep between passes. It begins so that it should end one period after
-the last one, judging by how long that one took. It goes through all chunks in address order and saves its position, so
-it resumes after a restart. Packed chunks are read in their order on disk, with a separate position. An overdue pass
-raises an alarm, even if the worker is paused. The time in which the node is off counts until a pass is due, but never
-makes one overdue.
+the last one, judging by how long that one took. It first reads the packed chunks in their order on disk, which is fast.
+Then it lists all chunks in address order, and reads those that it has not read yet, so a chunk that moves cannot escape
+it. Both positions are saved, so a pass resumes after a restart. At its end, it compares the number of chunks that it
+has read with the number that the node had all the time.
+
+An incomplete or overdue pass raises an alarm, even if the worker is paused. The time in which the node is off counts
+until a pass is due, but never makes one overdue.
 
 A damaged copy is quarantined immediately and replaced, but never deleted, because it may be the last copy. A chunk that
 is unreadable for another reason, such as its permissions, is reported and skipped, provided that other chunks can be
@@ -21,6 +24,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import accumulate
 
@@ -29,7 +33,8 @@ import msgspec
 from dfs_core.encoding.admin_messages import ScrubStatus
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, FileDamaged, StoreError
 from dfs_core.limits import MIB
-from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum
+from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address
+from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.worker import WorkerStats, sleep_until
 from dfs_core.store.base import ChunkStore, intact
@@ -39,13 +44,14 @@ from dfs_core.util.format import format_duration
 _log = logging.getLogger(__name__)
 
 DOCUMENT = "scrub"
-PAGE = 8  # unpacked chunks that are checked in one step
+PAGE = 8  # chunks that are checked one by one in one step
 PACKED_BYTES = 4 * MIB  # bytes of packed chunks that are checked in one step
 LISTED = 256  # chunks per listing request
 SAVE_S = 120.0  # how often the position is saved; this much work is repeated after a crash
 POLL_S = 60.0  # how often to check, without I/O, whether the period was changed
 LATE = 1.25  # a pass is overdue after this many periods
 _END = b"\xff" * 32
+_VERSION = 1  # passes of version 0 skipped packed chunks on a node with several disks
 
 
 class ScrubPass(msgspec.Struct):
@@ -69,6 +75,23 @@ class ScrubPass(msgspec.Struct):
     saved_at: float = 0.0  # by the wall clock
     began_s: float = -1.0  # the value of `elapsed_s` when the pass began; -1 until then
     last_took_s: float = -1.0  # -1 if unknown
+    listed: int = 0  # chunks up to `after`
+    skipped: int = 0  # chunks that could not be read
+    last_skipped: int = 0
+    version: int = 0
+
+
+class _AddressSet:
+    """A set that keeps only eight bytes of each address, since a node may have millions."""
+
+    def __init__(self) -> None:
+        self._by_partition = defaultdict[int, bytearray](bytearray)
+
+    def add(self, address: Address) -> None:
+        self._by_partition[address.partition] += address.digest[-8:]
+
+    def __contains__(self, address: Address) -> bool:
+        return address.digest[-8:] in self._by_partition.get(address.partition, b"")
 
 
 class Scrub:
@@ -84,22 +107,22 @@ class Scrub:
         state: NodeState,
         period_ms: Callable[[], int],
         damaged_here: Callable[[Address, str], Awaitable[None]],
-        passed: Callable[[int, PartitionSum, int], None],
+        inventory: Inventory,
+        has_added_disks: bool,
     ) -> None:
-        """Create the scrub worker. `damaged_here` is called to quarantine and replace a damaged copy.
-
-        `passed(partition, checksum, end)` is called whenever all chunks of a partition have been read. It also implies
-        that the following partitions, up to `end` (exclusive), are empty.
-        """
+        """Create the scrub worker. `damaged_here` is called to quarantine and replace a damaged copy."""
         self._clock, self._events = context.clock, context.events
         self._store, self._state, self._period_ms = store, state, period_ms
-        self._damaged_here, self._passed = damaged_here, passed
+        self._damaged_here = damaged_here
+        self._inventory = inventory
+        self._has_added_disks = has_added_disks
         self.stats = WorkerStats()
         self._pass: ScrubPass | None = None
         self._since = self._saved_at = context.clock.now()
         self._partition, self._checksum = 0, EMPTY_SUM  # the current partition and its checksum so far
         self._total = 0
-        self._replaced: set[Address] = set()  # found damaged in this pass; the new copy may come up again
+        self._visited = _AddressSet()  # packed chunks of this pass; after a restart, the listing reads them again
+        self._operations_before: int | None = None  # of the inventory; None if the pass began before a restart
         self._wake = asyncio.Event()
         self._checks: list[Callable[[], object]] = []
         self._database_error = ""
@@ -116,7 +139,14 @@ class Scrub:
     async def start_now(self) -> ScrubStatus:
         """Start a new scrub pass now, and return its status."""
         scrub_pass = await self._loaded()
-        self._begin(ScrubPass(hurried=True, began_s=0.0, tours=scrub_pass.tours, missing=scrub_pass.missing))
+        requested = ScrubPass(
+            hurried=True,
+            began_s=0.0,
+            tours=scrub_pass.tours,
+            missing=scrub_pass.missing,
+            last_skipped=scrub_pass.last_skipped,
+        )
+        self._begin(requested)
         await self._save()
         self._wake.set()
         return await self.status()
@@ -139,12 +169,15 @@ class Scrub:
             last_damaged=scrub_pass.last_damaged,
             catalog=self._database_error,
             begins_in_s=self._begins_in_s(scrub_pass),
+            last_skipped=scrub_pass.last_skipped,
         )
 
     def alarm(self) -> list[str]:
-        """Return alarm messages for a damaged database or an overdue scrub pass, or an empty list."""
+        """Return alarm messages for a damaged database or an incomplete or overdue scrub pass, or an empty list."""
         alarms = [self._database_error] if self._database_error else []
         scrub_pass = self._pass
+        if scrub_pass is not None and scrub_pass.last_skipped:
+            alarms.append(f"the last scrub could not read {scrub_pass.last_skipped:,} of this node's chunks")
         if scrub_pass is not None and self._is_late(scrub_pass):
             days = self._elapsed_s(scrub_pass) / 86400
             alarms.append(
@@ -166,26 +199,21 @@ class Scrub:
         if scrub_pass.began_s < 0:
             scrub_pass.began_s = self._elapsed_s(scrub_pass)
             await self._save()
-        packed = await self._check_packed(scrub_pass)
-        page = await self._store.list(Address(scrub_pass.after) if scrub_pass.after else None, LISTED)
-        packed_flags = await self._store.which_packed([address for address, _ in page])
-        unpacked = [at for at, is_packed in enumerate(packed_flags) if not is_packed]
-        if len(unpacked) > PAGE:
-            page = page[: unpacked[PAGE]]
-        for at in unpacked[:PAGE]:
-            await self._check(scrub_pass, *page[at])
+        if not scrub_pass.after:
+            self._operations_before = self._inventory.operations
+        has_more = (
+            await self._check_packed(scrub_pass)
+            or await self._check_listed(scrub_pass)
+            or await self._check_held(scrub_pass)
+        )
         if scrub_pass is not self._pass:  # another pass was started in the meantime
             return True
-        self._finish_partitions(page)
-        scrub_pass.after = page[-1][0].digest if page else _END
-        if not page and not packed:
-            if await self._check_held(scrub_pass):
-                return True
+        if not has_more:
             await self._end(scrub_pass)
         elif self._clock.now() - self._saved_at >= SAVE_S:
             await self._save()
         self._update_stats(self._pass or scrub_pass)
-        return bool(page) or packed
+        return has_more
 
     def _begins_in_s(self, scrub_pass: ScrubPass) -> float:
         """Return the seconds until the pass is due, or 0 if it is due or has begun."""
@@ -196,19 +224,34 @@ class Scrub:
 
     async def _check_packed(self, scrub_pass: ScrubPass) -> bool:
         """Check the next batch of packed chunks. Return False if there are no more."""
+        if scrub_pass.packed_after == _END:
+            return False
+        visited = self._visited  # a new pass replaces it
         page = await self._store.list_packed(scrub_pass.packed_after, LISTED)
         ends = accumulate(size_bytes for _, _, size_bytes in page)
         page = page[: max(1, sum(end <= PACKED_BYTES for end in ends))]
-        contents = await self._store.get_many([address for _, address, _ in page])
-        parts = await asyncio.to_thread(intact, [address for _, address, _ in page], contents)
-        for (_, address, size_bytes), part in zip(page, parts, strict=True):
-            if address in self._replaced:
-                continue
-            if not part:
-                await self._check(scrub_pass, address, size_bytes)
-            else:
-                self._count(scrub_pass, size_bytes)
+        addresses = [address for _, address, _ in page if address not in visited]
+        contents = await self._store.get_many(addresses)
+        parts = await asyncio.to_thread(intact, addresses, contents)
+        for address, part in zip(addresses, parts, strict=True):
+            if part:  # the others are examined when they are listed
+                visited.add(address)
+                self._count(scrub_pass, len(part))
         scrub_pass.packed_after = page[-1][0] if page else _END
+        return bool(page)
+
+    async def _check_listed(self, scrub_pass: ScrubPass) -> bool:
+        """Check the next few chunks in address order that were not read yet. Return False if there are no more."""
+        page = await self._store.list(Address(scrub_pass.after) if scrub_pass.after else None, LISTED)
+        unread = [at for at, (address, _) in enumerate(page) if address not in self._visited]
+        if len(unread) > PAGE:
+            page = page[: unread[PAGE]]
+        for at in unread[:PAGE]:
+            await self._check(scrub_pass, *page[at])
+        if scrub_pass is self._pass:
+            self._finish_partitions(page)
+        scrub_pass.listed += len(page)
+        scrub_pass.after = page[-1][0].digest if page else _END
         return bool(page)
 
     async def _check_held(self, scrub_pass: ScrubPass) -> bool:
@@ -230,6 +273,7 @@ class Scrub:
                 )
             except StoreError as error:
                 await self._skip_unreadable(error)
+                scrub_pass.skipped += 1
             scrub_pass.held_after = address.digest
         return bool(page)
 
@@ -245,13 +289,14 @@ class Scrub:
             return  # deleted in the meantime
         except ChunkCorrupt as error:
             scrub_pass.damaged += 1
-            self._replaced.add(address)
             try:
                 await self._damaged_here(address, f"found by scrub: {error}")
             except StoreError as failed:
                 await self._skip_unreadable(failed)
         except StoreError as error:
             await self._skip_unreadable(error)
+            scrub_pass.skipped += 1
+            return
         self._count(scrub_pass, size_bytes)
 
     async def _skip_unreadable(self, error: StoreError) -> None:
@@ -288,7 +333,7 @@ class Scrub:
 
     def _advance_to(self, partition: int) -> None:
         if self._partition < partition:
-            self._passed(self._partition, self._checksum, partition)
+            self._inventory.compare(self._partition, self._checksum, partition)
             self._partition, self._checksum = partition, EMPTY_SUM
 
     async def _end(self, scrub_pass: ScrubPass) -> None:
@@ -297,24 +342,37 @@ class Scrub:
         usage = await self._store.usage()
         before = usage.chunks + usage.vanished_chunks
         await self._store.recount()
-        missing = max(0, before - (await self._store.usage()).chunks)
+        present = (await self._store.usage()).chunks
+        missing = max(0, before - present)
+        skipped = scrub_pass.skipped + self._count_unlisted(scrub_pass, present)
         if scrub_pass is not self._pass:  # another pass was started in the meantime
             return
         if missing:
             self._events.record(
                 "error", f"scrub: {missing:,} chunk files have disappeared; those still needed will be fetched again"
             )
-        level = "warning" if scrub_pass.damaged or missing else "info"
+        if skipped:
+            self._events.record("error", f"scrub: {skipped:,} chunks could not be read")
+        level = "warning" if scrub_pass.damaged or missing or skipped else "info"
         self._events.record(level, f"scrub: {scrub_pass.checked:,} chunks checked, {scrub_pass.damaged:,} were damaged")
         ended = ScrubPass(
             tours=scrub_pass.tours + 1,
             missing=missing,
             last_checked=scrub_pass.checked,
             last_damaged=scrub_pass.damaged,
+            last_skipped=skipped,
             last_took_s=self._elapsed_s(scrub_pass) - scrub_pass.began_s,
         )
         self._begin(ended)
         await self._save()
+
+    def _count_unlisted(self, scrub_pass: ScrubPass, present: int) -> int:
+        """Return how many of the `present` chunks the listing has missed, for example while their disk was away."""
+        if self._operations_before is None:
+            return 0
+        distinct = min(present, self._inventory.chunks)  # the store counts a chunk twice while it moves between disks
+        possibly_new = self._inventory.operations - self._operations_before
+        return max(0, distinct - possibly_new - scrub_pass.listed)
 
     async def _check_databases(self) -> None:
         try:
@@ -335,16 +393,33 @@ class Scrub:
         if self._pass is None:
             kept = await asyncio.to_thread(self._state.get, DOCUMENT)
             if self._pass is None:
-                self._pass = ScrubPass() if kept is None else msgspec.msgpack.decode(kept, type=ScrubPass)
+                self._pass = ScrubPass() if kept is None else self._resumed(kept)
                 self._begin(self._pass)
                 if self._pass.saved_at:  # nothing is saved between passes
                     unsaved_s = max(0.0, self._clock.wall() - self._pass.saved_at)
                     self._pass.elapsed_s += min(unsaved_s, self._begins_in_s(self._pass))
         return self._pass
 
+    def _resumed(self, kept: bytes) -> ScrubPass:
+        saved = msgspec.msgpack.decode(kept, type=ScrubPass)
+        if saved.version < _VERSION and self._has_added_disks:
+            return ScrubPass(
+                began_s=0.0,
+                tours=saved.tours,
+                missing=saved.missing,
+                last_checked=saved.last_checked,
+                last_damaged=saved.last_damaged,
+            )
+        if saved.version < _VERSION:
+            saved.listed = saved.checked
+        elif saved.after != _END:
+            saved.checked = saved.listed  # the packed chunks beyond `after` will be counted again
+        return saved
+
     def _begin(self, scrub_pass: ScrubPass) -> None:
         self._pass, self._since = scrub_pass, self._clock.now()
-        self._replaced.clear()
+        scrub_pass.version = _VERSION
+        self._visited = _AddressSet()
         after = Address(scrub_pass.after) if scrub_pass.after else None
         self._partition, self._checksum = after.partition if after else 0, EMPTY_SUM
 
@@ -370,11 +445,6 @@ class Scrub:
         if begins_in_s := self._begins_in_s(scrub_pass):
             self.stats.waiting, self.stats.detail = 0, f"the next pass begins in {format_duration(begins_in_s)}"
         else:
-            share = min(_share(scrub_pass.after), 0.99)
+            share = min(scrub_pass.checked / max(1, self._total), 0.99)
             self.stats.waiting = max(0, self._total - scrub_pass.checked)
             self.stats.detail = f"{share:.0%} of {'a requested pass' if scrub_pass.hurried else 'this pass'}"
-
-
-def _share(after: bytes) -> float:
-    """Return the fraction of the address space that lies before the position `after`."""
-    return int.from_bytes(after[:8].ljust(8, b"\0"), "big") / 2**64

@@ -230,7 +230,8 @@ class ChunkService:
             state=self.state,
             period_ms=lambda: self.agreed.scrub_ms,
             damaged_here=self.damaged_here,
-            passed=self.inventory.compare,
+            inventory=self.inventory,
+            has_added_disks=self._info.has_added_disks,
         )
         self.scrub.add_database_check(self.state.check)
         self.verifier = Verifier(

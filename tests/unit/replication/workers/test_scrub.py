@@ -7,6 +7,7 @@ import pytest
 
 from dfs_core.errors import FileDamaged, StoreError
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum
+from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory
 from dfs_core.replication.workers.scrub import LATE, PAGE, SAVE_S, Scrub
 from dfs_core.store.base import Usage
 from dfs_core.store.deletion_hold import DeletionHoldStore
@@ -14,6 +15,7 @@ from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.memory import MemoryChunkStore
 from tests.support.clock import ManualClock
 from tests.support.context import Heard, context
+from tests.unit.store.test_node_disks import Machine
 
 from ..chunk_world import KeptInMemory
 
@@ -43,6 +45,8 @@ class Bench:
         self.read: list[Address] = []
         self.damaged: list[Address] = []
         self.passed: dict[int, PartitionSum] = {}
+        self.inventory = Inventory(b"nonce")
+        self.inventory.compare = self._passed
         self.events = Heard()
         self.notes = self.events.lines
         for data in CHUNKS:
@@ -63,7 +67,8 @@ class Bench:
             state=self.state,
             period_ms=lambda: int(PERIOD_S * 1000),
             damaged_here=self._damaged_here,
-            passed=self._passed,
+            inventory=self.inventory,
+            has_added_disks=False,
         )
 
     def _passed(self, bucket, met, end):
@@ -214,6 +219,7 @@ async def test_a_failing_disk_stops_the_scrub_but_a_chunk_that_only_root_may_rea
     disk_fails = False
     await bench.work()
     assert (await bench.scrub.status()).tours == 1
+    assert bench.scrub.alarm() == ["the last scrub could not read 1 of this node's chunks"]
     assert set(chunks) <= set(bench.read), "it went on where it was"
     assert bench.notes[0] == ("error", f"scrub: {locked}: Permission denied")
 
@@ -236,29 +242,35 @@ async def test_a_database_that_fails_its_check_raises_an_alarm_until_a_scrub_fin
     assert bench.scrub.alarm() == []
 
 
-async def test_packed_chunks_are_read_in_their_order_on_disk(bench, monkeypatch):
-    on_disk = sorted(bench.store.chunks, key=lambda address: address.digest[::-1])[::2]
-    read = []
+@pytest.mark.parametrize("are_new", [False, True])
+async def test_a_scrub_counts_the_chunks_that_it_has_missed_unless_they_are_new(bench, are_new):
+    away = [(address, bench.store.chunks.pop(address)) for address in sorted(bench.store.chunks)[:3]]
+    await bench.scrub.start_now()
+    await bench.scrub.step()
+    store = InventoriedStore(bench.store, bench.inventory) if are_new else bench.store
+    await store.put_many(away)
+    await bench.inventory.count_again(bench.store)
+    await bench.work()
+    status = await bench.scrub.status()
+    assert (status.last_checked, status.last_skipped) == (197, 0 if are_new else 3)
 
-    async def which_packed(addresses):
-        return [address in on_disk for address in addresses]
 
-    async def list_packed(after, limit):
-        later = [address for address in on_disk if address.digest[::-1] > after]
-        return [(address.digest[::-1], address, 1) for address in later[:limit]]
-
-    async def get_many(addresses):
-        read.extend(addresses)
-        return [bench.store.chunks.get(address) for address in addresses]
-
-    for call in (which_packed, list_packed, get_many):
-        monkeypatch.setattr(bench.store, call.__name__, call)
-    damaged = on_disk[50]
-    bench.store.chunks[damaged] = b"mud"
-    for _ in range(11):
+@pytest.mark.parametrize("moves", [False, True])
+async def test_packed_chunks_of_all_disks_are_read_in_batches_and_none_escapes_by_moving(bench, tmp_path, moves):
+    machine = Machine(tmp_path)
+    async with machine.running(works=False) as store:
+        await machine.add("a")
+        await machine.add("b")
+        await store.put_many([*bench.store.chunks.items()])
+        await store.put(damaged := Address.of(b"tea"), b"mud", verify=False)
+        store.get = Mock(wraps=store.get)
+        bench.restart(store)
+        await bench.scrub.start_now()
+        await bench.scrub.step()
+        if moves:
+            await machine.disks.remove(store.ranked(damaged.partition)[-1].path)
+            await machine.disks.move_chunks()
         await bench.work()
-        bench.clock.advance(PERIOD_S / 10)
-    assert read == on_disk
-    assert sorted(bench.read) == sorted({*bench.store.chunks} - {*on_disk} | {damaged})
-    assert bench.damaged == [damaged]
-    assert (await bench.scrub.status()).last_checked == len(CHUNKS)
+        assert (await bench.scrub.status()).last_checked == len(CHUNKS) + 1
+        assert bench.damaged == [damaged]
+        assert moves or store.get.call_count == 1
