@@ -5,8 +5,8 @@ import base64
 import os
 import signal
 import tempfile
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -18,14 +18,15 @@ from tests.support.waiting import DEADLINE_S
 FLAGS = (
     "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run",
     "--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-extensions",
-    "--window-size=1280,800", "--remote-debugging-port=0",
+    "--disable-quic", "--window-size=1280,800", "--remote-debugging-port=0",
 )  # fmt: skip
 
 
 class Browser:
     """A DevTools connection that controls one page at a time."""
 
-    def __init__(self, socket: aiohttp.ClientWebSocketResponse) -> None:
+    def __init__(self, socket: aiohttp.ClientWebSocketResponse, process: asyncio.subprocess.Process) -> None:
+        self._process = process
         self._socket = socket
         self._serial = 0
         self._page = ""
@@ -84,25 +85,41 @@ class Browser:
             await self.call("Input.dispatchKeyEvent", type="keyDown", text=char, key=char)
             await self.call("Input.dispatchKeyEvent", type="keyUp", key=char)
 
+    async def quit(self) -> None:
+        """Close the browser as a user does, so that it saves its profile."""
+        await self._socket.send_json({"id": 0, "method": "Browser.close"})
+        await asyncio.wait_for(self._process.wait(), DEADLINE_S)
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Within the block, the browser keeps its open files and its locks, but writes nothing."""
+        os.killpg(self._process.pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.killpg(self._process.pid, signal.SIGCONT)
+
     async def picture(self) -> bytes:
         return base64.b64decode((await self.call("Page.captureScreenshot"))["data"])
 
 
 @asynccontextmanager
-async def chromium() -> AsyncIterator[Browser]:
-    """Run a browser with an empty temporary profile for the duration of the block."""
-    with tempfile.TemporaryDirectory(prefix="dfs-chromium-", ignore_cleanup_errors=True) as profile:
+async def chromium(profile: Path | None = None) -> AsyncIterator[Browser]:
+    """Run a browser for the duration of the block, by default with an empty temporary profile."""
+    with tempfile.TemporaryDirectory(prefix="dfs-chromium-", ignore_cleanup_errors=True) as temporary:
+        profile = profile or Path(temporary)
+        port = profile / "DevToolsActivePort"
+        port.unlink(missing_ok=True)
         process = await asyncio.create_subprocess_exec(
             found("chromium"),
             *FLAGS,
             f"--user-data-dir={profile}",
-            env=os.environ | {"TMPDIR": profile},  # it leaves sockets there when terminated
+            env=os.environ | {"TMPDIR": temporary},  # it leaves sockets there when terminated
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.DEVNULL,
             start_new_session=True,
         )
         try:
-            port = Path(profile) / "DevToolsActivePort"
             async with asyncio.timeout(DEADLINE_S):
                 while not port.is_file() or len(port.read_text().split()) < 2:
                     assert process.returncode is None, "the browser did not start"
@@ -112,7 +129,7 @@ async def chromium() -> AsyncIterator[Browser]:
                 aiohttp.ClientSession() as http,
                 http.ws_connect(f"ws://127.0.0.1:{number}{path}", max_msg_size=1 << 26) as socket,
             ):
-                browser = Browser(socket)
+                browser = Browser(socket, process)
                 await browser.attach()
                 yield browser
         finally:

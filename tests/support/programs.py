@@ -33,6 +33,10 @@ PROGRAMS = {  # what a test may need: how to get it
     "cadaver": "apt install cadaver",
     "mount.davfs": "apt install davfs2, and a /dev/fuse",
     "rsync": "apt install rsync",
+    "make": "apt install make",
+    "gcc": "apt install gcc libc6-dev",
+    "vim": "apt install vim",
+    "logrotate": "apt install logrotate",
     "restic": "apt install restic",
     "s3fs": "pip install s3fs",  # CI has it in a separate environment, since it needs an older botocore
     "minio": "micromamba create -c conda-forge minio-server minio-client",
