@@ -5,10 +5,14 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from dfs_core.client import confined_disk as disk
+from dfs_core.client.symlink_following import target_of
 from dfs_core.client.tree import Problem, SpecialFile
+from dfs_core.client.units.sqlite.files import live_journals
 from dfs_core.util.format import counted
 
 
@@ -33,12 +37,29 @@ def special_file_notes(problems: Iterable[Problem]) -> list[Note]:
     return [Note(problem.name, f"skipped {problem.text}") for problem in problems if isinstance(problem, SpecialFile)]
 
 
-def copied_links_notes(paths: list[str]) -> list[Note]:
-    """Return one note for all these followed symlinks, if there are any."""
-    if not paths:
-        return []
-    if len(paths) == 1:
-        what = f"the symlink {paths[0]} is stored as a copy of its file"
-    else:
-        what = f"{counted(len(paths), 'symlink')}, such as {paths[0]}, are stored as copies of their files"
-    return [Note(paths[0], f"{what}; '--links keep' stores symlinks as symlinks")]
+class CopiedLinks:
+    """The symlinks that a walk has followed, which are stored as copies of their files."""
+
+    def __init__(self) -> None:
+        self._paths: list[str] = []
+        self._incomplete: list[Note] = []
+
+    def add(self, path: str) -> None:
+        """Serves as `Walked.followed`. Does blocking I/O."""
+        self._paths.append(path)
+        with contextlib.suppress(OSError):  # the upload reports it
+            target = target_of(path)
+            with disk.confined_to("/"):
+                if live_journals(target):
+                    text = f"{path}: its copy lacks the journal of this database, and may be unusable; store {target}"
+                    self._incomplete.append(Note(path, text))
+
+    def notes(self) -> list[Note]:
+        if not self._paths:
+            return []
+        first = self._paths[0]
+        if len(self._paths) == 1:
+            what = f"the symlink {first} is stored as a copy of its file"
+        else:
+            what = f"{counted(len(self._paths), 'symlink')}, such as {first}, are stored as copies of their files"
+        return [*self._incomplete, Note(first, f"{what}; '--links keep' stores symlinks as symlinks")]

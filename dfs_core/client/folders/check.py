@@ -21,7 +21,7 @@ from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
 from dfs_core.client.folders.upload_exclusions import UploadExclusions
 from dfs_core.client.local_writer import has_content
-from dfs_core.client.omissions import copied_links_notes, failures, own_data_note, special_file_notes
+from dfs_core.client.omissions import failures, own_data_note, special_file_notes
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import Found, Problem, Root, Walked
 from dfs_core.client.units.git.names import is_transient
@@ -164,6 +164,6 @@ async def check_folder(
 def _report_walk(scan: TreeDiff[Any], watcher: CheckWatcher) -> None:
     for problem in failures(scan.problems):
         watcher.failed(problem)
-    notes = [*map(own_data_note, scan.left_out), *special_file_notes(scan.problems), *copied_links_notes(scan.followed)]
+    notes = [*map(own_data_note, scan.left_out), *special_file_notes(scan.problems), *scan.followed.notes()]
     for note in notes:
         getattr(watcher, "noted", lambda *_: None)(*note)

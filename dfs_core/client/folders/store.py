@@ -40,7 +40,7 @@ from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_belo
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
 from dfs_core.client.folders.unit_uploads import UnitUploads
 from dfs_core.client.ineffective_patterns import ineffective_lines
-from dfs_core.client.omissions import Note, copied_links_notes, failures, special_file_notes
+from dfs_core.client.omissions import CopiedLinks, Note, failures, special_file_notes
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.symlink_following import open_followed
 from dfs_core.client.tree import (
@@ -321,14 +321,14 @@ class ChangeScanner:
     async def roots(self, roots: Sequence[Root], how: Walked, *, writes: bool = True) -> AsyncIterator[UploadCandidate]:
         """Walk all roots and yield an upload candidate for each file. A dry run `writes` nothing."""
         left_out: list[str] = []
-        followed: list[str] = []
+        followed = CopiedLinks()
         how = how._replace(left_out=left_out.append)
         for root in roots:
             if root.folder:
                 with confirmed_reads():  # the result is the spelling of the keys that are written
                     resolved, exists = await resolve_root(self._client, root, roots)
                 name_mapper = NameMapper(resolved, partial(fetch_listing, self._client)) if exists else None
-                files = self._below(resolved, how._replace(followed=followed.append), name_mapper, writes=writes)
+                files = self._below(resolved, how._replace(followed=followed.add), name_mapper, writes=writes)
             else:
                 files = self.without_comparing(walk(root, how))
             async for candidate in files:
@@ -340,7 +340,7 @@ class ChangeScanner:
             for path in left_out:
                 _call_optional(self._watcher, "left_out", path)
             left_out.clear()
-        self._note(copied_links_notes(followed))
+        self._note(followed.notes())
 
     def _note(self, notes: Iterable[Note]) -> None:
         for note in notes:

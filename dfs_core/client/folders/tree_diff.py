@@ -23,6 +23,7 @@ from dfs_core.client.folders.linked_files import SeenLinks
 from dfs_core.client.folders.merge_join import FolderScan, Pair, Result
 from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, listings_from_keys, name_on_disk
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS
+from dfs_core.client.omissions import CopiedLinks
 from dfs_core.client.paged_listing import PageRetry
 from dfs_core.client.tree import Found, Problem, Root, Walked, belongs_to_dfs, stat_path, walk
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
@@ -56,12 +57,12 @@ class TreeDiff(FolderScan[Result]):
         self.left_out: list[str] = []  # paths that were skipped because they hold dfs's own data
         self.excluded: list[str] = []  # the paths of the local files and directories that patterns exclude
         self.reached: list[str] = []  # see `Walked.reached`
-        self.followed: list[str] = []  # the symlinks that are compared as the files that they point to
+        self.followed = CopiedLinks()
         self.seen_links = SeenLinks()
         self._how = how = how._replace(
             keep_links=links is SymlinkPolicy.KEEP,
             left_out=self.left_out.append,
-            followed=self.followed.append,
+            followed=self.followed.add,
             passed_over=self.excluded.append,
             reached=self.reached.append,
         )

@@ -571,3 +571,11 @@ async def test_retrieve_replaces_a_database_that_is_only_read(world, start, a):
     start(a.parent).run(f"ATTACH 'file:{a}/db?mode=ro' AS other", "SELECT * FROM other.n")
     await world.client.retrieve_path(world.key("one"), a / "db")
     assert databases(a) == ["1"]
+
+
+async def test_the_copy_of_a_symlink_is_reported_if_it_lacks_a_journal(world, start, a):
+    program = start(a.parent).add(1)
+    (a / "link").symlink_to("../db")
+    assert "lacks the journal" in (await store_all(world, a)).notes[0]
+    program.close()
+    assert "lacks the journal" not in (await store_all(world, a)).notes[0]

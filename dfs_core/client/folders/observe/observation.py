@@ -45,7 +45,7 @@ from dfs_core.client.folders.state_db import (
 from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.folders.tree_diff import IgnoredKeys, TreeDiff, is_at_or_below, merge_remapped
-from dfs_core.client.omissions import Note, copied_links_notes, failures, special_file_notes
+from dfs_core.client.omissions import Note, failures, special_file_notes
 from dfs_core.client.paged_listing import PageRetry
 from dfs_core.client.tree import PackedStat, Problem, Root, Walked, path_below
 from dfs_core.disk.mounts import devices_without_ctime, devices_without_modes
@@ -307,7 +307,7 @@ class Observation:
         self.problems += failures(scan.problems)
         self.omissions += special_file_notes(scan.problems)
         if self._policy.direction is not Direction.DOWN:
-            self.omissions += copied_links_notes(scan.followed)
+            self.omissions += scan.followed.notes()
         self.summary = self.summary._replace(
             stale=self.summary.stale or scan.stale,
             left_out=self.summary.left_out + scan.left_out,
