@@ -51,7 +51,7 @@ class CopiedLinks:
             target = target_of(path)
             with disk.confined_to("/"):
                 if live_journals(target):
-                    text = f"{path}: its copy lacks the journal of this database, and may be unusable; store {target}"
+                    text = f"{path}: its copy may lack the newest commits of this database; store {target}"
                     self._incomplete.append(Note(path, text))
 
     def notes(self) -> list[Note]:

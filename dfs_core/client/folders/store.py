@@ -56,7 +56,7 @@ from dfs_core.client.tree import (
     walk,
 )
 from dfs_core.client.units.sqlite import files as sqlite
-from dfs_core.client.units.sqlite.sources import open_whole_blocking
+from dfs_core.client.units.sqlite.sources import is_whole_by_itself, open_whole_blocking
 from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking, translate_read_errors
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
 from dfs_core.errors import (
@@ -728,8 +728,7 @@ def _read_one(found: Found, size_max: int) -> FileSource | None:
     with contextlib.suppress(FileUnusable, FileChanged):
         source = open_file_blocking(found.path, found.facts)
         try:
-            is_database = source.first_block.startswith(sqlite.HEADER)
-            if source.size <= size_max and not (is_database and sqlite.live_journals(source.path)):
+            if source.size <= size_max and is_whole_by_itself(source):
                 source.read_whole()
                 return None if source.grown else source
         finally:

@@ -152,11 +152,11 @@ async def test_a_database_in_exclusive_locking_mode_is_stored_with_its_committed
 
 @pytest.mark.needs("linux")
 @pytest.mark.parametrize("earlier_mode", ["delete", "truncate"])
-async def test_a_transaction_without_a_journal_on_disk_is_never_stored(sync, start, a, b, earlier_mode):
+async def test_a_transaction_without_a_journal_on_disk_is_never_stored(world, sync, start, a, b, earlier_mode):
     start(a, earlier_mode).add(1).close()
     start(a, "memory").run(*UNFINISHED)
-    (problem,) = (await sync(a)).problems
-    assert "keeps no journal on disk" in problem.text
+    for upload in (await store_all(world, a), await sync(a)):
+        assert ["keeps no journal on disk" in problem.text for problem in upload.problems] == [True]
     await sync(b)
     assert databases(b) == []
 
@@ -573,9 +573,21 @@ async def test_retrieve_replaces_a_database_that_is_only_read(world, start, a):
     assert databases(a) == ["1"]
 
 
+@both_modes
+async def test_the_copy_of_a_symlink_to_a_database_is_not_torn(sync, start, a, b, mode):
+    program = start(a.parent, mode).add(1).run(*UNFINISHED)
+    (a / "link").symlink_to("../db")
+    await sync(a, b, a, b)
+    assert databases(b) == ["1"]
+    program.run("ROLLBACK").add(2).close()
+    await sync(a, b)
+    assert databases(b) == ["12"]
+    assert (a / "link").is_symlink()
+
+
 async def test_the_copy_of_a_symlink_is_reported_if_it_lacks_a_journal(world, start, a):
     program = start(a.parent).add(1)
     (a / "link").symlink_to("../db")
-    assert "lacks the journal" in (await store_all(world, a)).notes[0]
+    assert "may lack the newest commits" in (await store_all(world, a)).notes[0]
     program.close()
-    assert "lacks the journal" not in (await store_all(world, a)).notes[0]
+    assert "may lack the newest commits" not in (await store_all(world, a)).notes[0]

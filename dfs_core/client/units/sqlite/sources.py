@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
+from dfs_core.client.symlink_following import target_of
 from dfs_core.client.tree import Found
 from dfs_core.client.units.sqlite import files as sqlite
-from dfs_core.client.upload import FileSource, open_file_blocking, open_found_blocking
+from dfs_core.client.upload import FileSource, open_file_blocking, open_found_blocking, translate_read_errors
 
 
 async def open_whole(path: Path) -> FileSource:
@@ -23,11 +25,30 @@ def open_whole_blocking(found: Found) -> FileSource:
     return _with_journal(open_found_blocking(found))
 
 
+def is_whole_by_itself(source: FileSource) -> bool:
+    """Return whether a small file that is read at once can do without `open_whole_blocking`. Does blocking I/O."""
+    if not source.first_block.startswith(sqlite.HEADER):
+        return True
+    with contextlib.suppress(OSError):
+        return not (disk.is_link(source.path) or sqlite.live_journals(source.path) or sqlite.may_be_torn(source.path))
+    return False
+
+
 def _with_journal(source: FileSource) -> FileSource:
     """Return `source`, or a snapshot in its place if it is a database that is in use or has a journal."""
     if not source.first_block.startswith(sqlite.HEADER):
         return source
-    path = source.path if disk.is_confined() else Path(os.path.realpath(source.path))
+    if not disk.is_confined():
+        return _snapshot_if_needed(source, Path(os.path.realpath(source.path)))
+    if not disk.is_link(source.path):
+        return _snapshot_if_needed(source, source.path)
+    with translate_read_errors(str(source.path)):
+        target = target_of(source.path)  # the journals lie beside it
+    with disk.confined_to("/"):
+        return _snapshot_if_needed(source, target)
+
+
+def _snapshot_if_needed(source: FileSource, path: Path) -> FileSource:
     if not sqlite.needs_snapshot(path):
         return source
     from dfs_core.client.units.sqlite.snapshot import open_consistent, with_journal_time  # other files need no SQLite
