@@ -11,13 +11,11 @@ at which the root arrived. Chunks are addressed by their hash, so nobody can hav
 from __future__ import annotations
 
 import logging
-import os
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from os.path import lexists
 from pathlib import Path
 from typing import Protocol, TypeVar
 
@@ -26,8 +24,8 @@ import msgspec
 from dfs_core.clock import SystemClock
 from dfs_core.crypto.recovery import ROOT_MARKER
 from dfs_core.disk import presence
-from dfs_core.disk.damage_tolerant_open import check_file_type, read_small
-from dfs_core.disk.io_error_classification import is_damage, skip_damaged_file, translate_os_errors
+from dfs_core.disk.damage_tolerant_open import check_file_type
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
@@ -35,16 +33,14 @@ from dfs_core.model.receipt import Receipt
 from dfs_core.store.base import check_content
 from dfs_core.store.deletion_hold_index import HELD_NAME, SnapshotRoot, read_roots
 from dfs_core.store.disk_list import store_directories
+from dfs_core.store.disk_reader import DiskReader
 from dfs_core.store.object_url import ObjectUrl
-from dfs_core.store.packs import open_packs_read_only
 from dfs_core.store.restore_point_index import read_receipts
 from dfs_core.store.snapshot_arrival_times import ArrivalFiles
 
 _log = logging.getLogger(__name__)
 
 _CONCURRENT_REQUESTS = 16
-_READ_ATTEMPTS = 3
-_SCAN_PAGE_CHUNKS = 256
 _RECEIPTS_NAME = "restore-points"  # in a bucket
 
 Record = TypeVar("Record")
@@ -104,11 +100,11 @@ class DirectoryVaultReader:
 
     def __init__(self, data_dir: Path) -> None:
         """Open the packs read-only. Raises StoreError if there is no `chunks/`. An unusable disk is left out."""
-        self._data_dir, self._disks = data_dir, list[_DiskReader]()
+        self._data_dir, self._disks = data_dir, list[DiskReader]()
         for directory in store_directories(data_dir):
             try:
                 if directory != data_dir or presence.is_dir(directory / "chunks"):
-                    self._disks.append(_DiskReader(directory))
+                    self._disks.append(DiskReader(directory))
             except StoreError as error:
                 if directory == data_dir:
                     raise
@@ -116,7 +112,7 @@ class DirectoryVaultReader:
         if not self._disks:
             raise StoreError(f"{data_dir} has no 'chunks' directory: specify the data directory of a vault")
 
-    def _in_turn(self) -> Sequence[_DiskReader]:
+    def _in_turn(self) -> Sequence[DiskReader]:
         """Return the disks to search. Several are searched twice, because a running vault may be moving a chunk."""
         return self._disks * 2 if len(self._disks) > 1 else self._disks
 
@@ -170,87 +166,6 @@ class DirectoryVaultReader:
 
         for disk in self._disks:
             yield from disk.scan_for_roots(root)
-
-
-class _DiskReader:
-    """Reads the chunk files and packs in one directory."""
-
-    def __init__(self, data_dir: Path) -> None:
-        self._data_dir, self._chunks = data_dir, data_dir / "chunks"
-        with translate_os_errors(data_dir):
-            self._chunks.stat()
-            self._packs = open_packs_read_only(data_dir)
-
-    def _is_packed(self, address: Address) -> bool:
-        if (
-            not self._packs.location_of(address) and self._packs.has_changed_on_disk()
-        ):  # a running vault has moved chunks
-            self._packs = open_packs_read_only(self._data_dir)
-        return self._packs.location_of(address) is not None
-
-    def _read_packed(self, address: Address) -> bytes | None:
-        """Read a chunk from its pack, retrying if it fails verification. Returns None if it is not in a pack."""
-        data = None
-        for _ in range(_READ_ATTEMPTS):
-            if not self._is_packed(address):
-                return None
-            with suppress(FileNotFoundError):
-                data = self._packs.read(address)
-            if data is not None and Address.of(data) == address:
-                break
-            self._packs = open_packs_read_only(self._data_dir)  # damaged, or a running vault has just moved it
-        return data
-
-    def _path(self, address: Address) -> Path:
-        text = str(address)
-        return self._chunks / text[:3] / text
-
-    def get(self, address: Address) -> bytes:
-        path = self._path(address)
-        with translate_os_errors(path):
-            try:
-                data = read_small(path, SEALED_BYTES_MAX + 1)
-            except OSError as error:
-                if not isinstance(error, FileNotFoundError) and not is_damage(error):
-                    raise
-                packed = self._read_packed(address)
-                if packed is None:
-                    missing = isinstance(error, FileNotFoundError)
-                    raise (ChunkNotFound if missing else ChunkCorrupt)(str(address), str(self._data_dir)) from None
-                data = packed
-        check_content(address, data, str(self._data_dir))
-        return data
-
-    def has(self, address: Address) -> bool:
-        with translate_os_errors(self._chunks):
-            return lexists(self._path(address)) or self._is_packed(address)
-
-    def scan_for_roots(self, root: Callable[[Address, int, float], SnapshotRoot]) -> Iterator[SnapshotRoot | None]:
-        """Yield the result of `root` for each root chunk, given its address, size and mtime."""
-        with translate_os_errors(self._chunks):
-            for partition in sorted(os.listdir(self._chunks)):  # noqa: PTH208 - only names
-                for entry in os.scandir(self._chunks / partition) if len(partition) == 3 else ():
-                    if len(entry.name) == 2 * Address.size and (info := _stat_if_root(entry)):
-                        yield root(Address.parse(entry.name), info.st_size, info.st_mtime)
-                yield None
-            after = b""
-            while page := self._packs.in_order(after, _SCAN_PAGE_CHUNKS):
-                after = page[-1][0]
-                for _, address, size_bytes in page:
-                    location = self._packs.location_of(address)
-                    if location and self._start_of(address) == ROOT_MARKER:
-                        yield root(
-                            address, size_bytes, Path(location[0]).stat().st_mtime
-                        )  # the pack may have grown since
-                yield None
-
-    def _start_of(self, address: Address) -> bytes | None:
-        """Return the first bytes of a chunk in a pack, or None if they cannot be read."""
-        try:
-            return self._packs.read(address, 0, len(ROOT_MARKER))
-        except OSError as error:
-            skip_damaged_file(self._path(address), error)
-            return None
 
 
 class BucketVaultReader:
@@ -332,12 +247,3 @@ def publish_receipts(location: str, receipts: Sequence[Receipt]) -> None:
     from dfs_core.store.object_backend import open_client
 
     open_client(ObjectUrl.parse(location)).put(_RECEIPTS_NAME, msgspec.msgpack.encode(receipts))
-
-
-def _stat_if_root(entry: os.DirEntry[str]) -> os.stat_result | None:
-    """Stat a chunk file if it is the root of a snapshot. Returns None if it is another chunk or is damaged."""
-    try:
-        return entry.stat() if read_small(entry.path, len(ROOT_MARKER)) == ROOT_MARKER else None
-    except OSError as error:
-        skip_damaged_file(entry.path, error)
-        return None
