@@ -148,7 +148,8 @@ FREE_SPACE = Advice(
 ADD_DISK = Advice("first add another disk with 'dfs-core disk add PATH'")
 LOWER_DISK_CAPACITY = Advice("lower it with 'dfs-core disk add {path} --capacity SIZE'")
 MOUNT_DISK = Advice(
-    "mount or repair it, and the node uses it again; to do without it, run 'dfs-core disk remove {path}'{where}",
+    "{steps}; to do without it, run 'dfs-core disk remove {path}'{where}",
+    steps="mount or repair it, and the node uses it again",
     where="",
 )
 MAKE_SPACE = Advice(

@@ -23,6 +23,7 @@ class DiskReport(msgspec.Struct, frozen=True):
     leaving: bool = False  # it is being removed
     moving_bytes: int = 0  # about so much is still to be moved to the node's other disks
     is_data_dir: bool = False
+    needs_restart: bool = False  # it is lost, and the sandbox of the system service keeps its old mount
 
     @property
     def shown_state(self) -> str:

@@ -2,7 +2,7 @@
 
 A disk is judged by the rules for a node's storage (`model/storage_state.py`), so it is probed only when it is suspect,
 and may take a minute to spin up. Once it has failed, callers stop waiting for it. Its threads may go on, so the data
-that is passed to it must be immutable.
+that is passed to it must be immutable. A lost disk is closed, so that it can be unmounted and checked.
 """
 
 from __future__ import annotations
@@ -11,16 +11,18 @@ import asyncio
 import logging
 import os
 import secrets
+import tempfile
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Protocol, TypeVar, cast
 
 from dfs_core.disk import presence
+from dfs_core.disk.fsync import drop_cached, fsync_file
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import ChunkCorrupt, StoreError, StoreFull
 from dfs_core.limits import KIB
-from dfs_core.model.ids import Address
+from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.model.storage_state import (
     FAILED,
     FAILED_PROBES,
@@ -36,6 +38,7 @@ from dfs_core.model.storage_state import (
 from dfs_core.store.base import ChunkStore, Usage
 from dfs_core.store.blocking_io import finish_future, finish_in_thread
 from dfs_core.store.disk_list import OWNER_NAME, DiskEntry, DiskOwner, lock_disk_directory
+from dfs_core.store.disk_reader import DiskReader
 from dfs_core.util.last_known import LastKnown
 
 _log = logging.getLogger(__name__)
@@ -85,6 +88,9 @@ class NodeDisk:
         self._usage = LastKnown(lambda: self.call(lambda store: store.usage()), NO_USAGE)
         self._retry_in_s, self._recovery_s = 0.0, RECOVERY_S
         self._was_used = False
+        self._partitions_when_lost: frozenset[int] = frozenset()
+        self._salvage_reader: DiskReader | None = None
+        self._salvaging = asyncio.Lock()  # a disk that hangs must not use up the threads
 
     @property
     def works(self) -> bool:
@@ -171,15 +177,21 @@ class NodeDisk:
 
     async def salvage(self, address: Address) -> bytes | None:
         """Try to read a chunk although the disk has failed. It may only have become read-only."""
-        if (
-            self._store is None
-            or self._watch.reads.stalled_s >= _SALVAGE_S
-            or not self.has_partition(address.partition)
-        ):
+        if self.storage.state != FAILED or address.partition not in self._partitions_when_lost:
             return None
-        reading = self._start(self._watch.reads, self._store.get(address))
+        if self._watch.reads.stalled_s >= _SALVAGE_S:
+            return None
+        reading = self._start(self._watch.reads, self._read_while_failed(address))
         await asyncio.wait([reading], timeout=_SALVAGE_S)
         return reading.result() if reading.done() and not reading.cancelled() and not reading.exception() else None
+
+    async def _read_while_failed(self, address: Address) -> bytes:
+        if self._store is not None:
+            return await self._store.get(address)
+        async with self._salvaging:
+            if self._salvage_reader is None:
+                self._salvage_reader = await finish_in_thread(DiskReader, self.directory)
+            return await finish_in_thread(self._salvage_reader.get, address)
 
     async def probe(self, store: ChunkStore, data: bytes) -> None:
         async with self._probing:
@@ -215,7 +227,7 @@ class NodeDisk:
     # -- failure and return
 
     def tick(self, elapsed_s: float) -> None:
-        """Let `elapsed_s` pass, and start a probe or an attempt to open the disk if one is due."""
+        """Let `elapsed_s` pass, and start to probe, close or open the disk if that is due."""
         if not self.is_watched:
             return
         self._watch.tick(elapsed_s)
@@ -224,7 +236,11 @@ class NodeDisk:
         self._retry_in_s -= elapsed_s
         if self.works and self._watch.is_probe_due:
             self._keep_up(self._examine)
-        elif not self.works and self._retry_in_s <= 0 and not self._calls:
+        if self.works or self._calls:
+            return
+        if self._store is not None:
+            self._keep_up(self._close_store)
+        elif self._retry_in_s <= 0:
             self._keep_up(self._reopen)
 
     def open_soon(self) -> asyncio.Task[None]:
@@ -243,6 +259,7 @@ class NodeDisk:
             self._recovery_s = RECOVERY_S
         self._problem, self._retry_in_s = problem, self._recovery_s if problem.state == FAILED else 0.0
         self._recovery_s = min(2 * self._recovery_s, RECOVERY_S_MAX)  # it may pass every probe and still fail
+        self._partitions_when_lost = frozenset(filter(self.has_partition, range(PARTITION_COUNT)))
         self._lost.set_result(None)
         self._on_change()
 
@@ -254,14 +271,16 @@ class NodeDisk:
             return await finish_in_thread(lambda: all(presence.exists(self.directory / name) for name in names))
 
     async def _test(self) -> Storage | None:
-        """Return the problem of the disk, or None if it is present and, if it is open, passes a probe."""
+        """Return the problem of the disk, or None if it is present and passes a probe."""
         try:
             with self._watch.writes.running():
                 if not await self._is_present():
                     return _MISSING
-                if self._store is not None:
-                    with suppress(StoreFull):
+                with suppress(StoreFull):
+                    if self._store is not None:
                         await self.probe(self._store, secrets.token_bytes(_PROBE_BYTES))
+                    elif self._lost.done():
+                        await finish_in_thread(_probe_closed, self.directory)
         except StoreError as error:
             return Storage(FAILED, str(error))
         except ChunkCorrupt:
@@ -281,10 +300,8 @@ class NodeDisk:
         self._watch.record_probe()
 
     async def _reopen(self) -> None:
-        """Open the disk again if it works, since the open store knows nothing of what has happened to it meanwhile."""
+        """Open the closed disk if it works."""
         problem = await self._test()
-        if problem is None or problem.state == MISSING:
-            await self._close_store()
         if problem is None:
             try:
                 await self._open()
@@ -295,6 +312,7 @@ class NodeDisk:
         self._problem, self._retry_in_s = problem, PROBE_INTERVAL_S
         if problem is None:
             self._watch, self._lost = StorageWatch(), asyncio.get_running_loop().create_future()
+            self._salvage_reader = None
         if is_news:
             self._on_change()
 
@@ -346,3 +364,15 @@ class NodeDisk:
         self._on_change, self._problem = lambda: None, self._problem or _MISSING
         if not self._lost.done():
             self._lost.set_result(None)
+
+
+def _probe_closed(directory: Path) -> None:
+    """Raise StoreError unless a file can be written and read. Opening the chunk store would cost much more."""
+    temporary = directory / "tmp"
+    with translate_os_errors(directory):
+        temporary.mkdir(mode=0o700, exist_ok=True)
+        with tempfile.TemporaryFile(dir=temporary, buffering=0) as file:
+            file.write(secrets.token_bytes(_PROBE_BYTES))
+            fsync_file(file.fileno())
+            drop_cached(file.fileno())
+            os.pread(file.fileno(), _PROBE_BYTES, 0)

@@ -32,6 +32,7 @@ from dfs_core.store.disk_mover import DiskMover
 from dfs_core.store.multi_disk_store import MultiDiskStore
 from dfs_core.store.node_disk import NodeDisk, OpenStore
 from dfs_core.util.format import format_size
+from dfs_core.util.service_manager import is_sandboxed
 
 _log = logging.getLogger(__name__)
 
@@ -325,6 +326,7 @@ class NodeDisks:
             leaving=disk.entry.leaving,
             moving_bytes=usage.stored_bytes if disk.entry.leaving and disk.works else moving_bytes,
             is_data_dir=not disk.entry.id,
+            needs_restart=not disk.works and is_sandboxed(),
         )
 
     def beside(self, disk: NodeDisk) -> Sequence[NodeDisk]:

@@ -268,8 +268,10 @@ class Packs:
     def close(self) -> None:
         """Finish the current pack and close all files."""
         with self._write_lock:
-            self._finish_pack()
-            self._deletions.close()
+            try:
+                self._finish_pack()
+            finally:
+                self._deletions.close()
 
     # -- storing
 

@@ -52,3 +52,8 @@ def with_priority(text: str, level: int) -> str:
     """Prefix each line of `text` with the journal's priority for the `logging` level `level`."""
     priority = next((priority for lowest, priority in _PRIORITIES if level >= lowest), _DEBUG_PRIORITY)
     return "\n".join(f"<{priority}>{line}" for line in text.split("\n"))
+
+
+def is_sandboxed() -> bool:
+    """Return whether this process is a system service. Of the units of dfs, only these have a runtime directory."""
+    return "RUNTIME_DIRECTORY" in os.environ

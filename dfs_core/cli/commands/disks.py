@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.advice import MOUNT_DISK, with_advice
+from dfs_core.advice import with_advice
 from dfs_core.cli.options import CAPACITY, PATH, json_option, local_options, node_options, not_empty
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
+from dfs_core.disk_advice import lost_disk_advice
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.util.format import format_size, shell_word
 
@@ -61,7 +62,7 @@ def _list(as_json: bool, where: NodeSelector) -> int:
         titles = ("DISK", "STATE", "STORED", "FREE", "CAPACITY", "TO MOVE")
         out_table(titles, map(_row, disks), right=frozenset((2, 3, 4, 5)))
         for each in (each for each in disks if each.reason):
-            advice = MOUNT_DISK(path=shell_word(each.path)) if each.is_lost else ""
+            advice = lost_disk_advice(each) if each.is_lost else ""
             out(printable(with_advice(f"{each.path}: {each.reason}", advice)))
     return PARTIAL if any(each.is_lost for each in disks) else OK
 
@@ -185,7 +186,7 @@ def _wait_until_empty(where: NodeSelector, leaving: DiskReport) -> None:
         if not found.leaving:
             raise InvalidInput(f"the removal of {found.path} was cancelled")
         if found.is_lost or (found.reason and found.state != "slow"):
-            advice = MOUNT_DISK(path=shell_word(found.path)) if found.is_lost else "the node keeps trying"
+            advice = lost_disk_advice(found) if found.is_lost else "the node keeps trying"
             raise StoreError(with_advice(f"cannot move all chunks off {found.path}: {found.reason}", advice))
         if found.bytes and time.monotonic() - printed_at >= PROGRESS_EVERY_S:
             printed_at = time.monotonic()

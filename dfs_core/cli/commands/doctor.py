@@ -62,6 +62,7 @@ from dfs_core.cli.output import out_json
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable
 from dfs_core.client.practice_cluster import needs_recovery_sheet
+from dfs_core.disk_advice import lost_disk_advice
 from dfs_core.errors import ConfigError, DfsError, NodeNotRunning, NotAdmitted, PeerError
 from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.model.disk_report import DISK_LOST
@@ -251,7 +252,7 @@ def _check_disks(peer: PeerStatus) -> Iterator[Finding]:
     is_own = peer.liveness == "self"
     for disk in peer.disks:
         if disk.is_lost:
-            advice = MOUNT_DISK(path=shell_word(disk.path), where="" if is_own else f" on {peer.name}")
+            advice = lost_disk_advice(disk, where="" if is_own else f" on {peer.name}")
             whose = "" if is_own else f" of {peer.name}"
             yield Finding("disks", "wrong", f"{disk.path}{whose} cannot be used: {disk.reason}", advice)
         elif is_own:

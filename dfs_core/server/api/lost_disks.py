@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from dfs_core.advice import MOUNT_DISK
+from dfs_core.disk_advice import lost_disk_advice
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.disk_report import DISK_LOST, DISKS_MAX, DiskReport
 from dfs_core.model.health_finding import HealthFinding, finding
 from dfs_core.model.ids import NodeId
 from dfs_core.model.storage_state import REASON_LENGTH_MAX
 from dfs_core.replication.log.member_list import MemberList
-from dfs_core.util.format import escaped, shell_word
+from dfs_core.util.format import escaped
 
 
 def lost_disks(reports: Mapping[NodeId, NodeReport], members: MemberList) -> dict[NodeId, list[HealthFinding]]:
@@ -27,5 +27,5 @@ def lost_disks(reports: Mapping[NodeId, NodeReport], members: MemberList) -> dic
 
 def _finding(node: NodeId, disk: DiskReport) -> HealthFinding:
     path, reason = (escaped(text[:REASON_LENGTH_MAX]) for text in (disk.path, disk.reason))
-    advice = MOUNT_DISK(path=shell_word(path), where=f" on {node.short}")
+    advice = lost_disk_advice(disk, where=f" on {node.short}")
     return finding(f"the disk {path} of {node.short} cannot be used: {reason}", advice, kind=DISK_LOST)

@@ -10,6 +10,7 @@ from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
+import psutil
 import pytest
 
 from dfs_core.errors import ChunkNotFound, InvalidInput, Refused, StoreError
@@ -214,6 +215,11 @@ async def read_only(machine: Machine) -> AsyncIterator[None]:
     machine.faults["a"].armed = False
 
 
+def open_files_below(root: Path) -> list[str]:
+    paths = [each.path for each in psutil.Process().open_files()]
+    return [path.removeprefix(str(root)) for path in paths if path.startswith(str(root))]
+
+
 def hangs(machine: Machine) -> AbstractAsyncContextManager[None]:
     return hanging(machine.root / "a")
 
@@ -231,6 +237,8 @@ async def test_a_lost_disk_costs_only_its_own_chunks_until_it_returns(tmp_path, 
             assert await machine.states() == {"node": "working", "a": state}
             assert changes == [1]
             await check(store, {address: data for address, data in (stored | new).items() if address not in on_it})
+            if fault is not hangs:
+                await advance_until(lambda: not any("/dfs-" in path for path in open_files_below(tmp_path)))
             if fault is read_only:
                 assert await asyncio.gather(*map(store.get, on_it)) == [stored[each] for each in on_it], "last copies"
             else:

@@ -1,0 +1,15 @@
+"""Choose the advice for a lost disk, for nodes and clients alike."""
+
+from dfs_core.advice import MOUNT_DISK
+from dfs_core.model.disk_report import DiskReport
+from dfs_core.model.storage_state import REASON_LENGTH_MAX
+from dfs_core.util.format import escaped, shell_word
+
+
+def lost_disk_advice(disk: DiskReport, where: str = "") -> str:
+    """Return the advice for a disk that has failed or is missing. `where` is " on NODE" for that of another node."""
+    path = shell_word(escaped(disk.path[:REASON_LENGTH_MAX]))
+    if disk.needs_restart:
+        steps = "stop the system service, mount or repair the disk, and restart the service"
+        return MOUNT_DISK(steps=steps, path=path, where=where)
+    return MOUNT_DISK(path=path, where=where)
