@@ -11,20 +11,21 @@ from dfs_core.cli.service_report import wait_for_node
 from dfs_core.cli.service_setup import check_root
 from dfs_core.cli.terminal import say
 from dfs_core.disk.io_error_classification import translate_os_errors
-from dfs_core.errors import NodeNotRunning
+from dfs_core.errors import ConfigError, NodeNotRunning
 from dfs_core.local import system_account
 from dfs_core.local.data_disk import check_may_create, check_mounted
 from dfs_core.local.service import Service, SystemdUnit, installed_services
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.store.data_dir import marker_of
-from dfs_core.store.disk_list import DiskOwner, added_disks, check_not_nested, find_own_disk
+from dfs_core.store.disk_list import DiskOwner, added_disks, check_not_nested, disk_directories_in, find_usable_disk
 
 
 @contextmanager
-def prepared_disk(data_dir: Path, path: Path, disks: Sequence[DiskReport]) -> Iterator[None]:
+def prepared_disk(data_dir: Path, path: Path, disks: Sequence[DiskReport], members: Sequence[str]) -> Iterator[None]:
     """Make `path` usable for the node in `data_dir`, so that the block can add it to its `disks`.
 
-    Raises a DfsError, before it changes anything, if the disk is not mounted or the system node would refuse it.
+    `members` has the ids of the cluster's nodes. Raises a DfsError, before it changes anything, if the disk is not
+    mounted or the system node would refuse it.
     """
     path, own = Path(os.path.realpath(path)), Path(os.path.realpath(data_dir))
     others = [Path(each.path) for each in disks if not each.is_data_dir]
@@ -38,9 +39,15 @@ def prepared_disk(data_dir: Path, path: Path, disks: Sequence[DiskReport]) -> It
     check_root()
     check_not_nested(path, [own, *others])
     marker = marker_of(data_dir)
-    find_own_disk(path, DiskOwner(str(marker.cluster), str(marker.node)), [each.id for each in added_disks(data_dir)])
+    owner = DiskOwner(str(marker.cluster), str(marker.node))
+    disk_id = find_usable_disk(path, owner, [each.id for each in added_disks(data_dir)], members)
     account = system_account.account_of(str(own.stat().st_uid))
     with translate_os_errors(path):
+        if disk_id and dict(disk_directories_in(path))[disk_id].stat().st_uid != account.pw_uid:
+            raise ConfigError(
+                f"the chunks in {path} belong to another account, as after a new installation: run"
+                f" '{system_account.chown_command(account.pw_name, path)}', and add the disk again"
+            )
         system_account.prepare_directory(path, account)
     system_account.check_can_write(account, path)
     if not isinstance(managed, SystemdUnit):

@@ -12,6 +12,7 @@ from dfs_core.model.ids import PARTITION_COUNT
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.cluster_init import capacity_of_disk
+from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.open_data_dir import LocalState
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.node_disk import NodeDisk
@@ -24,8 +25,9 @@ _CAPACITY_MAX = 1 << 56  # the sum of all disks must fit into the layout
 class DisksApi:
     """Lists, adds and removes the disks of a full node or a vault."""
 
-    def __init__(self, context: NodeContext, local: LocalState) -> None:
+    def __init__(self, context: NodeContext, local: LocalState, hold: VaultHold | None) -> None:
         self._context, self._local, self._disks = context, local, local.info.disks
+        self._hold = hold
         self._lost: set[Path] = set()
 
     async def run(self) -> None:
@@ -71,7 +73,11 @@ class DisksApi:
             raise InvalidInput(f"a disk cannot have a capacity of {request.capacity:,} bytes: write for example 4T")
         if request.capacity is not None and path not in self._lost:  # a failed disk could hang, and `add` refuses it
             await asyncio.to_thread(capacity_of_disk, path, request.capacity)
-        disk = await disks.add(path, request.capacity, capacity_of_disk)
+        members = [str(each.node) for each in self._context.members.layout.members if each.listed]
+        known = disks.store.disks
+        disk = await disks.add(path, request.capacity, capacity_of_disk, members)
+        if self._hold is not None and disk not in known and disk.last_usage.chunks:
+            self._hold.search_for_roots()
         self._context.events.record("info", f"this node now keeps chunks on the disk {disk.path}")
         await self._respond(exchange, disks, disk)
 

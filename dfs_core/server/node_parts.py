@@ -232,7 +232,7 @@ async def build_node_parts(
             backend=local.backend,
             on_recovered=chunk_service.hurry,
         ),
-        disks=DisksApi(context, local),
+        disks=DisksApi(context, local, hold),
         compaction=compaction,
         hold=hold,
         status=status,

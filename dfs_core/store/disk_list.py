@@ -17,7 +17,7 @@ import os
 import re
 import secrets
 import shutil
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -28,7 +28,7 @@ from dfs_core.disk.io_error_classification import read_or_empty, translate_os_er
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.store.data_dir import DISKS_NAME, IGNORED_NAMES, MARKER_NAME, DataDir, marker_of
 from dfs_core.store.durable_io import Disk
-from dfs_core.util.format import shell_word
+from dfs_core.util.format import shell_word, short_id
 
 OWNER_NAME = "owner.json"
 ID_BYTES = 6
@@ -147,10 +147,11 @@ def check_not_nested(path: Path, others: Iterable[Path]) -> None:
             raise InvalidInput(f"{path} is inside the data directory of another node; choose another directory")
 
 
-def find_own_disk(path: Path, owner: DiskOwner, known_ids: Iterable[str]) -> str:
-    """Return the id of the disk of `owner` that is at `path`, or "" if `path` is unused.
+def find_usable_disk(path: Path, owner: DiskOwner, known_ids: Collection[str], members: Collection[str]) -> str:
+    """Return the id of the disk at `path`, or "" if `path` is unused.
 
-    Raises InvalidInput if it holds anything else, and StoreError if it cannot be read.
+    The disk must be that of `owner`, or of a node of the same cluster that is no longer one of its `members`. Raises
+    InvalidInput if `path` holds anything else, and StoreError if it cannot be read.
     """
     with translate_os_errors(path):
         if not presence.lexists(path):
@@ -163,9 +164,12 @@ def find_own_disk(path: Path, owner: DiskOwner, known_ids: Iterable[str]) -> str
             if found == owner or disk_id in known_ids:
                 return disk_id
             if found is not None and found.cluster == owner.cluster:
+                if found.node not in members:
+                    return disk_id
+                node = short_id(found.node)
                 raise InvalidInput(
-                    f"{path} is a disk of another node, {found.node[:12]}; nothing was changed. If that node no longer"
-                    f" exists, 'dfs-core recovery import {shell_word(str(path))}' takes the chunks that are needed"
+                    f"{path} is a disk of another node, {node}; nothing was changed. If that node no longer exists, run"
+                    f" 'dfs-core remove {node}' on a full node, and add the disk again"
                 )
             if found is not None:
                 raise InvalidInput(f"{path} is a disk of another cluster; nothing was changed")
@@ -195,7 +199,7 @@ def create_disk_directory(directory: Path, owner: DiskOwner) -> None:
 def lock_disk_directory(directory: Path, owner: DiskOwner) -> int:
     """Lock a disk's directory, and return the descriptor that holds the lock. Raises StoreError on failure.
 
-    The list decides which disks a node has. `owner` replaces a damaged record, or the node's id from before a rejoin.
+    The list decides which disks a node has. `owner` replaces a damaged record, or the id of a former node.
     """
     with translate_os_errors(directory):
         file = os.open(directory / OWNER_NAME, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)

@@ -12,7 +12,7 @@ import asyncio
 import logging
 import os
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -140,11 +140,13 @@ class NodeDisks:
         own = Path(os.path.realpath(self._data_dir.path))
         return next((disk for disk in self.store.disks if real == disk.entry.location(own)), None)
 
-    async def add(self, path: Path, capacity: int | None, offer: Callable[[Path], int]) -> NodeDisk:
-        """Start using the disk at `path`: a new one, one that was this node's, or one that is being removed.
+    async def add(
+        self, path: Path, capacity: int | None, offer: Callable[[Path], int], members: Collection[str]
+    ) -> NodeDisk:
+        """Start using the disk at `path`: a new one, one that is being removed, or one of this or a former node.
 
-        `offer` returns the default capacity of a directory. Raises InvalidInput or StoreError, and changes nothing, if
-        the directory cannot be used.
+        `offer` returns the default capacity of a directory, and `members` has the ids of the cluster's current nodes.
+        Raises InvalidInput or StoreError, and changes nothing, if the directory cannot be used.
         """
         async with self._editing:
             if any(disk.works and not disk.can_move_chunks for disk in self.store.disks):
@@ -162,7 +164,7 @@ class NodeDisks:
                     f"{disk.path} is already a disk of this node, but {disk.storage.reason}. The node uses it again as"
                     " soon as it works. To put another disk in its place, first remove it with 'dfs-core disk remove'"
                 )
-            disk = self._new_disk(await finish_in_thread(self._prepare, path, capacity, offer))
+            disk = self._new_disk(await finish_in_thread(self._prepare, path, capacity, offer, members))
             await asyncio.wait([disk.open_soon()])
             try:
                 if not disk.works:
@@ -179,7 +181,9 @@ class NodeDisks:
                 self._chunks_changed()
             return disk
 
-    def _prepare(self, path: Path, capacity: int | None, offer: Callable[[Path], int]) -> DiskEntry:
+    def _prepare(
+        self, path: Path, capacity: int | None, offer: Callable[[Path], int], members: Collection[str]
+    ) -> DiskEntry:
         """Check the directory `path`, create the disk's directory in it if there is none, and return its entry."""
         path, own = Path(os.path.realpath(path)), Path(os.path.realpath(self._data_dir.path))
         if path == own:
@@ -189,7 +193,7 @@ class NodeDisks:
         if len(self.store.disks) >= DISKS_MAX:
             raise InvalidInput(f"a node can have at most {DISKS_MAX} disks")
         disk_list.check_not_nested(path, [own, *(disk.path for disk in self.store.disks if disk.entry.id)])
-        disk_id = disk_list.find_own_disk(path, self._owner, [each.id for each in self._list.disks])
+        disk_id = disk_list.find_usable_disk(path, self._owner, [each.id for each in self._list.disks], members)
         for disk in self.store.disks:
             if disk_id and disk.entry.id == disk_id and disk.works:
                 raise InvalidInput(f"{path} is the same disk as {disk.path}, or a copy of it; nothing was changed")

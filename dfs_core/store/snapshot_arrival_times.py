@@ -82,6 +82,12 @@ class ArrivalFiles:
         with suppress(OSError):
             self._directory.mkdir(mode=0o700, exist_ok=True)
 
+    def mark_unfinished(self) -> None:
+        """Record that the vault may have snapshots without a file in snapshots/, until `finish` is called."""
+        self.begin()
+        with suppress(OSError):
+            self._all.unlink()
+
     def finish(self) -> None:
         """Record that snapshots/ is complete: it now has a file for every catalog snapshot on this vault."""
         with suppress(OSError):

@@ -19,7 +19,7 @@ from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.util.format import format_size, shell_word
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client, DiskReport, NodeStatus
+    from dfs_core.client import Client, DiskReport, NodeStatus, PeerStatus
 
 POLL_S, PROGRESS_EVERY_S = 0.5, 10.0
 
@@ -107,14 +107,17 @@ def add(path: Path, capacity: int | None, as_json: bool, where: NodeSelector) ->
     """Let the running node keep chunks in PATH, a new or empty directory on another disk.
 
     The node's capacity grows, and a share of its chunks moves to the disk in the background. If PATH is a disk of this
-    node already, this changes its capacity or cancels its removal. For the system service, use sudo.
+    node already, this changes its capacity or cancels its removal. The disk of a node that was removed from this
+    cluster is taken over with its chunks. For the system service, use sudo.
     """
     from dfs_core.cli.service_disks import prepared_disk
 
     if capacity == 0:
         raise InvalidInput("a disk needs a capacity; to stop using it, run 'dfs-core disk remove'")
     data_dir, disks = _node(where)
-    with prepared_disk(data_dir, path, disks):
+    peers: list[PeerStatus] = with_client(where, lambda client: client.peers())
+    members = [peer.node for peer in peers if peer.member_state != "removed"]
+    with prepared_disk(data_dir, path, disks, members):
         added = with_client(where, lambda client: client.add_disk(path, capacity))
     if as_json:
         out_json(added.disk, node_capacity=added.capacity)

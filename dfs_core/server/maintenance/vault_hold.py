@@ -80,6 +80,7 @@ class VaultHold:
         self._events, self._clock, self._members = context.events, context.clock, context.members
         self._peers, self._full_node_seen_at = context.peers, context.clock.now()
         self._alarms: dict[str, str] = {}
+        self._must_search = asyncio.Event()
         self.points = RestorePoints(store, context.clock, info)
         info.hold_s = -1.0 if self._index.hold_s is None else self._index.hold_s
 
@@ -104,24 +105,30 @@ class VaultHold:
             group.create_task(self.store.run(self._freed))
             group.create_task(self.points.run())
             group.create_task(self._watch())
+            group.create_task(self._find_roots())
             if not self._index.arrival_files.are_complete:
-                group.create_task(self._find_roots())
+                self.search_for_roots()
 
-    async def _find_roots(self) -> None:
-        """Scan all chunks once to find and record the root chunks of catalog snapshots.
+    def search_for_roots(self) -> None:
+        """Have all chunks scanned for the roots of catalog snapshots, because some may not be recorded.
 
         A recovery starts from such a root, so without one no file can be recovered.
         """
-        notes = self._index.arrival_files
-        notes.begin()
-        while not notes.are_complete:
+        self._index.arrival_files.mark_unfinished()
+        self._must_search.set()
+
+    async def _find_roots(self) -> None:
+        while await self._must_search.wait():
+            self._must_search.clear()
             try:
                 reader = await asyncio.to_thread(open_vault_reader, self._info.config.chunks or self._index.path.parent)
                 await self._record_roots(reader.scan_for_roots())
-                notes.finish()
             except DfsError as error:
                 self._events.record("warning", f"this vault cannot search for catalog snapshots yet: {error}")
-            await self._clock.sleep(CHECK_INTERVAL_S)
+                await self._clock.sleep(CHECK_INTERVAL_S)
+                self._must_search.set()
+            if not self._must_search.is_set():
+                self._index.arrival_files.finish()
 
     async def _record_roots(self, found: Iterator[SnapshotRoot | None]) -> None:
         while True:

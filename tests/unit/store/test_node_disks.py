@@ -19,6 +19,7 @@ from dfs_core.model.ids import PARTITION_COUNT, Address, ClusterId, NodeId, sum_
 from dfs_core.model.storage_state import HUNG_S
 from dfs_core.store import disk_mover, local_backend
 from dfs_core.store.data_dir import DataDir, Marker, marker_of
+from dfs_core.store.disk_list import DiskOwner, create_disk_directory
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.multi_disk_store import MultiDiskStore
 from dfs_core.store.node_disks import NodeDisks
@@ -43,6 +44,7 @@ class Machine:
 
     disks: NodeDisks
     in_layout = 0  # the node's capacity
+    members: tuple[str, ...] = ()  # the other nodes of the cluster
     documents: RecordingDisk | None = None  # writes the marker and the list of disks
 
     def __init__(self, root: Path, name: str = "node") -> None:
@@ -68,7 +70,7 @@ class Machine:
                 await self.disks.store.close()
 
     async def add(self, name: str, capacity: int | None = None) -> None:
-        await self.disks.add(self.root / name, capacity, lambda _: 10 * MIB)
+        await self.disks.add(self.root / name, capacity, lambda _: 10 * MIB, self.members)
 
     async def states(self) -> dict[str, str]:
         await self.disks.store.usage()
@@ -356,8 +358,11 @@ async def test_unsuitable_directories_are_refused_and_stay_as_they_are(tmp_path)
         await machine.add("a")
         await other.add("theirs")
         shutil.copytree(tmp_path / "a", tmp_path / "copy")
+        machine.members = (str(marker_of(other.data_dir).node),)
+        create_disk_directory(tmp_path / "foreign/dfs-0123456789ab", DiskOwner("another cluster", "a node"))
         before = read_tree(tmp_path)
         for name, why in {
+            "foreign": "disk of another cluster",
             "a": "already a disk",
             "link": "already a disk",
             "copy": "same disk as",
