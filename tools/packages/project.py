@@ -18,7 +18,7 @@ DEBIAN_PREFIX = "/usr/lib/dfs"
 STANDARD_LIBRARY = f"lib/python{PYTHON}"
 SITE_PACKAGES = f"{STANDARD_LIBRARY}/site-packages"
 
-_DEVELOPMENT_EXTRAS = ("test", "bench")
+_DEVELOPMENT_EXTRAS = ("test", "dev", "bench")
 
 
 class BuildError(Exception):
