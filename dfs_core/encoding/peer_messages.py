@@ -847,11 +847,13 @@ class ShareRecovery(Message, frozen=True, tag="share_recovery"):
 class RecoveryKept(Message, frozen=True, tag="recovery_kept"):
     """The response to AskRecovery: the node's saved snapshot pointers, newest last.
 
-    `arrivals` is true if the node is a vault with a deletion hold, and so supports AskArrivals.
+    `arrivals` is true if the node is a vault with a deletion hold, and so supports AskArrivals. `lost_disks` has the
+    paths of its disks that have failed or are missing.
     """
 
     pointers: list[bytes]
     arrivals: bool = False
+    lost_disks: list[str] = []
 
 
 class AskRecovery(Message, frozen=True, tag="ask_recovery"):
@@ -958,12 +960,14 @@ class SupersedeRestorePoints(Message, frozen=True, tag="supersede_restore_points
     """A notice that the restore points before the complete one with this `root` and `revision` are superseded.
 
     The vault keeps them for the length of its deletion hold. `is_current` means that the cluster has not changed since
-    this restore point.
+    this restore point. `snapshot_chunks` has the addresses of its catalog snapshot, of which a vault with several disks
+    keeps a copy on each.
     """
 
     root: bytes
     revision: int
     is_current: bool = False
+    snapshot_chunks: bytes = b""
     reply = Done
     senders = FULL
     protocol = 14

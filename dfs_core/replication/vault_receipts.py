@@ -110,11 +110,19 @@ class VaultReceipts:
             await self._context.consensus.propose(RecordReceipt(self._context.token(16), node.digest, receipt))
         is_newest = bool(kept) and receipt.root == kept[-1].root
         is_current = is_newest and not await asyncio.to_thread(self._changes.exist_after, receipt.taken_at)
-        request = SupersedeRestorePoints(*receipt.offer, is_current)
-        subject = request, self._context.clock.now() // CONFIRM_S
+        subject = receipt.offer, is_current, vault.asked, self._context.clock.now() // CONFIRM_S
         if receipt.is_intact and subject != vault.superseded:
+            chunks = await asyncio.to_thread(self._snapshot_chunks, receipt, kept)
+            request = SupersedeRestorePoints(*receipt.offer, is_current, chunks)
             await self._peers.call(node, request, timeout_s=TIMEOUT_S)
             vault.superseded = subject
+
+    def _snapshot_chunks(self, receipt: Receipt, kept: Sequence[KeptSnapshot]) -> bytes:
+        """Return the addresses of the snapshot of `receipt`, or nothing if it was dropped. Does blocking I/O."""
+        for snapshot in kept:
+            if snapshot.root == receipt.root:
+                return b"".join(page.addresses for page in self._catalog.pages(snapshot.snapshot_id))
+        return b""
 
     async def _can_record(self) -> bool:
         """Raise the feature level if all nodes support it, and return whether the log can record receipts."""

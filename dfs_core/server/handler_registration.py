@@ -68,7 +68,7 @@ async def build_dispatcher(
         parts.links,
         parts.transfers.jobs,
         parts.peer_api,
-        PointersApi(context, parts.pointers, arrivals=parts.hold is not None),
+        PointersApi(context, parts.pointers, arrivals=parts.hold is not None, disks=info.disks),
         StatusApi(
             status=parts.status.status,
             events=context.events,

@@ -23,6 +23,7 @@ from pathlib import Path
 from dfs_core.catalog.snapshot import SnapshotInfo
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.encoding.control_messages import PendingFree
+from dfs_core.model.disk_report import are_all_lost
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
@@ -152,7 +153,8 @@ async def build_node_parts(
     if isinstance(local.backend, DeletionHoldStore):
         local.backend.index.reserve = reserve
         hold = VaultHold(context, local.backend, info)
-        await hold.record_known_roots({pointer.root: pointer.root_bytes for pointer in pointers.pointers})
+        if not are_all_lost(info.added_disks()):  # the vault must start even then, so that it can get other disks
+            await hold.record_known_roots({pointer.root: pointer.root_bytes for pointer in pointers.pointers})
 
     full, renewal, witness_role = None, None, None
     role: _Role
@@ -204,6 +206,7 @@ async def build_node_parts(
     peer_api = PeerApi(
         context,
         store=local.chunk_store,
+        snapshot_copies=info.disks.snapshot_copies if hold and info.disks else None,
         fence=chunk_service.fence,
         arrivals=chunk_service.chunks.arrivals,
         consensus=full.consensus if full else None,

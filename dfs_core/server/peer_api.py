@@ -65,6 +65,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.repair_requests import RepairRequests, check_revision
 from dfs_core.server.api.dispatch import answers
 from dfs_core.store.base import ChunkStore, intact
+from dfs_core.store.snapshot_copies import SnapshotCopies
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.sender_authorization import RECOVERY
 
@@ -82,6 +83,7 @@ class PeerApi:
         context: NodeContext,
         *,
         store: ChunkStore,
+        snapshot_copies: SnapshotCopies | None,
         fence: GcFence,
         arrivals: Arrivals,
         consensus: Consensus | None,
@@ -100,6 +102,7 @@ class PeerApi:
         self._broadcast_name, self._pass_on, self._arrivals = broadcast_name, pass_on, arrivals
         self._store, self._members, self._consensus, self._admission = store, context.members, consensus, admission
         self._context = context
+        self._snapshot_copies = snapshot_copies
         self._report_damage, self._count_bytes, self._fence = report_damage, count_bytes, fence
         self.window, self._buffers = PeerShares(windows.peers, windows.peer), BufferPool()
         self._failed_window = PeerShares(windows.peers, windows.peer)
@@ -190,10 +193,12 @@ class PeerApi:
         self._count_bytes(0, len(data))
 
     async def _recall(self, address: Address) -> bytes:
-        """Return a deleted chunk that this vault still keeps under its deletion hold.
+        """Return a chunk that this vault keeps only in the copy of a snapshot, or under its deletion hold.
 
         Raises ChunkNotFound if there is no such chunk, and also if it is damaged, because no node could repair it.
         """
+        if self._snapshot_copies is not None and (data := await self._snapshot_copies.get(address)):
+            return data
         try:
             return await self._store.recall(address)
         except ChunkCorrupt as error:

@@ -9,6 +9,7 @@ from os.path import lexists
 from pathlib import Path
 
 from dfs_core.crypto.recovery import ROOT_MARKER
+from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import read_small
 from dfs_core.disk.io_error_classification import is_damage, skip_damaged_file, translate_os_errors
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound
@@ -18,6 +19,7 @@ from dfs_core.store.base import check_content
 from dfs_core.store.deletion_hold_index import SnapshotRoot
 from dfs_core.store.packs import open_packs_read_only
 
+SNAPSHOT_COPY_NAME = "snapshot-copy"  # see `snapshot_copies.py`
 _READ_ATTEMPTS = 3
 _SCAN_PAGE_CHUNKS = 256
 
@@ -78,8 +80,11 @@ class DiskReader:
     def scan_for_roots(self, root: Callable[[Address, int, float], SnapshotRoot]) -> Iterator[SnapshotRoot | None]:
         """Yield the result of `root` for each root chunk, given its address, size and mtime."""
         with translate_os_errors(self._chunks):
-            for partition in sorted(os.listdir(self._chunks)):  # noqa: PTH208 - only names
-                for entry in os.scandir(self._chunks / partition) if len(partition) == 3 else ():
+            directories = sorted(each for each in self._chunks.iterdir() if len(each.name) == 3)
+            if presence.is_dir(self._data_dir / SNAPSHOT_COPY_NAME):
+                directories.append(self._data_dir / SNAPSHOT_COPY_NAME)
+            for directory in directories:
+                for entry in os.scandir(directory):
                     if len(entry.name) == 2 * Address.size and (info := _stat_if_root(entry)):
                         yield root(Address.parse(entry.name), info.st_size, info.st_mtime)
                 yield None
@@ -101,6 +106,15 @@ class DiskReader:
         except OSError as error:
             skip_damaged_file(self._path(address), error)
             return None
+
+
+def read_snapshot_copy(directory: Path, address: Address) -> bytes | None:
+    """Return the copy of a snapshot's chunk in a disk's `directory`, or None if there is no intact one."""
+    with suppress(OSError):
+        data = read_small(directory / SNAPSHOT_COPY_NAME / str(address), SEALED_BYTES_MAX + 1)
+        if Address.of(data) == address:
+            return data
+    return None
 
 
 def _stat_if_root(entry: os.DirEntry[str]) -> os.stat_result | None:

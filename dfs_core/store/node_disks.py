@@ -31,6 +31,7 @@ from dfs_core.store.disk_list import DiskEntry, DiskList, DiskOwner
 from dfs_core.store.disk_mover import DiskMover
 from dfs_core.store.multi_disk_store import MultiDiskStore
 from dfs_core.store.node_disk import NodeDisk, OpenStore
+from dfs_core.store.snapshot_copies import SnapshotCopies
 from dfs_core.util.format import format_size
 from dfs_core.util.service_manager import is_sandboxed
 
@@ -54,6 +55,7 @@ class NodeDisks:
         self._must_plan = asyncio.Event()
         self._has_other_disks = asyncio.Event()
         self.store = MultiDiskStore(self._set_capacity)
+        self.snapshot_copies = SnapshotCopies(self.store, data_dir.path)
         self.store.disks = [self._new_disk(entry) for entry in disks.disks]
 
     @classmethod

@@ -10,7 +10,7 @@ An edit therefore never changes what an earlier restore point needs.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -56,6 +56,12 @@ class RestorePointIndex:
         with self._index.reading() as connection:
             query = "SELECT (SELECT count(*) FROM needed) + (SELECT count(*) FROM point)"
             return int(connection.execute(query).fetchone()[0])
+
+    def needed_among(self, addresses: Iterable[bytes]) -> list[bytes]:
+        """Return those of `addresses` that a restore point needs on this vault."""
+        query = "SELECT 1 FROM needed WHERE address = ?"
+        with self._index.reading() as connection:
+            return [each for each in addresses if connection.execute(query, (each,)).fetchall()]
 
     # -- the open list
 

@@ -33,7 +33,7 @@ from dfs_core.model.receipt import Receipt
 from dfs_core.store.base import check_content
 from dfs_core.store.deletion_hold_index import HELD_NAME, SnapshotRoot, read_roots
 from dfs_core.store.disk_list import store_directories
-from dfs_core.store.disk_reader import DiskReader
+from dfs_core.store.disk_reader import DiskReader, read_snapshot_copy
 from dfs_core.store.object_url import ObjectUrl
 from dfs_core.store.restore_point_index import read_receipts
 from dfs_core.store.snapshot_arrival_times import ArrivalFiles
@@ -100,15 +100,20 @@ class DirectoryVaultReader:
 
     def __init__(self, data_dir: Path) -> None:
         """Open the packs read-only. Raises StoreError if there is no `chunks/`. An unusable disk is left out."""
-        self._data_dir, self._disks = data_dir, list[DiskReader]()
+        self._data_dir = data_dir
+        self._disks: list[DiskReader] = []
+        self._directories: list[Path] = []  # of the disks that are read
+        self.left_out: list[Path] = []
         for directory in store_directories(data_dir):
             try:
                 if directory != data_dir or presence.is_dir(directory / "chunks"):
                     self._disks.append(DiskReader(directory))
+                    self._directories.append(directory)
             except StoreError as error:
                 if directory == data_dir:
                     raise
                 _log.warning("the chunks on one disk of %s are left out: %s", data_dir, error)
+                self.left_out.append(directory)
         if not self._disks:
             raise StoreError(f"{data_dir} has no 'chunks' directory: specify the data directory of a vault")
 
@@ -125,6 +130,9 @@ class DirectoryVaultReader:
                 continue
             except (ChunkCorrupt, StoreError) as error:
                 problem = error
+        for directory in self._directories:
+            if data := read_snapshot_copy(directory, address):
+                return data
         raise problem
 
     def which(self, addresses: Sequence[Address]) -> list[bool]:

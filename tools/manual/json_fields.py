@@ -298,6 +298,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "leaving": "true while the disk is being removed",
         "moving_bytes": "an estimate of the bytes that are still to be moved from this disk to the node's others",
         "is_data_dir": "true for the node's data directory",
+        "needs_restart": "true if the disk is lost, and the system service must be restarted to use it again",
     },
     HeldFound: {
         "kept_chunks": "number of these chunks that a restore point needs, whose hold has not begun yet",

@@ -205,7 +205,7 @@ async def snapshot(client: Client, listing: bool, as_json: bool) -> None:
     "addresses",
     metavar="VAULT",
     multiple=True,
-    help="HOST:PORT of a node that has survived, or a vault's data directory or bucket URL; repeat for each one.",
+    help="HOST:PORT of a node that has survived, a vault's data directory or bucket URL, or a disk; repeatable.",
 )
 @click.option("--yes", is_flag=True, help=("Do not ask before permanently removing full nodes that do not respond."))
 @at_option
@@ -310,7 +310,10 @@ def _report_restore(
         say(how_to_start(data_dir))
     if found.vaults:
         say("the vaults that responded will connect automatically")
-    if not set(found.stored) <= set(found.vaults):
+    absent = set(found.stored) - set(found.vaults)
+    if absent & set(found.from_single_disks):
+        say("the files cannot be read until a running node has these disks: add each one with 'dfs-core disk add PATH'")
+    if absent - set(found.from_single_disks):
         say(
             "the files cannot be read until their vault is back. If it does not connect after a start, stop it, run"
             " 'dfs-core invite --role vault' here, and 'dfs-core recovery rejoin INVITATION' on its machine"
@@ -365,6 +368,8 @@ def drill(
     )
     found = _compare_with_cluster(found, sheet, where)
     snapshot = found.snapshot
+    for disk in snapshot.missing_disks:
+        say(str(disk))
     if as_json:
         lost = [{"key": each.key, "version": each.number, "current": each.current} for each in snapshot.lost_files]
         damaged = [{"key": key, "error": why} for key, why in found.failed]
@@ -387,7 +392,7 @@ def drill(
         older = f", but {FELL_BACK}" if snapshot.passed_over else ""
         out(f"OK: {vaults} can restore {restorable} from {_snapshot_time_text(snapshot)}{older}; {compared}")
         return 0
-    if snapshot.lost_files:
+    if snapshot.lost_files and not snapshot.missing_disks:
         say("if files were purged since this snapshot, run 'dfs-core recovery snapshot' on a full node and test again")
     bad = len({*(each.key for each in snapshot.lost_files), *(key for key, _ in found.failed)})
     out(f"NOT OK: {bad:,} of {counted(snapshot.keys, 'file')} would not be restored completely; {compared}")
@@ -505,6 +510,11 @@ def _describe_snapshot(found: SnapshotSummary) -> list[str]:
             f"these vaults did not respond, and may have the missing data: {names}. Start them, or name their new"
             " addresses or their data directories with --from, and run this again"
         )
+    lines += map(str, found.missing_disks)
+    if found.lost_files and found.from_single_disks:
+        lines.append("if there are more disks, name each of them with --from, and run this again")
+    if found.lost_files and (found.missing_disks or found.from_single_disks):
+        lines.append("if you go on, the lost files keep all their versions, and are readable again if a disk returns")
     names = ", ".join(short_id(node) for node in found.lost)
     lines.append(f"these full nodes did not respond and are removed from the cluster permanently: {names}")
     return lines

@@ -158,6 +158,8 @@ async def _run(
                     await snapshots.add_catalog(catalog)
                 except DfsError as error:
                     say(f"not usable: {catalog}: {error}")
+            for disk in await chunks.missing_disks():
+                say(str(disk))
             say(f"searching for snapshots in {'these sources' if len(names) > 1 else names[0]}")
             await snapshots.find_snapshots(PeriodicProgress("snapshot", "examined"))
             if snapshots.later:
@@ -304,6 +306,12 @@ async def _list_snapshots(
     line = StatusLine()
     found = await snapshots.overview(lambda state: line.show(f"reading the snapshot of {_local_time(state.taken_ms)}"))
     line.remove()
+    if found:
+        newest = found[-1].state
+        for why in snapshots.unreadable_after(newest.root, None):
+            say(f"not usable: {why}")
+        for skipped in snapshots.snapshots[snapshots.snapshots.index(newest) + 1 :]:
+            say(f"not listed: the newer {skipped} could not be read")
     if as_json:
         for each in found:
             changes = each.since._asdict() if each.since else {}

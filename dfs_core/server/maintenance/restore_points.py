@@ -55,6 +55,7 @@ class RestorePoints:
         self._points, self._write = RestorePointIndex(store.index), store.index.write_using_reserve
         self._editing = asyncio.Lock()  # of the open list
         self._completing = asyncio.Lock()
+        self._copying = asyncio.Lock()
         self._rows = -1  # an upper bound of the index's size; -1 if it was not counted yet
         self._recounts = -1  # of the chunk store, when all chunks were last looked for
         self._published: list[Receipt] = []
@@ -204,6 +205,15 @@ class RestorePoints:
         if request.is_current:
             self._store.index.snapshot_s = self._store.up_s
         self._store.changed.set()
+        await self._copy_snapshot(request.snapshot_chunks)
+
+    async def _copy_snapshot(self, addresses: bytes) -> None:
+        """Copy this vault's share of a snapshot to each of its disks."""
+        if self._info.disks is None:
+            return
+        async with self._copying:
+            if share := await asyncio.to_thread(self._points.needed_among, split_addresses(addresses)):
+                await self._info.disks.snapshot_copies.replace([Address(each) for each in share])
 
 
 def _check_count(prefixes: Sequence[str]) -> None:

@@ -90,7 +90,7 @@ from dfs_core.server.recovery.earlier_versions import EarlierVersion, EarlierVer
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.surviving_nodes import UNNAMED_TIMEOUT_S, Survivors
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources, overview_indexes
-from dfs_core.server.recovery.vault_sources import DirectVaultSource, storage_named
+from dfs_core.server.recovery.vault_sources import DirectVaultSource, MissingDisk, storage_named
 from dfs_core.store.data_dir import MARKER_NAME, DataDir, Marker
 from dfs_core.util.format import counted
 
@@ -126,6 +126,9 @@ class RescuedCatalog:
     root: Root
     root_bytes: int  # encrypted
     passed_over: tuple[str, ...]  # the newer snapshots that were skipped, each with the reason
+
+    def also_passing_over(self, reasons: Sequence[str]) -> RescuedCatalog:
+        return replace(self, passed_over=(*_abridged(reasons), *self.passed_over))
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,6 +181,12 @@ class _Remains(VaultSources):
         super().__init__([*stored, survivors])
         self.survivors, self.stored = survivors, stored
 
+    @property
+    def from_single_disks(self) -> tuple[str, ...]:
+        """The nodes whose disks are read without their data directory. Nothing tells whether these are all of them."""
+        whole = {each.node for each in self.stored if not each.is_single_disk}
+        return tuple(sorted({each.node for each in self.stored} - whole))
+
     def silent_vaults(self, layout: Layout, *, lacks_chunks: bool = False) -> tuple[str, ...]:
         """Return the ids of the vaults that were not read. `layout` is that of the snapshot.
 
@@ -201,13 +210,17 @@ async def _rescue_newest(
     progress: Callable[[int, int], None] = lambda done, states: None,
 ) -> RescuedCatalog:
     """Fill `snapshots`, and install the newest one that can be read from `remains`, as `rescue_catalog` does."""
+    candidates: Sequence[Candidate]
     if remains.stored:  # they have no pointers, and may be ahead of the nodes that respond
         await snapshots.find_snapshots(progress)
-        return await rescue_catalog(sheet, snapshots.snapshots[::-1], remains, temporary, catalog)
-    with suppress(DfsError):  # the pointers may still work, and the reasons why they fail say more
-        await snapshots.find_snapshots(progress)
-    candidates = snapshots.newest_first(remains.survivors.pointers())
-    return await rescue_catalog(sheet, candidates, remains, temporary, catalog)
+        candidates = snapshots.snapshots[::-1]
+    else:
+        with suppress(DfsError):  # the pointers may still work, and the reasons why they fail say more
+            await snapshots.find_snapshots(progress)
+        candidates = snapshots.newest_first(remains.survivors.pointers())
+    rescued = await rescue_catalog(sheet, candidates, remains, temporary, catalog)
+    tried = {each.root for each in candidates}
+    return rescued.also_passing_over(snapshots.unreadable_after(rescued.pointer.root, None, tried))
 
 
 async def lost_versions(catalog: CatalogReader, lacking: Lacking) -> tuple[LostVersion, ...]:
@@ -276,6 +289,8 @@ class SnapshotSummary:
     restore_point_ms: int = 0  # if the newest restore point is an older snapshot, the time that selects it
     stored: tuple[str, ...] = ()  # the vaults that were read from a directory or bucket; "" for one without an id
     undecrypted: int = 0  # snapshots from after a rotation that the sheet does not know of
+    missing_disks: tuple[MissingDisk, ...] = ()
+    from_single_disks: tuple[str, ...] = ()  # those of `stored` whose disks were read without their data directory
 
 
 @dataclass(frozen=True, slots=True)
@@ -467,11 +482,14 @@ async def restore_catalog(
                 return alive
         with tempfile.TemporaryDirectory(dir=temporary.parent) as name:
             snapshots = VaultSnapshots(sheet, remains, Path(name))
-            if request.at_ms is None:
-                rescued, removed = await _rescue_default(sheet, remains, snapshots, request, temporary, catalog)
-            else:
-                candidates = await _snapshots_until(snapshots, request)
-                rescued, removed = await rescue_catalog(sheet, candidates, remains, temporary, catalog), 0
+            async with remains.naming_missing_disks():
+                if request.at_ms is None:
+                    rescued, removed = await _rescue_default(sheet, remains, snapshots, request, temporary, catalog)
+                else:
+                    candidates = await _snapshots_until(snapshots, request)
+                    rescued = await rescue_catalog(sheet, candidates, remains, temporary, catalog)
+                    rescued = rescued.also_passing_over(snapshots.unreadable_after(rescued.pointer.root, request.at_ms))
+                    removed = 0
             if stored:  # only the snapshot tells where the other nodes are
                 members = (await asyncio.to_thread(_layout_of, catalog)).members
                 listed = [address for each in members if each.listed for address in each.addresses]
@@ -522,17 +540,21 @@ async def _complete(
     """Decide what becomes of the incomplete versions in the installed `catalog`, and summarize the result.
 
     Files get an earlier version if there is one, and versions from after the restore point are left out. Any other
-    incomplete version stays, since it may only have lost a chunk, which its original or an old disk can supply.
+    incomplete version stays, since it may only have lost a chunk, which its original or an old disk can supply. While a
+    disk may be missing, all versions stay.
     """
     root, search = rescued.pointer.root, EarlierVersionSearch(sheet, snapshots, catalog, rescued.root.epoch)
     point = snapshots.restore_point_before(root, at_ms)
     with closing(await asyncio.to_thread(CatalogReader, catalog)) as reader:
         lost = await lost_versions(reader, remains.lacking)
         replacements = await search.run([each.key for each in lost if each.current], snapshots.before(root, at_ms))
+        missing_disks = await remains.missing_disks()
         layout = await asyncio.to_thread(reader.layout)
         silent = remains.silent_vaults(layout, lacks_chunks=bool(lost))
-        if silent and len(silent) >= layout.copies_by_kind()[0] and not point:
+        may_be_on_silent = silent and len(silent) >= layout.copies_by_kind()[0] and not point
+        if missing_disks or remains.from_single_disks or may_be_on_silent:
             replacements = Replacements()  # the missing chunks may be just where they belong
+            point = None
         lost = tuple(each for each in lost if (each.key, each.number) not in replacements.missing)
         last = await asyncio.to_thread(reader.newest_version, point.taken_at) if point else VERSION_MAX
         left_out = [each for each in lost if each.number > last]
@@ -543,6 +565,8 @@ async def _complete(
         found,
         keys=found.keys - sum(each.current and not is_hidden(each.key) for each in left_out),
         silent=silent,
+        missing_disks=missing_disks,
+        from_single_disks=remains.from_single_disks,
         earlier=tuple(replacements.earlier),
         restore_point_ms=point.since_ms if point else 0,
     ), replacements
@@ -565,7 +589,8 @@ async def _rescue_default(
     await asyncio.to_thread(delete_catalog, catalog)
     earlier = await rescue_catalog(sheet, [before_removal], remains, temporary, catalog)
     layout = await asyncio.to_thread(_layout_of, catalog)
-    if await _restorable_files(catalog, remains) > restorable or remains.silent_vaults(layout):
+    has_more = await _restorable_files(catalog, remains) > restorable
+    if has_more or remains.silent_vaults(layout) or remains.from_single_disks or await remains.missing_disks():
         return replace(earlier, passed_over=rescued.passed_over), removed
     # The vaults have released the removed files, so they would come back only as lost ones.
     await asyncio.to_thread(delete_catalog, catalog)
@@ -799,12 +824,15 @@ async def drill_in(
     async with Survivors(sheet) as survivors:
         await survivors.connect_vaults_only(addresses)
         temporary, catalog, remains = directory / SNAPSHOT_NAME, directory / "catalog.sqlite", _Remains(survivors)
-        rescued = await _rescue_newest(sheet, remains, VaultSnapshots(sheet, remains, directory), temporary, catalog)
+        snapshots = VaultSnapshots(sheet, remains, directory)
+        async with remains.naming_missing_disks():
+            rescued = await _rescue_newest(sheet, remains, snapshots, temporary, catalog)
         reader = await asyncio.to_thread(CatalogReader, catalog)
         try:
             lost = await lost_versions(reader, survivors.lacking)
             vaults = tuple(str(survivor.node) for survivor in survivors.found)
             snapshot = await asyncio.to_thread(summarize, reader, rescued, vaults, lost)
+            snapshot = replace(snapshot, missing_disks=await remains.missing_disks())
             chosen = await asyncio.to_thread(_sample_files, reader, sample, rng, size_max)
             files = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=survivors, catalog=reader)
             failed, read_bytes = [], 0

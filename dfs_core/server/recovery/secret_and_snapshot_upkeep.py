@@ -65,6 +65,7 @@ from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.secret_rotation import Rotation
+from dfs_core.store.node_disks import NodeDisks
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import connect_tls
@@ -78,7 +79,9 @@ class PointersApi:
     The TLS handshake has already proved that the sender has the key that is derived from the recovery sheet.
     """
 
-    def __init__(self, context: NodeContext, pointers: PointerRegistry, *, arrivals: bool) -> None:
+    def __init__(
+        self, context: NodeContext, pointers: PointerRegistry, *, arrivals: bool, disks: NodeDisks | None
+    ) -> None:
         """`arrivals` is true on a vault with a deletion hold, which records when each snapshot arrived."""
         self._members, self._events, self._pointers, self._arrivals = (
             context.members,
@@ -86,11 +89,14 @@ class PointersApi:
             pointers,
             arrivals,
         )
+        self._disks = disks
         self._follows_log = isinstance(context, FullContext)  # a full node takes members only from its catalog
 
     @answers(AskRecovery)
     async def _ask(self, exchange: Exchange, _: AskRecovery) -> None:
-        await exchange.respond(RecoveryKept([pointer.encode() for pointer in self._pointers.pointers], self._arrivals))
+        pointers = [pointer.encode() for pointer in self._pointers.pointers]
+        disks = self._disks.reports() if self._disks else []
+        await exchange.respond(RecoveryKept(pointers, self._arrivals, [each.path for each in disks if each.is_lost]))
 
     @answers(Introduce)
     async def _introduce(self, exchange: Exchange, request: Introduce) -> None:

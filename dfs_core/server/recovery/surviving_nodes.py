@@ -29,10 +29,11 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, NotFound, PeerUnreachable, RemoteProtocolError
 from dfs_core.limits import SEALED_BYTES_MAX
+from dfs_core.model.disk_report import DISKS_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.member import split_host_port
 from dfs_core.model.receipt import Receipt
-from dfs_core.server.recovery.vault_sources import Arrival
+from dfs_core.server.recovery.vault_sources import Arrival, MissingDisk
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.mesh import fetch_bytes
@@ -284,6 +285,21 @@ class Survivors:
                     told = await survivor.link.call(AskReceipts(), timeout_s=REQUEST_TIMEOUT_S)
                     assert isinstance(told, ReceiptsTold)
                     found += told.receipts
+        return found
+
+    async def missing_disks(self) -> list[MissingDisk]:
+        """Ask the vaults which of their disks are lost now. They may notice that only while they are read."""
+        found: list[MissingDisk] = []
+        for survivor in self.found:
+            if survivor.role != "vault":
+                continue
+            try:
+                kept = await survivor.link.call(AskRecovery(), timeout_s=REQUEST_TIMEOUT_S)
+            except DfsError:
+                self.unanswered.add(survivor.node)
+                continue
+            assert isinstance(kept, RecoveryKept)
+            found += [MissingDisk(str(survivor.node), path) for path in kept.lost_disks[:DISKS_MAX]]
         return found
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray:

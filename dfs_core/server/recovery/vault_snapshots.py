@@ -17,8 +17,8 @@ import asyncio
 import shutil
 import struct
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from itertools import takewhile
@@ -33,7 +33,7 @@ from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
 from dfs_core.replication.snapshot_content import FORMAT_SEGMENT, Root, open_snapshot_root, unpack_snapshot
 from dfs_core.server.recovery.directory_catalogs import copy_catalog
-from dfs_core.server.recovery.vault_sources import Arrival, VaultSource
+from dfs_core.server.recovery.vault_sources import Arrival, MissingDisk, VaultSource
 
 NUMBERS_NEAR = 500  # how many numbers above the last known one are tried first
 NUMBERS_MAX = 2_000_000  # a snapshot each minute for four years
@@ -120,6 +120,21 @@ class VaultSources:
                 return set()
         return left
 
+    async def missing_disks(self) -> tuple[MissingDisk, ...]:
+        """Return the disks of the sources that cannot be read."""
+        found = [disk for source in self._sources for disk in await source.missing_disks()]
+        return tuple(dict.fromkeys(found))
+
+    @asynccontextmanager
+    async def naming_missing_disks(self) -> AsyncIterator[None]:
+        """If the block finds no usable snapshot, begin its error with the missing disks, which are the likely cause."""
+        try:
+            yield
+        except NotFound as error:
+            if disks := await self.missing_disks():
+                raise NotFound(f"{'; '.join(map(str, disks))}. Until then, {error}") from error
+            raise
+
     async def complete_roots(self) -> set[bytes]:
         """Return the roots of the restore points of which the sources have every part, according to their receipts."""
         intact: list[Receipt] = []
@@ -148,6 +163,7 @@ class VaultSnapshots:
         self._unpacked: OrderedDict[VaultSnapshot, Path] = OrderedDict()
         self._copied: dict[VaultSnapshot, Path] = {}  # catalogs from data directories
         self.snapshots: list[VaultSnapshot] = []  # oldest first
+        self._unreadable: list[Arrival] = []  # the roots that are missing or damaged
         self.later = self.unopened = 0  # counts of roots from a later secret epoch, and of unreadable roots
 
     async def add_catalog(self, source: Path) -> None:
@@ -179,14 +195,15 @@ class VaultSnapshots:
         `progress(done, roots)` is called periodically. Raises NotFound, with the likely reason, if there are none.
         """
         arrivals = await self.sources.arrivals()
-        last, failed_searches, missing = 0, 0, 0
+        last = 0
+        failed_searches = 0
         for at in range(0, len(arrivals), FETCH_CONCURRENCY):
             progress(at, len(arrivals))
             batch = arrivals[at : at + FETCH_CONCURRENCY]
             fetched = await asyncio.gather(*(self._fetch_root(arrival.root) for arrival in batch))
             for arrival, sealed in zip(batch, fetched, strict=True):
                 if not sealed:  # a full vault learns of snapshots that it cannot store
-                    missing += 1
+                    self._unreadable.append(arrival)
                     continue
                 try:
                     (epoch,) = _EPOCH.unpack_from(sealed)
@@ -212,7 +229,7 @@ class VaultSnapshots:
         self._copied = {arrived[state]: path for state, path in self._copied.items()}
         self.snapshots = _in_order_taken(arrived.values())
         if not self.snapshots:
-            raise NotFound(self._why_none(missing))
+            raise NotFound(self._why_none())
 
     async def _fetch_root(self, root: Address) -> bytes | bytearray:
         """Fetch an encrypted snapshot root. Return empty bytes if that fails."""
@@ -237,7 +254,7 @@ class VaultSnapshots:
     def _open(self, sealed: bytes | bytearray, number: int) -> Root:
         return open_snapshot_root(sealed, secrets=self._sheet.secrets, cluster=self._sheet.cluster, number=number)
 
-    def _why_none(self, missing: int) -> str:
+    def _why_none(self) -> str:
         if self.later:
             return (
                 "this recovery sheet is too old for all snapshots found: 'dfs-core rotate' was run after it was"
@@ -248,7 +265,7 @@ class VaultSnapshots:
                 "this recovery sheet decrypts no snapshot on these vaults: it belongs to another cluster. Look for this"
                 " cluster's sheet"
             )
-        if missing:
+        if self._unreadable:
             return (
                 "these vaults know of catalog snapshots, but none can be read from them: they may have been too full to"
                 " store any. Add each of the other vaults with --from"
@@ -302,6 +319,23 @@ class VaultSnapshots:
             roots.update(state.root for state in later)
             left = [state for state in left if state.root not in roots]
         return [*found, *left]
+
+    def unreadable_after(self, root: Address, at_ms: int | None, tried: Collection[Address] = ()) -> list[str]:
+        """Name the snapshots without a readable root that are newer than the one with this `root`, newest first.
+
+        Those that arrived after `at_ms` are left out, and so are those in `tried`.
+        """
+        used = next((state for state in self.snapshots if state.root == root), None)
+        if used is None:
+            return []
+        found = []
+        for each in reversed(self._unreadable):
+            is_older = each.arrived_ms < used.since_ms or 0 < each.number < used.number
+            is_too_late = at_ms is not None and each.arrived_ms > at_ms
+            if not is_older and not is_too_late and each.root not in tried:
+                arrived = datetime.fromtimestamp(each.arrived_ms / 1000)
+                found.append(f"the snapshot of {arrived:%Y-%m-%d %H:%M:%S}: its root chunk is damaged or missing")
+        return found
 
     def before(self, root: Address, at_ms: int | None) -> list[VaultSnapshot]:
         """Return a selection of the snapshots from before the one with this `root`, newest first.
@@ -380,7 +414,7 @@ class VaultSnapshots:
             except DfsError as error:
                 skipped.append(f"{state}: {error}")
                 continue
-            return state, skipped
+            return state, [*self.unreadable_after(state.root, at_ms), *skipped]
         first = datetime.fromtimestamp(min(state.since_ms for state in self.snapshots) / 1000)
         raise NotFound(
             f"no usable snapshot had arrived by the requested time: the first arrived on {first:%Y-%m-%d %H:%M:%S}"

@@ -8,16 +8,17 @@ import os
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from dfs_core.disk import presence
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.model.receipt import Receipt
+from dfs_core.model.storage_state import REASON_LENGTH_MAX
 from dfs_core.paths import expand_path
 from dfs_core.server.config import CONFIG_NAME, OBJECTS_NAME, chunks_setting
 from dfs_core.store.data_dir import marker_of
-from dfs_core.store.disk_list import read_owner, store_directories
+from dfs_core.store.disk_list import added_disks, read_owner, store_directories
 from dfs_core.store.object_url import ObjectUrl
 from dfs_core.store.offline_chunk_scan import (
     CHUNK_DIRECTORIES,
@@ -25,7 +26,8 @@ from dfs_core.store.offline_chunk_scan import (
     chunks_in_directory,
     chunks_in_object_storage,
 )
-from dfs_core.store.vault_reader import BucketVaultReader, VaultReader, open_vault_reader
+from dfs_core.store.vault_reader import BucketVaultReader, DirectoryVaultReader, VaultReader, open_vault_reader
+from dfs_core.util.format import escaped, short_id
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +39,21 @@ class Arrival:
     number: int = 0  # the snapshot number; 0 if it has yet to be found
 
 
+class MissingDisk(NamedTuple):
+    """A disk of the vault `node` that cannot be read. The chunks that seem lost may be on it."""
+
+    node: str  # empty if it is unknown
+    path: str
+
+    def __str__(self) -> str:
+        vault = f"the vault {short_id(self.node)}" if self.node else "a vault"
+        path = escaped(self.path[:REASON_LENGTH_MAX])
+        return (
+            f"the disk {path} of {vault} has failed or is not mounted, and may have the missing data. If you can, mount"
+            " it and run this again"
+        )
+
+
 class VaultSource(Protocol):
     """A readable source of a vault's chunks, and of the arrival times of its snapshot roots."""
 
@@ -44,14 +61,16 @@ class VaultSource(Protocol):
     async def lacking(self, addresses: Sequence[bytes]) -> set[bytes]: ...
     async def arrivals(self) -> Sequence[Arrival]: ...
     async def receipts(self) -> Sequence[Receipt]: ...
+    async def missing_disks(self) -> Sequence[MissingDisk]: ...
 
 
 class DirectVaultSource:
     """Read chunks directly from a vault's data directory or bucket, including those under its deletion hold."""
 
-    def __init__(self, reader: VaultReader, node: str = "") -> None:
+    def __init__(self, reader: VaultReader, node: str = "", *, is_single_disk: bool = False) -> None:
         self._reader = reader
         self.node = node  # the id of the node that owns the chunks; empty if it is unknown
+        self.is_single_disk = is_single_disk  # without the data directory, which lists the node's other disks
 
     @classmethod
     def open(cls, location: str | Path, cluster: ClusterId) -> DirectVaultSource:
@@ -68,6 +87,8 @@ class DirectVaultSource:
             return cls(reader, reader.node)
         with contextlib.suppress(StoreError):  # a damaged marker does not matter
             return cls(reader, str(marker_of(Path(location)).node))
+        for owner in filter(None, map(read_owner, store_directories(Path(location)))):
+            return cls(reader, owner.node, is_single_disk=not added_disks(Path(location)))
         return cls(reader)
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes:
@@ -90,6 +111,12 @@ class DirectVaultSource:
     async def receipts(self) -> Sequence[Receipt]:
         """Return the receipts of the vault's restore points. A vault of an older release has none."""
         return await asyncio.to_thread(self._reader.restore_points)
+
+    async def missing_disks(self) -> Sequence[MissingDisk]:
+        """Return the disks that the vault's data directory lists, but that cannot be read."""
+        if not isinstance(self._reader, DirectoryVaultReader):
+            return []
+        return [MissingDisk(self.node, str(each.parent)) for each in self._reader.left_out]
 
 
 def storage_named(name: str) -> str | Path | None:

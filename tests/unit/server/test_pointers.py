@@ -131,7 +131,7 @@ def test_the_authority_of_the_latest_epoch_counts_and_that_of_the_own_catalog_mo
 
 async def test_only_a_vault_follows_the_members_that_are_introduced_unless_it_knows_newer_ones(kept):
     async def introduce(revision: int, **log: None) -> object:
-        api = PointersApi(context(members=kept.members, **log), book, arrivals=True)
+        api = PointersApi(context(members=kept.members, **log), book, arrivals=True, disks=None)
         return await ask(api, Introduce(known(revision, (LATER, "full", "joined")), 2, AUTHORITIES[1]))
 
     book = kept.book()

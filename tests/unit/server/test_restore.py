@@ -202,6 +202,19 @@ async def test_a_vault_that_refuses_the_sheet_is_restored_from_its_directory(clu
     assert (await cluster.start("new")).full.catalog.current("file")
 
 
+async def test_a_newer_snapshot_with_a_damaged_root_is_named_when_a_directory_is_read(cluster):
+    await cluster.full.store("newer", b"lost with its snapshot")
+    await cluster.take_snapshot()
+    root = Address(cluster.full.full.catalog.snapshots()[-1].root)
+    await cluster.lose_full_node()
+    cluster.vault_chunks[root] = cluster.vault_chunks[root][:-1]
+    cluster.write_vault_chunks()
+    for name, at_ms in (("newest", None), ("chosen", 2**50)):
+        found = (await restored(cluster, name, [str(cluster.vault.data_dir)], at_ms=at_ms)).snapshot
+        (reason,) = found.passed_over
+        assert found.number == 1 and "root chunk is damaged" in reason
+
+
 async def test_a_removed_vault_is_named_if_the_snapshot_lacks_chunks(cluster):
     other, catalog = await cluster.add_vault(), cluster.full.full.catalog
     await cluster.take_snapshot()
