@@ -63,3 +63,8 @@ _GATEWAYS = ROOT / "docs/gateways.md"
 _HTTP, _HTTPS = section(_GATEWAYS, "Starting the gateway"), section(_GATEWAYS, "HTTPS for other machines")
 HTTP_SETTINGS, HTTPS_SETTINGS = settings(_HTTP), settings(_HTTPS)
 (RESTART_SYSTEM_NODE,) = scripts(_HTTP)
+
+_DISKS = section(ROOT / "docs/space.md", "Adding and removing disks")
+STOP_FOR_DISK = command_after("keeps it mounted, however: run", _DISKS)
+START_WITH_DISK = command_after("first, and", _DISKS)
+_, TAKE_OVER_DISK, RESTORE_FROM_DISKS = scripts(section(ROOT / "docs/emergencies.md", "The system disk has died"))
