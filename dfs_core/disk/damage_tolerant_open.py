@@ -76,6 +76,17 @@ def read_small(path: StrPath, size_max: int = SMALL_BYTES_MAX) -> bytes:
         os.close(file)
 
 
+def read_range(file: int, size: int, at: int) -> bytes:
+    """Read `size` bytes at offset `at`, or fewer only if the file ends there.
+
+    A single read stops before a bad sector without an error, which would look like a truncated file.
+    """
+    data = os.pread(file, size, at)
+    while len(data) < size and (more := os.pread(file, size - len(data), at + len(data))):
+        data += more
+    return data
+
+
 def read_data(path: StrPath) -> bytes:
     """Return the content of a file of any size, leaving out a trailing hole."""
     file = open_file(path)

@@ -62,6 +62,11 @@ def is_damage(error: OSError) -> bool:
     return error.errno not in _NO_DAMAGE
 
 
+def is_unreadable_file(error: OSError) -> bool:
+    """Return whether the error means that this one file cannot be read now. It says nothing about the file's bytes."""
+    return is_damage(error) or isinstance(error, PermissionError)
+
+
 def may_affect_whole_disk(error: OSError) -> bool:
     """Return whether this error may mean that the whole disk has failed or is disconnected, not just one file."""
     return error.errno not in _SINGLE_FILE_ERRORS

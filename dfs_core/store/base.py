@@ -49,6 +49,7 @@ class Usage:
     reserve_used_bytes: int = 0  # the part of it that the log or other data has taken
     slack_bytes: int = 0  # the unused parts of the last blocks of chunk files, and their directories
     vanished_chunks: int = 0  # found missing, and so subtracted from `chunks`, since the last `recount`
+    checks_due: int = 0  # the number of disks that ask for a call of `take_loss`, even if they are idle
 
 
 _DELETIONS_AT_ONCE = 8  # more would occupy the threads or connections that uploads need
@@ -216,6 +217,9 @@ class ChunkStore(Protocol):
 
         The copy is verified again first and stays if it is intact, since another task may have replaced it. The move is
         durable, and cancellation is as for `put`. Quarantined copies are never deleted, since one may be the last copy.
+
+        A copy that cannot be read is not known to be damaged, so it stays in place. The result is True all the same: it
+        counts as missing until it is replaced, or until `take_loss` finds that it can be read again.
         """
         ...
 
@@ -285,9 +289,10 @@ class ChunkStore(Protocol):
         return [address for address, found in zip(addresses, await self.which(addresses), strict=True) if not found]
 
     async def take_loss(self) -> bool:
-        """Return whether the store has noticed since the last call that another program deleted chunks.
+        """Return whether chunks have vanished or returned since the last call, without a caller being told.
 
-        Raises StoreError if the store is unusable.
+        Another program may have deleted them, the store itself may have found them damaged, or they may have become
+        readable again. Raises StoreError if the store is unusable.
         """
         return False
 

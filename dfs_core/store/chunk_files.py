@@ -16,13 +16,15 @@ totals to `chunks.count`, and the next start removes that file before anything c
 is flushed once, because the names found there may not be durable.
 
 Damage is detected on read: a file that is too short, too long or does not match its name raises ChunkCorrupt. So does
-an entry that is no longer a regular file, which listings report with size 0. A damaged file that cannot even be
-renamed, or a file that belongs to another user, stays in place and counts as missing.
+an entry that is no longer a regular file, which listings report with size 0. A file that cannot be read is *set
+aside*: it stays in place, and counts as missing until it has been read after all, replaced or deleted. A damaged file
+that cannot be renamed, or a file that belongs to another user, also stays, and counts as missing until the next start.
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import itertools
 import json
 import os
@@ -31,11 +33,13 @@ import stat
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import NoReturn
 
 from dfs_core.disk import presence
-from dfs_core.disk.damage_tolerant_open import open_file, restore_owner_access
+from dfs_core.disk.damage_tolerant_open import open_file, read_range, restore_owner_access
 from dfs_core.disk.io_error_classification import (
     is_damage,
+    is_unreadable_file,
     read_or_empty,
     skip_damaged_file,
     store_error,
@@ -98,6 +102,7 @@ class ChunkFiles:
         self._condition = threading.Condition()  # guards the attributes below
         self._locks = AddressLocks(self._condition)
         self._blocked: set[Address] = set()  # damaged files that cannot be moved to quarantine
+        self.unreadable: set[Address] = set()  # the files that are set aside
         self._rename_not_durable: set[Address] = set()  # renamed, but the directory is not fsynced yet
         self._partitions: set[str] = set()  # partition directories whose names are durable
         self._has_lost_partition = False  # one has vanished, and `take_loss` has not reported it yet
@@ -237,18 +242,20 @@ class ChunkFiles:
     def _rename_into_place(self, address: Address, temporary: str, damaged: bool) -> None:
         """Durably rename a temporary file to the chunk's path. On error, the file is deleted.
 
-        If `damaged` is set, the existing file is quarantined first.
+        If `damaged` is set, the existing file is examined first, and stays if it is intact after all.
         """
         path = self._path(address)
         partition = os.path.dirname(path)
         with contextlib.ExitStack() as stack:
             try:
-                if damaged:
-                    self._quarantine_file(address)
+                if damaged and address not in self.unreadable and not self._take_out(address):
+                    self._disk.unlink(temporary)
+                    return
                 stack.enter_context(self._summaries.changing(address.partition))
                 self._ensure_partition(partition)
                 self._rename_not_durable.add(address)
                 self._disk.rename(temporary, path)
+                self.unreadable.discard(address)
             except BaseException:
                 self._rename_not_durable.discard(address)
                 with contextlib.suppress(OSError):  # report the first error
@@ -340,16 +347,18 @@ class ChunkFiles:
     def _opened(self, address: Address) -> Iterator[int]:
         path = self._path(address)
         unsynced = self._unsynced.get(address)
-        paths = (path,) if unsynced is None else (unsynced[0], path)  # it may be renamed between the two attempts
+        paths = [path] if unsynced is None else [unsynced[0], path]  # it may be renamed between the two attempts
+        if address in self._blocked or address in self.unreadable:
+            paths = paths[:-1]
         with translate_os_errors(path):
-            for candidate in () if address in self._blocked else paths:
+            for candidate in paths:
                 try:
                     file = open_file(candidate)
                     break
                 except FileNotFoundError:
                     continue
                 except OSError as error:
-                    if _affects_only_this_file(error) and self.size_of(address) is not None:  # it can be quarantined
+                    if is_unreadable_file(error) and self.size_of(address) is not None:  # it can be quarantined
                         raise ChunkCorrupt(str(address), f"{_HERE} ({error.strerror})") from error
                     self._skip_damaged(candidate, error)
             else:
@@ -362,9 +371,9 @@ class ChunkFiles:
 
     def _read(self, file: int, address: Address, length: int) -> bytes:
         try:
-            return os.pread(file, length, 0)
+            return read_range(file, length, 0)
         except OSError as error:
-            if is_damage(error):  # a bad sector: this copy is lost
+            if is_damage(error):  # a bad sector: another copy is needed
                 raise ChunkCorrupt(str(address), f"{_HERE} ({error.strerror})") from error
             raise store_error(error, self._path(address)) from error
 
@@ -388,7 +397,7 @@ class ChunkFiles:
 
     def _file_size(self, address: Address) -> FileSize | None:
         path = self._path(address)
-        if address in self._blocked:
+        if address in self._blocked or address in self.unreadable:
             return None
         try:
             info = os.lstat(path)
@@ -409,7 +418,7 @@ class ChunkFiles:
         except OSError as error:
             if isinstance(error, PermissionError):
                 self.check_mounted()
-            return _affects_only_this_file(error)
+            return is_unreadable_file(error)
         return address in self._blocked
 
     def check_mounted(self) -> None:
@@ -466,41 +475,80 @@ class ChunkFiles:
         return True
 
     def examine(self, address: Address) -> bool | None:
-        """Verify a chunk, and quarantine it if it is damaged. Return whether it is intact, or None if it is absent."""
+        """Verify a chunk, and take it out of use if that fails. Return whether it is intact, or None if absent."""
         with translate_os_errors(self._path(address)), self._changing(address):
             if address in self._unsynced:
                 return None
-            for _ in range(2):  # retry once, in case the disk was briefly disconnected
-                try:
-                    self.get(address, verify=True)
-                except ChunkNotFound:
-                    return None
-                except ChunkCorrupt:
-                    continue
-                return True
-            with contextlib.suppress(_UnreplaceableFile):
-                self._quarantine_file(address)
-        return False
+            try:
+                self.get(address, verify=True)
+            except ChunkNotFound:
+                return None
+            except ChunkCorrupt:
+                with contextlib.suppress(_UnreplaceableFile):
+                    return not self._take_out(address)
+                return False
+        return True
 
-    def _quarantine_file(self, address: Address) -> None:
-        """Move a chunk's file to quarantine.
+    def _take_out(self, address: Address) -> bool:
+        """Read a suspect file again. Quarantine it if it is wrong, and set it aside if it cannot be read.
 
-        Raises _UnreplaceableFile if the file may not be read or moved. From then on it counts as missing, and `put`
-        rejects the chunk.
+        Returns False if it is intact. Raises _UnreplaceableFile if it may not be read or moved. From then on it counts
+        as missing, and `put` rejects the chunk.
         """
         path = self._path(address)
         size = _size_in(os.lstat(path))
+        try:
+            if _is_intact(path, address):
+                return False
+        except PermissionError as error:  # another user's file may be intact, and its owner can grant access
+            with self._summaries.changing(address.partition):
+                self._block(address, size, error)
+        except OSError as error:
+            self.check_online(error)
+            with self._summaries.changing(address.partition):
+                self.unreadable.add(address)
+                self._summaries.remove(address, size)
+        else:
+            self._quarantine_file(address, size)
+        return True
+
+    def check_online(self, error: OSError) -> None:
+        """Raise `error`, which a read has raised, if it concerns the whole disk or this process, and not one file."""
+        if not is_unreadable_file(error):
+            raise error
+        self._disk.check_online(error, temporary=self._tmp)
+
+    def _block(self, address: Address, size: FileSize, error: PermissionError) -> NoReturn:
+        self._skip_damaged(self._path(address), error)
+        self._blocked.add(address)
+        self._summaries.remove(address, size)
+        raise _UnreplaceableFile(*error.args) from error
+
+    def take_back(self, address: Address) -> None:
+        """Count a file that was set aside again. Raises OSError if it still cannot be read."""
+        path = self._path(address)
+        with self._changing(address):
+            if address in self.unreadable:
+                _is_intact(path, address)  # the caller deals with wrong bytes
+                with self._summaries.changing(address.partition):
+                    self.unreadable.discard(address)
+                    self._summaries.add(address, _size_in(os.lstat(path)))
+
+    def delete_set_aside(self, address: Address) -> None:
+        """Delete the file of a chunk if it is set aside."""
+        with self._changing(address):
+            if address in self.unreadable:
+                with contextlib.suppress(FileNotFoundError):
+                    self._disk.unlink(self._path(address))
+                self.unreadable.discard(address)
+
+    def _quarantine_file(self, address: Address, size: FileSize) -> None:
+        path = self._path(address)
         with self._summaries.changing(address.partition):
             try:
-                _check_access(path)  # another user's file may be intact, and its owner can grant access
                 self._disk.rename(path, self._quarantine_path(address))
-            except OSError as error:
-                if not isinstance(error, PermissionError):
-                    raise
-                self._skip_damaged(path, error)
-                self._blocked.add(address)
-                self._summaries.remove(address, size)
-                raise _UnreplaceableFile(*error.args) from error
+            except PermissionError as error:
+                self._block(address, size, error)
             self._summaries.remove(address, size)
             self._fsync_directory(self._quarantined)
             self._fsync_directory(os.path.dirname(path))
@@ -568,6 +616,11 @@ class ChunkFiles:
         """Return the addresses of the files in a partition, without examining the files. May raise OSError."""
         return [Address.parse(name) for name in self._names_in(f"{partition:03x}")]
 
+    def all_addresses(self) -> list[Address]:
+        """Return the addresses of all files, even of those that count as missing. May raise OSError."""
+        names = (name for partition in self._list_partitions() for name in os.listdir(f"{self._chunks}/{partition}"))
+        return [Address.parse(name) for name in names if _CHUNK.fullmatch(name)]
+
     def _files_in(self, partition: int) -> list[tuple[Address, FileSize]]:
         return [(each, size) for each in self.addresses_in(partition) if (size := self._file_size(each)) is not None]
 
@@ -617,18 +670,21 @@ class _UnreplaceableFile(PermissionError):
     """A damaged file can be neither replaced nor quarantined."""
 
 
-def _affects_only_this_file(error: OSError) -> bool:
-    return is_damage(error) or isinstance(error, PermissionError)
-
-
-def _check_access(path: str) -> None:
-    """Raise PermissionError if this user may not read the file."""
+def _is_intact(path: str, address: Address) -> bool:
+    """Return whether `path` is a regular file with the chunk's bytes. Raises OSError if that cannot be found out."""
     try:
-        os.close(open_file(path))
-    except PermissionError:
+        info = os.stat(path)
+    except OSError as error:
+        if error.errno in (errno.ENOENT, errno.ELOOP, errno.ENOTDIR):  # a broken symlink
+            return False
         raise
-    except OSError:  # damaged
-        pass
+    if not stat.S_ISREG(info.st_mode) or info.st_size > SEALED_BYTES_MAX:
+        return False
+    file = open_file(path)
+    try:
+        return Address.of(read_range(file, info.st_size, 0)) == address
+    finally:
+        os.close(file)
 
 
 def _size_in(info: os.stat_result) -> FileSize:

@@ -20,6 +20,7 @@ from dfs_core.store.base import intact
 from dfs_core.store.multi_disk_store import MultiDiskStore
 from dfs_core.store.node_disk import DiskStore, NodeDisk
 
+REPAIR_WAIT_S = 20  # for the next replacement of a chunk that cannot be read
 STEP_BYTES, STEP_CHUNKS, STEP_PARTITIONS = 32 * MIB, 1024, 64  # uploads to these partitions wait for one step
 
 
@@ -27,7 +28,7 @@ class DiskMover:
     """Moves the misplaced chunks of one disk, in steps. `problem` says why some had to stay."""
 
     def __init__(self, store: MultiDiskStore, source: NodeDisk, on_damage: Callable[[], None]) -> None:
-        """`on_damage` is called when a chunk has turned out to be damaged, and is gone from the store."""
+        """`on_damage` is called when a chunk has turned out to be damaged or unreadable, and counts as missing."""
         self._store, self._source, self._on_damage = store, source, on_damage
         present = [partition for partition in range(PARTITION_COUNT) if source.has_partition(partition)]
         self._partitions = deque(
@@ -81,16 +82,39 @@ class DiskMover:
         self._after = after
 
     async def is_source_empty(self) -> bool:
-        """Return whether no chunk is left on the source, not even one that is still waiting for its fsync."""
+        """Return whether the source can go: no chunk depends on it, not even an unreadable or unflushed one."""
 
         async def is_empty(store: DiskStore) -> bool:
             await store.flush()
             return not await store.list(None, 1)
 
-        if await self._source.call(is_empty, writes=True):
-            return True
-        self.give_up(self.problem or "some of its chunks are left")
-        return False
+        if not await self._source.call(is_empty, writes=True):
+            self.give_up(self.problem or "some of its chunks are left")
+        elif count := await self._count_unreplaced():
+            self.give_up(f"{count:,} of its chunks cannot be read, and no other node has supplied a copy")
+        return not self.has_failed
+
+    async def wait_for_repair(self, interrupt: asyncio.Event) -> None:
+        """Wait while the cluster replaces the chunks that could not be read, or until `interrupt` is set."""
+        if self.problem or interrupt.is_set():
+            return
+        count = await self._count_unreplaced()
+        waited_s = 0
+        while count and waited_s < REPAIR_WAIT_S and not interrupt.is_set():
+            if await self._source.call(lambda store: store.list(None, 1)):
+                interrupt.set()  # some can be read now, so the move is planned again
+            await asyncio.sleep(1)
+            before = count
+            count = await self._count_unreplaced()
+            waited_s = 0 if count < before else waited_s + 1
+
+    async def _count_unreplaced(self) -> int:
+        """Count the chunks whose bytes are on the source, readable or not, and on no disk that stays."""
+        left = await self._source.call(lambda store: store.remaining())
+        for disk in self._store.disks:
+            if left and disk.takes_chunks:
+                left = await disk.call(lambda store: store.lacking(left))  # noqa: B023 - awaited here
+        return len(left)
 
     async def _list(self, partitions: Sequence[int]) -> tuple[list[Address], int, Address | None]:
         """Return the chunks for one step, how many of `partitions` it finishes, and its last chunk of the next one."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from dfs_core.disk.io_error_classification import translate_os_errors
-from dfs_core.errors import ChunkCorrupt, InvalidInput
+from dfs_core.errors import ChunkCorrupt, InvalidInput, StoreError
 from dfs_core.model.ids import Address
 from dfs_core.store.data_dir import DataDir, mark_unpacked
 from dfs_core.store.disk_list import added_disks
@@ -16,8 +16,8 @@ from dfs_core.store.local_backend import BlockingChunkStore
 def downgrade(path: Path) -> int:
     """Make a stopped node's data directory usable by older releases. Return the number of chunks that were in packs.
 
-    Damaged chunks are quarantined. An interrupted call can be repeated. Raises StoreError if the directory is in use or
-    there is not enough space, and InvalidInput if it has added disks or belongs to a vault with a deletion hold.
+    Damaged chunks are quarantined. An interrupted call can be repeated. Raises StoreError if the directory is in use,
+    unreadable or too full, and InvalidInput if it has added disks or belongs to a vault with a deletion hold.
     """
     disk = Disk()
     with DataDir.open(path) as data_dir:
@@ -36,6 +36,9 @@ def downgrade(path: Path) -> int:
             data_dir.path, capacity_bytes=None, durability="relaxed", disk=disk
         )  # flushed once per pack
         chunks.open()
+        if chunks.has_unreadable:
+            chunks.close()
+            raise StoreError(f"cannot downgrade {path}: some of its packs cannot be read; check the disk")
         count = chunks.packs.totals.chunks
 
         def write_as_file(address: Address, data: bytes) -> None:

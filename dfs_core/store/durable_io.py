@@ -145,16 +145,20 @@ class Disk:
         nothing, since they may be cached.
         """
         if probed := may_affect_whole_disk(error):
-            probe = f"{temporary}/{secrets.token_hex(32)}.0"
-            try:
-                self.write_new(probe, b"")
-                self.unlink(probe)
-            except OSError as failed:
-                if failed.errno not in NO_ROOM:
-                    raise error from failed
+            self.check_online(error, temporary=temporary)
             if not deleting and _can_be_read(path):
                 raise error
         skip_damaged_file(path, error, deleting=deleting, others_work=probed)
+
+    def check_online(self, error: OSError, *, temporary: str) -> None:
+        """Raise `error` unless the disk accepts a probe file in the directory `temporary`, or is merely full."""
+        probe = f"{temporary}/{secrets.token_hex(32)}.0"
+        try:
+            self.write_new(probe, b"")
+            self.unlink(probe)
+        except OSError as failed:
+            if failed.errno not in NO_ROOM:
+                raise error from failed
 
 
 def _can_be_read(path: str) -> bool:

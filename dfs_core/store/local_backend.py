@@ -2,6 +2,9 @@
 
 Small chunks that are stored concurrently are written and fsynced as one batch: while one batch is being written, the
 next one accumulates. Older releases stored small chunks as files too; those files stay where they are.
+
+Only bytes that were read and are wrong go to quarantine. A copy that cannot be read is set aside where it is. It counts
+as missing, so the cluster replaces it if it can, and it is tried again by each `get` and from time to time.
 """
 
 from __future__ import annotations
@@ -12,13 +15,13 @@ import itertools
 import logging
 import sys
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from dfs_core.disk import presence
-from dfs_core.disk.io_error_classification import is_damage, translate_os_errors
+from dfs_core.disk.io_error_classification import is_unreadable_file, translate_os_errors
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address, before_partition
@@ -28,6 +31,7 @@ from dfs_core.store.chunk_files import ChunkFiles
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.pack_format import RECORD_BYTES
 from dfs_core.store.packs import Packs
+from dfs_core.store.read_retries import ReadRetries
 
 _log = logging.getLogger(__name__)
 
@@ -224,7 +228,12 @@ class FileChunkStore(ChunkStore):
         if self._chunks.is_low_on_space(found):
             self.compact_soon()
         packs = self._chunks.packs
-        return replace(found, dead_bytes=packs.wasted_bytes, header_bytes=packs.totals.chunks * RECORD_BYTES)
+        return replace(
+            found,
+            dead_bytes=packs.wasted_bytes,
+            header_bytes=packs.totals.chunks * RECORD_BYTES,
+            checks_due=int(self._chunks.is_check_due(asyncio.get_running_loop().time())),
+        )
 
     async def recount(self) -> None:
         await finish_in(self._readers, self._chunks.recount)
@@ -233,7 +242,11 @@ class FileChunkStore(ChunkStore):
         return await finish_in(self._readers, self._chunks.lacking, addresses)
 
     async def take_loss(self) -> bool:
-        return await finish_in(self._readers, self._chunks.files.take_loss)
+        return await finish_in(self._readers, self._chunks.take_loss, asyncio.get_running_loop().time())
+
+    async def remaining(self) -> Sequence[Address]:
+        """Return all chunks whose bytes are here, even unreadable ones. Raises StoreError if there may be others."""
+        return await finish_in(self._readers, self._chunks.remaining)
 
     async def probe(self, data: bytes) -> None:
         await finish_in(self._writers, self._chunks.files.write_probe, data)
@@ -321,6 +334,9 @@ class BlockingChunkStore:
         )
         self._locks = AddressLocks(threading.Condition())  # for chunks that are in packs, or about to be
         self._closed = False
+        self._retries = ReadRetries()
+        self._has_news = False  # for `take_loss`
+        self._reported_lost_packs = 0
 
     def open(self) -> None:
         self.files.open()
@@ -380,6 +396,7 @@ class BlockingChunkStore:
                         self.packs.add(list(chunks.items()))
                 except StoreError as error:
                     return [error] * len(requests)
+                self._delete_set_aside(chunks)
         return results
 
     def _prepare_request(
@@ -409,30 +426,88 @@ class BlockingChunkStore:
         return self._examine(address) is True
 
     def _examine(self, address: Address) -> bool | None:
-        """Verify a chunk, and quarantine it if it is damaged. Return whether it is intact, or None if it is absent."""
+        """Verify a chunk, and take it out of use if that fails. Return whether it is intact, or None if absent."""
         if self.packs.size_of(address) is None:
             return self.files.examine(address)
         try:
-            self.get(address, verify=True)
+            self._get(address, verify=True)
         except ChunkNotFound:
             return None
         except ChunkCorrupt:
             with translate_os_errors(self._data_dir):
-                try:
-                    data = self.packs.salvage(address)
-                except OSError as error:
-                    self.packs.forget(address, error)  # not deleted: fsck may bring it back
-                    return False
-                if Address.of(data) == address:  # the disk was briefly disconnected
-                    return True
-                self.files.write_to_quarantine(address, data)
-                self.packs.delete([address])
-            return False
+                return self._examine_suspect(address)
         return True
+
+    def _examine_suspect(self, address: Address) -> bool | None:
+        try:
+            data = self.packs.read(address)
+        except OSError as error:
+            self.files.check_online(error)
+            self.packs.set_aside(address)
+            return False
+        if data is None:
+            return None
+        if Address.of(data) == address:  # the disk was briefly disconnected
+            return True
+        self.files.write_to_quarantine(address, data)
+        self.packs.delete([address])
+        return False
+
+    # -- copies that are set aside
+
+    @property
+    def has_unreadable(self) -> bool:
+        return bool(self.packs.unreadable or self.files.unreadable or self.packs.incomplete_packs())
+
+    def _is_set_aside(self, address: Address) -> bool:
+        return address in self.packs.unreadable or address in self.files.unreadable
+
+    def _delete_set_aside(self, addresses: Iterable[Address]) -> None:
+        for address in filter(self._is_set_aside, addresses):
+            with contextlib.suppress(OSError):  # it still counts as missing
+                self.packs.delete_set_aside(address)
+                self.files.delete_set_aside(address)
+
+    def _retry(self, address: Address) -> bool:
+        """Use a copy that was set aside again, unless it has been replaced. Return False if it is still unreadable."""
+        with self._changing(address), contextlib.suppress(OSError, StoreError):
+            if self._has_intact_copy(address):
+                self._delete_set_aside([address])
+            else:
+                (self.packs if address in self.packs.unreadable else self.files).take_back(address)
+                self._has_news = True
+                self._examine(address)
+        return not self._is_set_aside(address)
+
+    def is_check_due(self, now_s: float) -> bool:
+        """Return whether `take_loss` has something to report or to try. This does no I/O."""
+        if self._has_news or self.packs.lost_packs != self._reported_lost_packs:
+            return True
+        return self._retries.is_due(now_s) and self.has_unreadable
+
+    def take_loss(self, now_s: float) -> bool:
+        if self._retries.is_due(now_s) and self.has_unreadable:
+            self.packs.load_incomplete()
+            self._retries.run_round(now_s, {*self.packs.unreadable, *self.files.unreadable}, self._retry)
+        lost_packs = self.packs.lost_packs
+        if not (self.files.take_loss() or self._has_news or lost_packs != self._reported_lost_packs):
+            return False
+        self._has_news = False
+        self._reported_lost_packs = lost_packs
+        return True
+
+    def remaining(self) -> list[Address]:
+        with translate_os_errors(self._data_dir):
+            return sorted({*self.packs.all_addresses(), *self.files.all_addresses()})
 
     # -- reading
 
     def get(self, address: Address, verify: bool) -> bytes:
+        if self._is_set_aside(address):
+            self._retry(address)
+        return self._get(address, verify)
+
+    def _get(self, address: Address, verify: bool) -> bytes:
         data = self._read_packed(address)
         if data is None:
             return self.files.get(address, verify)
@@ -465,7 +540,7 @@ class BlockingChunkStore:
                 self.packs.forget_missing_packs()
                 return None
             except OSError as error:
-                if is_damage(error) or isinstance(error, PermissionError):  # this copy is lost
+                if is_unreadable_file(error):  # another copy is needed
                     raise ChunkCorrupt(str(address), f"{_HERE} ({error.strerror})") from error
                 raise
 
@@ -499,6 +574,7 @@ class BlockingChunkStore:
     def delete_packed(self, addresses: Sequence[Address]) -> list[bool]:
         """Delete those of the chunks that are in packs. Return for each address whether it was in a pack."""
         with translate_os_errors(self._data_dir), self._changing(*addresses):
+            self._delete_set_aside(addresses)
             were_here = self.packs.delete(addresses)
             for address, was_here in zip(addresses, were_here, strict=True):
                 if was_here and self.files.size_of(address) is not None:  # an older release also stored it as a file
@@ -507,7 +583,10 @@ class BlockingChunkStore:
 
     def quarantine(self, address: Address) -> bool:
         with self._changing(address):
-            return self._examine(address) is False
+            is_out = self._examine(address) is False
+        if is_out:
+            self._retries.hurry()
+        return is_out
 
     # -- all chunks
 
@@ -529,6 +608,10 @@ class BlockingChunkStore:
 
     def compact(self) -> bool:
         """Run one compaction step. Return False if there is nothing to compact."""
+        for address in self.packs.take_suspects():
+            if self.quarantine(address):
+                _log.warning("chunk %s is damaged or unreadable, and counts as missing", address)
+                self._has_news = True
         usage = self.files.usage()
         if usage.disk_free_bytes < _BATCH_BYTES and self.packs.wasted_bytes >= MIB:  # the disk is full
             self.packs.request_compaction()

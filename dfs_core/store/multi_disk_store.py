@@ -350,7 +350,7 @@ class MultiDiskStore(ChunkStore):
     async def take_loss(self) -> bool:
         if alone := self._alone:
             return await alone.call(lambda store: store.take_loss())
-        used = [disk for disk in self._working() if disk.take_use()]
+        used = [disk for disk in self._working() if disk.take_use() or disk.last_usage.checks_due]
         return any(await self._gather(disk.call(lambda store: store.take_loss()) for disk in used))
 
     async def close(self) -> None:

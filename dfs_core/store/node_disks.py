@@ -287,6 +287,8 @@ class NodeDisks:
                     began = loop.time()
                     await mover.step()
                     await asyncio.sleep(_PAUSE_FACTOR * (loop.time() - began))
+                if disk.entry.leaving:
+                    await mover.wait_for_repair(self._must_plan)
                 if disk.entry.leaving and not self._must_plan.is_set():
                     await self._drop_if_empty(disk, mover)
             except StoreError as error:

@@ -41,6 +41,7 @@ from dfs_core.store.blocking_io import AddressLocks, finish_in, finish_in_thread
 from dfs_core.store.object_directory_client import DirectoryClient
 from dfs_core.store.object_index import Entry, ObjectIndex
 from dfs_core.store.object_url import CONCURRENCY, SLOW_S, ListedObject, ObjectUrl
+from dfs_core.store.read_retries import ReadRetries
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -312,6 +313,9 @@ class ObjectChunkStore(ChunkStore):
     async def lacking(self, addresses: Sequence[Address]) -> Sequence[Address]:
         return await self._in_thread(self._chunks.lacking, addresses)
 
+    async def take_loss(self) -> bool:
+        return await self._in_thread(self._chunks.take_loss, asyncio.get_running_loop().time())
+
     async def probe(self, data: bytes) -> None:
         await finish_in(self._uploads, self._chunks.probe, data)
 
@@ -350,6 +354,9 @@ class BlockingObjectStore:
         self._locks = AddressLocks(self._condition)
         self._changed: set[Address] | None = None  # during a recount: the chunks changed since it began
         self._recounting = threading.Lock()
+        self._unreadable: set[Address] = set()  # files of a file:// location; they count as missing
+        self._retries = ReadRetries()
+        self._has_returned = False  # one of them was read after all
         try:
             self._start()
         except BaseException:
@@ -392,7 +399,7 @@ class BlockingObjectStore:
     # -- reading
 
     def get(self, address: Address, verify: bool) -> bytes:
-        if self._index.find(address) is None:
+        if self._index.find(address) is None or (address in self._unreadable and not self._retry(address)):
             raise _not_found(address)
         try:
             return self._read(address, verify)
@@ -403,9 +410,9 @@ class BlockingObjectStore:
     def _read(self, address: Address, verify: bool) -> bytes:
         try:
             data = self._objects.get(chunk_name(address), SEALED_BYTES_MAX)
-        except ValueError:
+        except ValueError as error:
             check_owner(self._objects, self._url, self._node)  # on an unplugged disk, every file is unreadable
-            raise ChunkCorrupt(str(address), _HERE) from None
+            raise ChunkCorrupt(str(address), _HERE) from error.__cause__  # the OSError, if a read has failed
         if data is None:
             check_owner(self._objects, self._url, self._node)
             raise _not_found(address)
@@ -415,7 +422,7 @@ class BlockingObjectStore:
 
     def find(self, addresses: Sequence[Address]) -> list[Entry | None]:
         """Return the index entry for each address, or None if the chunk is absent or is being written or deleted."""
-        return [self._unless_busy(self._index.find(address)) for address in addresses]
+        return [self._if_available(self._index.find(address)) for address in addresses]
 
     def page(self, after: Address | None, limit: int) -> list[Entry]:
         """Return up to `limit` index entries following `after`, omitting chunks that are being written or deleted.
@@ -423,14 +430,16 @@ class BlockingObjectStore:
         An empty page marks the end.
         """
         while page := self._index.page(after, limit):
-            settled = [entry for entry in page if self._unless_busy(entry) is not None]
+            settled = [entry for entry in page if self._if_available(entry) is not None]
             if settled:
                 return settled
             after = page[-1].address
         return []
 
-    def _unless_busy(self, entry: Entry | None) -> Entry | None:
-        if entry is None or entry.confirmed:
+    def _if_available(self, entry: Entry | None) -> Entry | None:
+        if entry is None or entry.address in self._unreadable:
+            return None
+        if entry.confirmed:
             return entry
         with self._condition:
             return None if entry.address in self._locks.addresses else entry
@@ -472,11 +481,13 @@ class BlockingObjectStore:
                     found = len(self._read(address, verify=True))
                 except ChunkNotFound:
                     self._index.remove(address)
-                except ChunkCorrupt:
-                    self._quarantine(address)
+                except ChunkCorrupt as error:
+                    self._take_out(address, error)
                 else:
                     self._index.put(Entry(address, found, confirmed=True))
-                    return False
+                    was_missing = address in self._unreadable
+                    self._unreadable.discard(address)
+                    return was_missing
             if not self._index.put(
                 Entry(address, size_bytes, confirmed=False),
                 capacity_bytes=self._effective_capacity(self._disk_free_bytes()),
@@ -486,6 +497,7 @@ class BlockingObjectStore:
                     " mounted disk stays reserved; free up space or add a node"
                 )
             self._objects.put(chunk_name(address), data)
+            self._unreadable.discard(address)
             if bytes(memoryview(data).cast("B")[: len(ROOT_MARKER)]) == ROOT_MARKER:
                 self._objects.put(f"{SNAPSHOTS}/{address}", b"")
             self._index.put(Entry(address, size_bytes, confirmed=True))
@@ -506,16 +518,43 @@ class BlockingObjectStore:
 
     def quarantine(self, address: Address) -> bool:
         with self._changing(address):
-            if self._index.find(address) is None:
-                return False
+            return address not in self._unreadable and self._examine(address)
+
+    def _examine(self, address: Address) -> bool:
+        """Verify a chunk, and return whether it had to be taken out of use."""
+        if self._index.find(address) is not None:
             try:
                 self._read(address, verify=True)
             except ChunkNotFound:
                 self._index.remove(address)
-            except ChunkCorrupt:
-                self._quarantine(address)
+            except ChunkCorrupt as error:
+                self._take_out(address, error)
                 return True
+        self._unreadable.discard(address)
         return False
+
+    def _take_out(self, address: Address, error: ChunkCorrupt) -> None:
+        """Quarantine a copy whose bytes are wrong. One that could not be read stays in place."""
+        if not isinstance(error.__cause__, OSError):
+            self._quarantine(address)
+            self._unreadable.discard(address)
+        elif address not in self._unreadable:
+            self._unreadable.add(address)
+            self._retries.hurry()
+
+    def _retry(self, address: Address) -> bool:
+        with self._changing(address):
+            if not self._examine(address):
+                self._has_returned = True
+            return address not in self._unreadable
+
+    def take_loss(self, now_s: float) -> bool:
+        if self._retries.is_due(now_s):
+            self._retries.run_round(now_s, self._unreadable.copy(), self._retry)
+        if not self._has_returned:
+            return False
+        self._has_returned = False
+        return True
 
     def _quarantine(self, address: Address) -> None:
         entry = self._index.find(address)

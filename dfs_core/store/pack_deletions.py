@@ -60,13 +60,14 @@ class PackDeletions:
         except OSError as error:
             skip_damaged_file(self._path, error)
             return
+        errors: list[OSError] = []
         try:
             size = os.fstat(file).st_size
             if size > PREALLOCATED_SLOTS * _SLOT_BYTES and size > 2 * (end := data_end(file, 0)):
                 size = end  # the file's size was corrupt
                 if not read_only:
                     self._disk.truncate(self._path, size)
-            data = read_readable(file, size, 0)
+            data = read_readable(file, size, 0, errors.append)
         finally:
             os.close(file)
         used, gone = len(data.rstrip(b"\0")), False
@@ -82,7 +83,9 @@ class PackDeletions:
         if not read_only:
             if gone:  # the process may have died before it fsynced the removal of those packs
                 self._disk.fsync_directory(self._directory)
-            self._file = self._disk.reopen(self._path)
+            # Otherwise `prepare` writes a new file: an unread slot could later delete the copy that is kept now.
+            if not errors:
+                self._file = self._disk.reopen(self._path)
 
     def close(self) -> None:
         if self._file >= 0:

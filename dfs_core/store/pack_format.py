@@ -20,7 +20,7 @@ from __future__ import annotations
 import os
 import struct
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from blake3 import blake3
@@ -39,6 +39,8 @@ BLOCK_BYTES = 4096  # the amount of data that one bad sector makes unreadable
 _INDEX_MARKER = b"dfsP1"
 _INDEX_CHECK_BYTES = 16
 _INDEX_END = struct.Struct(">I")
+
+OnError = Callable[[OSError], None]
 
 
 class PackRecord(NamedTuple):
@@ -66,20 +68,23 @@ def encode_records(
     return b"".join(parts), bytes(entries)
 
 
-def read_records(file: int, pack: bytes, start: int, end: int) -> Iterator[PackRecord]:
-    """Yield the records of an open pack between offsets `start` and `end`, skipping damaged ones. May raise OSError."""
+def read_records(file: int, pack: bytes, start: int, end: int, on_error: OnError | None = None) -> Iterator[PackRecord]:
+    """Yield the records of an open pack between offsets `start` and `end`, skipping damaged ones. May raise OSError.
+
+    `on_error` is as for `read_readable`.
+    """
     at = start
     while at + RECORD_BYTES <= end:
-        found = _record_at(file, pack, at, end)
+        found = _record_at(file, pack, at, end, on_error)
         if found is None:
-            at = _next_id(file, pack, at + 1, end)
+            at = _next_id(file, pack, at + 1, end, on_error)
             continue
         yield found
         at = found.at + found.size
 
 
-def read_readable(file: int, size: int, at: int) -> bytes:
-    """Read up to `size` bytes at offset `at`, substituting zeros for blocks that cannot be read."""
+def read_readable(file: int, size: int, at: int, on_error: OnError | None = None) -> bytes:
+    """Read up to `size` bytes at offset `at`. A block that cannot be read gives zeros, and a call of `on_error`."""
     data = bytearray()
     by_block = False
     while rest := size - len(data):
@@ -93,6 +98,8 @@ def read_readable(file: int, size: int, at: int) -> bytes:
             if not by_block:
                 by_block = True
                 continue
+            if on_error:
+                on_error(error)
             part = bytes(length)
         if not part:
             break
@@ -100,8 +107,8 @@ def read_readable(file: int, size: int, at: int) -> bytes:
     return bytes(data)
 
 
-def _record_at(file: int, pack: bytes, at: int, end: int) -> PackRecord | None:
-    head = read_readable(file, RECORD_BYTES, at)
+def _record_at(file: int, pack: bytes, at: int, end: int, on_error: OnError | None) -> PackRecord | None:
+    head = read_readable(file, RECORD_BYTES, at, on_error)
     if len(head) < RECORD_BYTES or head[_HEAD.size :] != _CHECK.pack(zlib.crc32(head[: _HEAD.size])):
         return None
     found_pack, size, synced, digest = _HEAD.unpack_from(head)
@@ -109,11 +116,11 @@ def _record_at(file: int, pack: bytes, at: int, end: int) -> PackRecord | None:
     return PackRecord(digest, start, size, synced) if found_pack == pack and start + size <= end else None
 
 
-def _next_id(file: int, pack: bytes, start: int, end: int) -> int:
+def _next_id(file: int, pack: bytes, start: int, end: int, on_error: OnError | None) -> int:
     """Return the offset of the next occurrence of the pack id `pack` from `start` on, or `end` if there is none."""
     at = start
     while at < end:
-        found = read_readable(file, MIB, at).find(pack)
+        found = read_readable(file, MIB, at, on_error).find(pack)
         if found >= 0:
             return at + found
         at += MIB - len(pack) + 1

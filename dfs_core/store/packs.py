@@ -10,11 +10,15 @@ therefore needs little free space at any time, however large the pack is. If the
 deleted chunks are first released in place.
 
 Reads are not verified here. When a pack is opened, only records that a crash may have left incomplete are verified.
+
+A chunk that cannot be read is *set aside*: it leaves the index, but its pack is not compacted until the chunk has been
+read after all, replaced or deleted. The same protects a pack whose list of chunks could not be read completely.
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import re
 import secrets
@@ -31,11 +35,11 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from dfs_core.disk import presence
-from dfs_core.disk.damage_tolerant_open import data_end, open_file, size_of_file
+from dfs_core.disk.damage_tolerant_open import data_end, open_file, read_range, size_of_file
 from dfs_core.disk.fsync import drop_cached
 from dfs_core.disk.io_error_classification import NO_ROOM, is_damage, read_or_empty, skip_damaged_file
 from dfs_core.limits import MIB, SEALED_BYTES_MAX
-from dfs_core.model.ids import Address, PartitionSum
+from dfs_core.model.ids import PARTITION_COUNT, Address, PartitionSum
 from dfs_core.store.base import Buffer, Count, Summaries
 from dfs_core.store.data_dir import FORMAT_PACKED, PACKS_NAME, raise_format
 from dfs_core.store.durable_io import Disk
@@ -46,6 +50,7 @@ from dfs_core.store.pack_format import (
     ENTRY,
     ID_BYTES,
     RECORD_BYTES,
+    OnError,
     PackRecord,
     decode_index,
     encode_index,
@@ -53,7 +58,7 @@ from dfs_core.store.pack_format import (
     read_readable,
     read_records,
 )
-from dfs_core.store.pack_index import PackIndex
+from dfs_core.store.pack_index import ChunkLocation, PackIndex
 from dfs_core.store.pack_index_cache import PackIndexCache
 
 PACK_BYTES = 64 * MIB  # a new pack begins at this size
@@ -86,8 +91,8 @@ class _Pack:
     live_bytes: int = 0  # the size of the records whose chunks are not deleted
     requested: bool = False  # compact it however few of its bytes are deleted
     released: bool = False  # the blocks of its deleted chunks have been released in place
-    damaged: bool = False  # a chunk could not be moved; the pack stays until scrub has found that chunk
-    unreadable: bool = False  # the pack cannot be opened; it is left alone until the next start
+    damaged: bool = False  # a chunk could not be moved; the pack stays until that chunk has been examined
+    incomplete: bool = False  # it may have chunks that are not known, because of a read error
 
 
 class Packs:
@@ -116,6 +121,10 @@ class Packs:
         self._index_lock = threading.Lock()  # held only briefly; guards all attributes below
         self._index = PackIndex()
         self._packs: dict[int, _Pack] = {}
+        self.unreadable: dict[Address, ChunkLocation] = {}  # the chunks that are set aside
+        self._unreadable_partitions: set[int] = set()  # of all that have ever been
+        self._suspects: list[Address] = []  # compaction could not move them
+        self.lost_packs = 0  # how many were found to be deleted by another program
         self._next = 0
         self._totals = Count(0, 0)
         # Cache for `in_order`: pack, size, chunks
@@ -149,18 +158,21 @@ class Packs:
         if not self._read_only:
             self._cache.load({bytes.fromhex(name) for name in names})
         for name in names:
+            pack = _Pack(self._next, bytes.fromhex(name), f"{self._directory}/{name}")
+            self._next += 1
+            self._packs[pack.number] = pack
             try:
-                self._open_pack(name, len(names))
+                self._open_pack(pack, len(names))
             except OSError as error:
+                pack.incomplete = True
                 if self._read_only:
-                    skip_damaged_file(f"{self._directory}/{name}", error)
+                    skip_damaged_file(pack.path, error)
                 else:
-                    self._disk.skip_damaged_file(f"{self._directory}/{name}", error, temporary=self._tmp)
+                    self._disk.skip_damaged_file(pack.path, error, temporary=self._tmp)
         self._cache.end_loading()
         # Duplicates are chunks that were being moved, or were stored again while their pack was unreadable.
         while duplicates := list(self._index.duplicates()):
-            for digest in duplicates:
-                self._prefer_intact(digest)
+            duplicates = [digest for digest in duplicates if self._prefer_intact(digest)]
             if self._read_only:
                 for digest in duplicates:
                     self._index.remove(digest)
@@ -174,38 +186,52 @@ class Packs:
         with contextlib.suppress(OSError):  # the next deletion tries again
             self._deletions.prepare(0)
 
-    def _prefer_intact(self, digest: bytes) -> None:
+    def _prefer_intact(self, digest: bytes) -> bool:
         """Choose which copy survives of a chunk that is in several packs, preferring an intact one.
 
         The caller deletes duplicates in index order. So if the first copy is intact, it is moved to the end of the
-        index.
+        index. If it cannot be read, it is set aside, and the result is False: no copy may be deleted.
         """
         location = self._index.find(digest)
-        if location and _read_intact(self._packs[location.pack].path, location.size, location.at, digest) is not None:
+        assert location is not None
+        try:
+            data = self._read_at(location)
+        except OSError:
+            self.set_aside(Address(digest))
+            return False
+        if blake3(data).digest() == digest:
             self._index.remove(digest)
             self._index.add_all(ENTRY.pack(digest, location.at, location.size), location.pack)  # after the other copies
+        return True
 
-    def _open_pack(self, name: str, packs: int) -> None:
-        path = f"{self._directory}/{name}"
-        pack = _Pack(self._next, bytes.fromhex(name), path, size_of_file(path))
+    def _open_pack(self, pack: _Pack, packs: int) -> None:
+        pack.size = size_of_file(pack.path)
         if not pack.size and not self._read_only:
-            self._disk.unlink(path)
+            self._disk.unlink(pack.path)
+            del self._packs[pack.number]
             return
+        self._add_entries(pack, self._load_entries(pack, packs))
+
+    def _load_entries(self, pack: _Pack, packs: int) -> bytes:
+        """Return the index entries of a pack's chunks that are not deleted, and record whether these are all."""
+        errors: list[OSError] = []
         end, entries = self._read_index(pack, packs)
         if end < pack.size:
             self._correct_size(pack, end)
         if end < pack.size:
             if not self._read_only:
                 self._fsync(pack)  # the process may have died before its fsync
-            entries += self._scan_pack(pack, end)
-            if not self._read_only:
+            entries += self._scan_pack(pack, end, errors.append)
+            if not self._read_only and not errors:
                 self._write_index(pack, entries)
+        pack.incomplete = bool(errors)
         deleted = self._deletions.deleted_offsets(pack.id)
         if deleted or end > pack.size:  # the latter: compaction has truncated the pack
             there = (entry for entry in ENTRY.iter_unpack(entries) if entry[1] + entry[2] <= pack.size)
             entries = b"".join(ENTRY.pack(*entry) for entry in there if entry[1] not in deleted)
-        self._next += 1
-        self._packs[pack.number] = pack
+        return entries
+
+    def _add_entries(self, pack: _Pack, entries: bytes) -> None:
         self._index.add_all(entries, pack.number)
         self._add_to_count(pack, len(entries) // ENTRY.size, sum(size for _, _, size in ENTRY.iter_unpack(entries)))
 
@@ -217,8 +243,9 @@ class Packs:
         file = open_file(pack.path)
         try:
             size = data_end(file, end)
-            if end and size - end < BLOCK_BYTES and not any(read_readable(file, size - end, end)):
-                size = end  # only the zero padding of the last block follows
+            with contextlib.suppress(OSError):  # what cannot be read may be a chunk
+                if end and size - end < BLOCK_BYTES and not any(read_range(file, size - end, end)):
+                    size = end  # only the zero padding of the last block follows
         finally:
             os.close(file)
         if size < pack.size and not self._read_only:
@@ -240,16 +267,16 @@ class Packs:
                 self._cache.add(pack.id, index, packs)
         return found or (0, b"")
 
-    def _scan_pack(self, pack: _Pack, start: int) -> bytes:
+    def _scan_pack(self, pack: _Pack, start: int, on_error: OnError) -> bytes:
         """Scan a pack from offset `start` and return its index entries, omitting records left incomplete by a crash."""
         file = open_file(pack.path)
         try:
-            found = list(read_records(file, pack.id, start, pack.size))
+            found = list(read_records(file, pack.id, start, pack.size, on_error))
             synced = max((record.synced for record in found), default=0)
             return b"".join(
                 ENTRY.pack(record.digest, record.at, record.size)
                 for record in found
-                if record.at < synced or _is_complete(file, record)
+                if record.at < synced or _is_complete(file, record, on_error)
             )
         finally:
             os.close(file)
@@ -369,8 +396,10 @@ class Packs:
         return None if location is None else location[2]
 
     def has_partition(self, partition: int) -> bool:
-        """Return whether any chunk of `partition` is in a pack."""
+        """Return whether any chunk of `partition` is in a pack, or may be set aside."""
         with self._index_lock:
+            if self.unreadable and partition in self._unreadable_partitions:
+                return True
             return self._index.has_partition(partition)
 
     def location_of(self, address: Address) -> tuple[str, int, int] | None:
@@ -418,20 +447,8 @@ class Packs:
                     os.close(file)
         return found
 
-    def salvage(self, address: Address) -> bytes:
-        """Read a damaged chunk, substituting zeros for unreadable blocks.
-
-        Raises OSError if its pack cannot be opened.
-        """
-        location = self.location_of(address)
-        if location is None:
-            return b""
-        path, at, size = location
-        file = open_file(path)
-        try:
-            return read_readable(file, size, at)
-        finally:
-            os.close(file)
+    def _read_at(self, location: ChunkLocation) -> bytes:
+        return _read(self._packs[location.pack].path, location.size, location.at)
 
     def page(self, after: Address | None, limit: int, end: int) -> list[tuple[Address, int]]:
         """Return (address, size) for up to `limit` chunks following `after`, from the partitions below `end`."""
@@ -468,6 +485,87 @@ class Packs:
                 return [(pack.id + struct.pack(">I", each.at), Address(each.digest), each.size) for each in page]
             first = pack.id + b"\0"  # the next pack
 
+    # -- chunks that cannot be read
+
+    def set_aside(self, address: Address) -> None:
+        """Count a chunk as missing, without deleting it. `take_back` or the next start finds it again."""
+        with self._write_lock:
+            with self._index_lock:
+                location = self._index.remove(address.digest)
+                if location is None:
+                    return
+                pack = self._packs[location.pack]
+                self._add_to_count(pack, -1, -location.size)
+                self._remember_unreadable(address, location)
+            if self._compacting and self._compacting[0] is pack:
+                self._compacting = None
+            if pack is self._current:
+                self._finish_pack()
+
+    def _remember_unreadable(self, address: Address, location: ChunkLocation) -> None:
+        self._unreadable_partitions.add(address.partition)
+        if self.unreadable.setdefault(address, location) != location:
+            self._packs[location.pack].incomplete = True  # this second copy has its turn after the first
+
+    def take_back(self, address: Address) -> None:
+        """Return a chunk that was set aside to the index, which must have no other copy of it.
+
+        Raises OSError if it still cannot be read.
+        """
+        with self._write_lock:
+            if location := self.unreadable.get(address):
+                self._read_at(location)
+                pack = self._packs[location.pack]
+                pack.damaged = False
+                with self._index_lock:
+                    self._add_entries(pack, ENTRY.pack(address.digest, location.at, location.size))
+                    del self.unreadable[address]
+
+    def delete_set_aside(self, address: Address) -> None:
+        """Delete the copy of a chunk that was set aside, if there is one."""
+        with self._write_lock:
+            if location := self.unreadable.get(address):
+                pack = self._packs[location.pack]
+                self._deletions.prepare(1)
+                with self._index_lock:
+                    del self.unreadable[address]
+                pack.damaged = False
+                self._deletions.add([(pack.id, location.at)])
+
+    def incomplete_packs(self) -> list[str]:
+        """Return the paths of the packs that may have chunks which are neither in the index nor set aside."""
+        with self._index_lock:
+            return [pack.path for pack in self._packs.values() if pack.incomplete]
+
+    def all_addresses(self) -> list[Address]:
+        """Return all chunks, including those that are set aside. Raises OSError if a pack is incomplete."""
+        with self._write_lock:
+            if paths := self.incomplete_packs():
+                raise OSError(errno.EIO, "it cannot be read", paths[0])
+            return [*self.unreadable, *(address for address, _ in self.page(None, sys.maxsize, PARTITION_COUNT))]
+
+    def load_incomplete(self) -> None:
+        """Read the incomplete packs again, and set aside the chunks that turn up."""
+        with self._write_lock:
+            for pack in [pack for pack in self._packs.values() if pack.incomplete]:
+                try:
+                    pack.size = size_of_file(pack.path)
+                    entries = self._load_entries(pack, 0)
+                except OSError:
+                    continue
+                with self._index_lock:
+                    for digest, at, size in ENTRY.iter_unpack(entries):
+                        location = ChunkLocation(at, size, pack.number)
+                        if self._index.find(digest) != location:
+                            self._remember_unreadable(Address(digest), location)
+
+    def take_suspects(self) -> list[Address]:
+        """Return the chunks that compaction has found damaged or unreadable since the last call."""
+        with self._index_lock:
+            suspects = self._suspects
+            self._suspects = []
+        return suspects
+
     # -- deleting
 
     def delete(self, addresses: Sequence[Address]) -> list[bool]:
@@ -481,27 +579,6 @@ class Packs:
             were_here.append(address.digest in here)
             here.discard(address.digest)
         return were_here
-
-    def forget(self, address: Address, error: OSError) -> None:
-        """Remove a chunk from the index, without deleting it, because opening its pack failed with `error`.
-
-        If the file system is repaired, the next start finds the chunk again. If `error` affects the whole disk, it is
-        raised and the chunk stays in the index.
-        """
-        if found := self.location_of(address):
-            self._disk.skip_damaged_file(found[0], error, temporary=self._tmp)
-        with self._write_lock:
-            with self._index_lock:
-                location = self._index.remove(address.digest)
-                if location is None:
-                    return
-                pack = self._packs[location.pack]
-                self._add_to_count(pack, -1, -location.size)
-                pack.unreadable = True
-            if pack is self._current:
-                self._finish_pack(failed=True)
-            if self._compacting and self._compacting[0] is pack:
-                self._compacting = None
 
     def _drop(self, digests: Collection[bytes]) -> None:
         """Delete one copy of each of these chunks: remove it from the index and record it in `packs/deleted`."""
@@ -544,6 +621,8 @@ class Packs:
                 self._compacting = None
             with self._index_lock:
                 del self._packs[pack.number]
+                self.lost_packs += 1
+                self.unreadable = {each: at for each, at in self.unreadable.items() if at.pack != pack.number}
                 for digest, _, size in self._index.chunks_in(pack.number):
                     self._index.remove(digest)
                     self._add_to_count(pack, -1, -size)
@@ -560,8 +639,8 @@ class Packs:
             self._finish_pack()
             for pack in list(self._packs.values()):
                 records = self._records_of(pack)
-                for digest, _, _ in records:
-                    write_chunk(Address(digest), self.salvage(Address(digest)))
+                for digest, at, size in records:
+                    write_chunk(Address(digest), _read(pack.path, size, at))
                 flush()
                 with self._index_lock:
                     for digest, _, size in records:
@@ -651,7 +730,9 @@ class Packs:
 
     def _usable_packs(self) -> list[_Pack]:
         with self._index_lock:
-            return [pack for pack in self._packs.values() if pack.size and not pack.damaged and not pack.unreadable]
+            kept = {location.pack for location in self.unreadable.values()}
+            readable = [pack for pack in self._packs.values() if not pack.incomplete and pack.number not in kept]
+        return [pack for pack in readable if pack.size and not pack.damaged]
 
     def _next_to_compact(self, share: float) -> _Pack | None:
         """Choose the next pack to compact, or return None if there is none.
@@ -703,6 +784,8 @@ class Packs:
             data = _read_intact(pack.path, size, at, digest)
             if data is None:
                 pack.damaged = True
+                with self._index_lock:
+                    self._suspects.append(Address(digest))
                 return False
             moved.append((Address(digest), data))
             size_bytes += size
@@ -752,14 +835,14 @@ def open_packs_read_only(data_dir: Path) -> Packs:
         return packs
 
 
-def _is_complete(file: int, record: PackRecord) -> bool:
-    return blake3(read_readable(file, record.size, record.at)).digest() == record.digest
+def _is_complete(file: int, record: PackRecord, on_error: OnError) -> bool:
+    return blake3(read_readable(file, record.size, record.at, on_error)).digest() == record.digest
 
 
 def _read(path: str, size: int, at: int) -> bytes:
     file = open_file(path)
     try:
-        return os.pread(file, size, at)
+        return read_range(file, size, at)
     finally:
         os.close(file)
 

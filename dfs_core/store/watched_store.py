@@ -28,7 +28,7 @@ class WatchedStore(ChunkStore):
     def __init__(self, store: ChunkStore, watch: StorageWatch) -> None:
         self._store, self._watch = store, watch
         self.is_in_service = True  # false while the cluster does without this store
-        self.was_used = False  # chunks were read or written since this was last reset, so the disk is awake
+        self.was_used = False  # chunks were read or written since this was last reset, or the store asks for a check
         self.refused_bytes = 0  # the size of the last write for which there was no room
         self._sample: dict[Address, None] = {}  # some chunks that must be in the store, oldest first
         self._removals = self._removing = 0  # calls that have begun, and those in progress
@@ -201,7 +201,9 @@ class WatchedStore(ChunkStore):
 
     async def usage(self) -> Usage:
         with self._watching(self._watch.reads):
-            return await self._store.usage()
+            usage = await self._store.usage()
+        self.was_used |= usage.checks_due > 0
+        return usage
 
     async def reclaim(self) -> None:
         await self._store.reclaim()

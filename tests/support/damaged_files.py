@@ -98,6 +98,33 @@ def away(
     _check(monkeypatch, (*_CALLS, "listdir", "scandir", "mkdir"), check)
 
 
+@contextlib.contextmanager
+def failing_reads(folder: Path, *, after: int = 0) -> Iterator[None]:
+    """During the block, the chunk files, packs and indexes below `folder` cannot be read beyond `after` bytes.
+
+    Everything else works, also for files that are written meanwhile.
+    """
+    pread = os.pread
+    read = os.read
+
+    def readable(file: int, size: int, at: int) -> int:
+        info = os.fstat(file)
+        if (info.st_dev, info.st_ino) not in inodes:
+            return size
+        if at >= after:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return min(size, after - at)
+
+    with contextlib.ExitStack() as stack, pytest.MonkeyPatch.context() as patch:
+        inodes = set()
+        for path in (*folder.glob("**/chunks/???/*"), *folder.glob("**/packs/*")):
+            info = os.fstat(stack.enter_context(path.open("rb")).fileno())  # open, so that its number is not reused
+            inodes.add((info.st_dev, info.st_ino))
+        patch.setattr(os, "pread", lambda file, size, at: pread(file, readable(file, size, at), at))
+        patch.setattr(os, "read", lambda file, size: read(file, readable(file, size, after)))
+        yield
+
+
 class _BadSector(io.BufferedReader):
     def read(self, size: int | None = -1, /) -> bytes:
         raise OSError(errno.EIO, os.strerror(errno.EIO))

@@ -195,7 +195,7 @@ class Inventory:
         self._recount_requested.set()
 
     def refresh(self, partitions: Iterable[int]) -> None:
-        """Get the checksums of `partitions` from the chunk store again, because it has gained or lost a disk."""
+        """Get the checksums of `partitions` from the chunk store again, because chunks may have come or gone."""
         for partition in partitions:
             self._outdated.add(partition)
             self._touch(partition)
@@ -395,7 +395,11 @@ class InventoriedStore(ChunkStore):
         return await self._store.which(addresses)
 
     async def which_here(self, addresses: Sequence[Address]) -> list[bool]:
-        return await self._store.which_here(addresses)
+        found = await self._store.which_here(addresses)
+        # A drill asks for chunks that should be here, and may be the first to miss one.
+        lacking = {address.partition for address, is_here in zip(addresses, found, strict=True) if not is_here}
+        self._inventory.refresh(each for each in lacking if self._inventory.sum_of(each) != EMPTY_SUM)
+        return found
 
     async def list_bucket(self, bucket: int, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         return await self._store.list_bucket(bucket, after, limit)

@@ -168,19 +168,7 @@ def test_a_listing_includes_entries_that_cannot_be_valid_chunks(damaged):
     assert sizes[TEA] == 0 or sizes[TEA] > SEALED_BYTES_MAX
 
 
-def test_a_chunk_with_a_bad_sector_is_damaged_and_can_be_quarantined(files, monkeypatch):
-    files.put(TEA, b"tea", True)
-
-    def bad_sector(file: int, length: int, start: int) -> bytes:
-        raise OSError(errno.EIO, os.strerror(errno.EIO))
-
-    monkeypatch.setattr(os, "pread", bad_sector)
-    with pytest.raises(ChunkCorrupt, match="Input/output error"):
-        files.get(TEA, True)
-    assert files.examine(TEA) is False
-
-
-def test_a_chunk_that_cannot_be_opened_is_moved_to_quarantine(files, tmp_path, monkeypatch):
+def test_a_chunk_that_cannot_be_opened_stays_in_place(files, tmp_path, monkeypatch):
     files.put(TEA, b"tea", True)
     opened = os.open
 
@@ -191,7 +179,7 @@ def test_a_chunk_that_cannot_be_opened_is_moved_to_quarantine(files, tmp_path, m
 
     monkeypatch.setattr(os, "open", refused)
     assert files.examine(TEA) is False
-    assert (tmp_path / "quarantine" / str(TEA)).read_bytes() == b"tea"
+    assert file_of(tmp_path, TEA).read_bytes() == b"tea"
 
 
 def test_every_damaged_copy_is_kept(files, tmp_path):

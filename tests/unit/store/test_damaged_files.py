@@ -13,11 +13,12 @@ from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.store.data_dir import DataDir, Marker
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
+from dfs_core.store.downgrade import downgrade
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.vault_reader import open_vault_reader
 from tests.support.clock import ManualClock
-from tests.support.damaged_files import UNREADABLE, away, damage
+from tests.support.damaged_files import UNREADABLE, away, damage, failing_reads
 from tests.support.odd_files import KINDS, make_odd
 from tests.support.virtual_time import advance_until
 
@@ -177,6 +178,66 @@ async def test_chunks_of_a_damaged_pack_are_replaced_and_a_check_of_the_file_sys
     store = await FileChunkStore.open(tmp_path)
     await store.compact()
     assert [await store.get(address) for address in CHUNKS] == list(CHUNKS.values())
+    await store.close()
+
+
+@pytest.mark.parametrize(("packed_bytes", "after"), [(FILES, 0), (FILES, 5), (100, 0), (100, 60)])
+@pytest.mark.parametrize("then", ["read", "wait", "restart"])
+async def test_an_unreadable_copy_is_missing_until_it_is_read_replaced_or_deleted(tmp_path, packed_bytes, after, then):
+    store = await filled(tmp_path, packed_bytes=packed_bytes)
+    with failing_reads(tmp_path, after=after):
+        with pytest.raises(ChunkCorrupt, match="Input/output error"):
+            await store.get(TEA)
+        assert [await store.quarantine(address) for address in CHUNKS] == [True] * 3
+        assert await store.which([*CHUNKS]) == [False] * 3
+        assert await store.put(MILK, CHUNKS[MILK])
+        await store.delete(HONEY)
+        await store.reclaim()
+        assert not await store.take_loss()
+    if then == "read":
+        assert await store.get(TEA) == CHUNKS[TEA]
+    if then == "restart":
+        await store.close()
+        store = await FileChunkStore.open(tmp_path)
+    else:
+        await advance_until(store.usage, lambda usage: usage.checks_due)
+        assert await store.take_loss()
+    assert await store.which([*CHUNKS]) == [True, True, False]
+    assert (await store.usage()).chunks == 2
+    assert [await store.get(TEA), await store.get(MILK)] == [CHUNKS[TEA], CHUNKS[MILK]]
+    assert not [*(tmp_path / "quarantine").iterdir()]
+    await store.close()
+
+
+@pytest.mark.parametrize("after", [0, 100])
+async def test_read_errors_during_a_start_or_a_downgrade_cost_no_chunk(tmp_path, after):
+    with DataDir.create(tmp_path) as folder:
+        folder.commit(Marker(ClusterId(b"c" * 16), NodeId(b"n" * 32), "full", 1 << 40))
+    await (await filled(tmp_path, packed_bytes=100)).close()
+    with failing_reads(tmp_path, after=after):
+        with pytest.raises(StoreError, match="cannot be read"):
+            downgrade(tmp_path)
+        store = await FileChunkStore.open(tmp_path)
+        await store.reclaim()
+        with pytest.raises(StoreError, match="cannot be read"):
+            await store.remaining()
+    assert await store.take_loss()
+    assert [await store.get(address) for address in CHUNKS] == list(CHUNKS.values())
+    await store.close()
+
+
+@pytest.mark.parametrize("fault", ["damaged", "deleted"])
+async def test_a_loss_that_compaction_finds_is_reported(tmp_path, fault):
+    store = await filled(tmp_path, packed_bytes=100)
+    (pack,) = packs_in(tmp_path)
+    await store.delete(TEA)
+    pack.write_bytes(pack.read_bytes().replace(b"milk", b"silk"))
+    if fault == "deleted":
+        pack.unlink()
+    await store.reclaim()
+    assert not await store.has(MILK)
+    assert (await store.usage()).checks_due
+    assert [await store.take_loss(), await store.take_loss()] == [True, False]
     await store.close()
 
 

@@ -27,6 +27,7 @@ from dfs_core.store.offline_chunk_scan import chunks_in_directory
 from dfs_core.store.vault_reader import open_vault_reader
 from dfs_core.testing.store_contract import ChunkStoreContract
 from tests.support.crash_disk import RecordingDisk, make_tree, read_tree, states_after
+from tests.support.damaged_files import failing_reads
 from tests.support.virtual_time import advance, advance_until
 from tests.unit.store.disks import FailingDisk, hanging
 
@@ -321,6 +322,27 @@ async def test_a_removal_that_cannot_finish_says_why_and_keeps_the_chunks(tmp_pa
         await check(store, stored)
         quota.armed = False
         await advance_until(machine.states, {"a": "working"}.__eq__)
+        await check(store, stored)
+
+
+@pytest.mark.parametrize("is_repaired", [False, True])
+async def test_a_disk_with_unreadable_chunks_leaves_only_when_they_are_read_or_replaced(tmp_path, is_repaired):
+    machine = Machine(tmp_path)
+    stored = chunks(6)
+    async with machine.running() as store:
+        await machine.add("a")
+        await machine.disks.remove(machine.data_dir)
+        await store.put_many([*stored.items()])
+        await advance_until(machine.states, {"a": "working"}.__eq__)
+        with failing_reads(tmp_path / "a"):
+            await machine.add("b")
+            await machine.disks.remove(tmp_path / "a")
+            await advance_until(lambda: "6 of its chunks cannot be read" in machine.disks.reports()[0].reason)
+            if is_repaired:
+                await store.put_many([*stored.items()])
+                await advance_until(machine.states, {"b": "working"}.__eq__)
+        await store.take_loss()
+        await advance_until(machine.states, {"b": "working"}.__eq__)
         await check(store, stored)
 
 

@@ -267,7 +267,7 @@ async def test_damaged_copies_are_moved_to_quarantine(store, mounted):
     assert aside[0].read_bytes() == b"mud"
 
 
-async def test_a_copy_with_a_bad_sector_is_moved_to_quarantine_and_replaced(store, mounted, monkeypatch):
+async def test_a_copy_with_a_bad_sector_is_missing_until_it_is_replaced_or_read(store, mounted, monkeypatch):
     await store.put(TEA, b"tea")
     await store.put(MILK, b"milk")
     unreadable(monkeypatch, file_of(mounted, TEA), file_of(mounted, MILK))
@@ -276,9 +276,13 @@ async def test_a_copy_with_a_bad_sector_is_moved_to_quarantine_and_replaced(stor
             await store.get(address)
     assert await store.quarantine(TEA)
     assert await store.which([TEA, MILK]) == [False, True]
-    assert await store.put(TEA, b"tea") and await store.put(MILK, b"milk")
-    assert await store.get(TEA) == b"tea" and await store.get(MILK) == b"milk"
-    assert len(list((mounted / "quarantine").iterdir())) == 2
+    assert await store.put(MILK, b"milk")
+    assert await store.get(MILK) == b"milk"
+    monkeypatch.undo()
+    assert await store.take_loss()
+    assert await store.has(TEA)
+    assert await store.get(TEA) == b"tea"
+    assert not [*mounted.glob("quarantine/*")]
 
 
 @pytest.mark.parametrize("kind", [*KINDS, "nothing"])
