@@ -102,13 +102,13 @@ class DirectoryVaultReader:
         """Open the packs read-only. Raises StoreError if there is no `chunks/`. An unusable disk is left out."""
         self._data_dir = data_dir
         self._disks: list[DiskReader] = []
-        self._directories: list[Path] = []  # of the disks that are read
+        self.directories: list[Path] = []  # of the disks that are read
         self.left_out: list[Path] = []
         for directory in store_directories(data_dir):
             try:
                 if directory != data_dir or presence.is_dir(directory / "chunks"):
                     self._disks.append(DiskReader(directory))
-                    self._directories.append(directory)
+                    self.directories.append(directory)
             except StoreError as error:
                 if directory == data_dir:
                     raise
@@ -130,7 +130,7 @@ class DirectoryVaultReader:
                 continue
             except (ChunkCorrupt, StoreError) as error:
                 problem = error
-        for directory in self._directories:
+        for directory in self.directories:
             if data := read_snapshot_copy(directory, address):
                 return data
         raise problem

@@ -105,6 +105,9 @@ async def test_a_missing_disk_is_named_and_costs_only_its_own_files(backup):
         assert {each.key for each in found.lost_files if each.current} == on_it, name
         assert [each.path for each in found.missing_disks] == named
 
+    found = await backup.restore("at another path", backup.vault.data_dir, missing.with_suffix(".away"))
+    assert (found.missing_disks, found.lost_files) == ((), ())
+
     await backup.unplug(sound)
     with pytest.raises(NotFound, match=f"the disk {missing} of the vault"):
         await backup.restore("from nothing", backup.address)

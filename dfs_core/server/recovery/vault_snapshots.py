@@ -21,7 +21,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Seque
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
-from itertools import takewhile
+from itertools import permutations, takewhile
 from pathlib import Path
 from typing import NamedTuple
 
@@ -33,7 +33,7 @@ from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
 from dfs_core.replication.snapshot_content import FORMAT_SEGMENT, Root, open_snapshot_root, unpack_snapshot
 from dfs_core.server.recovery.directory_catalogs import copy_catalog
-from dfs_core.server.recovery.vault_sources import Arrival, MissingDisk, VaultSource
+from dfs_core.server.recovery.vault_sources import Arrival, DirectVaultSource, MissingDisk, VaultSource
 
 NUMBERS_NEAR = 500  # how many numbers above the last known one are tried first
 NUMBERS_MAX = 2_000_000  # a snapshot each minute for four years
@@ -93,6 +93,9 @@ class VaultSources:
 
     def __init__(self, sources: Sequence[VaultSource]) -> None:
         self._sources = sources
+        direct = [each for each in sources if isinstance(each, DirectVaultSource)]
+        for source, other in permutations(direct, 2):
+            source.find_disks_in(other)
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray:
         """Fetch an encrypted chunk from the first source that has it. If `verify` is set, check it against its address.

@@ -27,7 +27,7 @@ from dfs_core.store.offline_chunk_scan import (
     chunks_in_object_storage,
 )
 from dfs_core.store.vault_reader import BucketVaultReader, DirectoryVaultReader, VaultReader, open_vault_reader
-from dfs_core.util.format import escaped, short_id
+from dfs_core.util.format import escaped, shell_word, short_id
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +69,7 @@ class DirectVaultSource:
 
     def __init__(self, reader: VaultReader, node: str = "", *, is_single_disk: bool = False) -> None:
         self._reader = reader
+        self._missing = reader.left_out if isinstance(reader, DirectoryVaultReader) else []
         self.node = node  # the id of the node that owns the chunks; empty if it is unknown
         self.is_single_disk = is_single_disk  # without the data directory, which lists the node's other disks
 
@@ -112,11 +113,15 @@ class DirectVaultSource:
         """Return the receipts of the vault's restore points. A vault of an older release has none."""
         return await asyncio.to_thread(self._reader.restore_points)
 
+    def find_disks_in(self, other: DirectVaultSource) -> None:
+        """Stop missing the disks that `other` reads, because they are mounted at another path."""
+        if isinstance(other._reader, DirectoryVaultReader):
+            names = {each.name for each in other._reader.directories}
+            self._missing = [each for each in self._missing if each.name not in names]
+
     async def missing_disks(self) -> Sequence[MissingDisk]:
         """Return the disks that the vault's data directory lists, but that cannot be read."""
-        if not isinstance(self._reader, DirectoryVaultReader):
-            return []
-        return [MissingDisk(self.node, str(each.parent)) for each in self._reader.left_out]
+        return [MissingDisk(self.node, str(each.parent)) for each in self._missing]
 
 
 def storage_named(name: str) -> str | Path | None:
@@ -149,9 +154,11 @@ def check_data_dir(directory: Path, cluster: ClusterId) -> None:
     if not os.access(directory, os.R_OK | os.X_OK):
         raise InvalidInput(f"no permission to read {directory}: run this as the user who runs the vault, or with sudo")
     if not os.access(directory, os.R_OK | os.X_OK, effective_ids=True):
+        chown = f"sudo chown -R {os.geteuid()}"
         raise InvalidInput(
-            f"the account of the new node may not read {directory}: copy it to a place that this account can reach, and"
-            f" give it the copy with 'sudo chown -R {os.geteuid()} COPY'"
+            f"the account of the new node may not read {directory}: if its node no longer exists, run '{chown}"
+            f" {shell_word(str(directory))}'. Otherwise, copy it to a place that this account can reach, and give it"
+            f" the copy with '{chown} COPY'"
         )
     if (owner := _cluster_of(directory)) not in ("", str(cluster)):
         raise _wrong_cluster(str(directory), owner, cluster)
