@@ -16,6 +16,7 @@ from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import has_stored_content
 from dfs_core.client.folders.change_detection import ContentMatch, compare, newer_side
 from dfs_core.client.folders.comparison_policy import CHECK, SymlinkPolicy
+from dfs_core.client.folders.excluded_paths import path_of
 from dfs_core.client.folders.merge_join import Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
@@ -24,7 +25,7 @@ from dfs_core.client.local_writer import has_content
 from dfs_core.client.omissions import failures, own_data_note, special_file_notes
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import Found, Problem, Root, Walked
-from dfs_core.client.units.git.names import is_transient
+from dfs_core.client.units.git.names import Role, has_role, is_transient
 from dfs_core.client.units.sqlite.files import database_key, has_database_size, is_database, live_journals
 from dfs_core.client.units.sqlite.stored_journals import stored_side_files
 from dfs_core.errors import IntegrityError
@@ -65,6 +66,11 @@ def _has_journal(found: Found) -> bool:
 def _is_never_stored(path: str) -> bool:
     """Return whether `path` is the side file of a database or a lock of git. Does blocking I/O."""
     return bool((main := database_key(path)) and is_database(main)) or is_transient(path)
+
+
+async def _is_surplus_object(root: Root, key: str) -> bool:
+    """Return whether `key` is an object of a local git directory. Even a deleting sync keeps those until a repack."""
+    return "/objects/" in key and await asyncio.to_thread(has_role, path_of(root, key), Role.OBJECT)
 
 
 async def _storable(exclusions: UploadExclusions, files: list[Found], watcher: CheckWatcher) -> set[str]:
@@ -136,7 +142,8 @@ async def check_folder(
     async def check(pair: Pair) -> None:
         key, found, entry = pair
         if found is None:
-            watcher.differs(Mismatch("removed", key, ""))
+            if not await _is_surplus_object(root, key):
+                watcher.differs(Mismatch("removed", key, ""))
         elif entry is None:
             if not await asyncio.to_thread(_is_never_stored, found.path):
                 watcher.differs(Mismatch("added", key, found.path))

@@ -705,10 +705,10 @@ class SyncBase:
         """Return the number of entries, including those of directories and empty files."""
         return sum(count for (count,) in self._state_file.read("SELECT count(*) FROM agreed"))
 
-    def file_count(self, *, with_empty: bool = False) -> int:
+    def file_count(self, *, with_empty: bool = False, with_git: bool = True) -> int:
         """Return the number of files in the sync base, by default only of those that are not empty."""
-        query = "SELECT count(*) FROM agreed WHERE size OR ? AND mode & ? != ?"
-        return sum(count for (count,) in self._state_file.read(query, with_empty, 0o170000, stat.S_IFDIR))
+        query = "SELECT count(*) FROM agreed WHERE (size OR ? AND mode & ? != ?) AND (? OR NOT instr(key, '/.git/'))"
+        return sum(count for (count,) in self._state_file.read(query, with_empty, 0o170000, stat.S_IFDIR, with_git))
 
     def close(self) -> str:
         """Close the database. Return a warning for the user if it could not be used, otherwise "". Idempotent."""

@@ -34,6 +34,7 @@ from dfs_core.client.units.git.names import (
     role_of,
 )
 from dfs_core.client.units.git.rescue import rescue_in_cluster
+from dfs_core.client.units.git.rules import emptied_problem
 from dfs_core.client.units.git.state import Base, own_entries, own_files, read_version
 from dfs_core.client.units.git.upload import UploadPlan, plan_upload
 from dfs_core.client.units.sqlite import files as sqlite
@@ -121,6 +122,8 @@ class UnitUploads:
             name = key[len(repository.key) + 1 :] if repository else ""
             if repository is None:
                 yield candidate
+            elif problem := emptied_problem(name, candidate.found, candidate.entry):
+                self.failed(problem)
             elif (role := role_of(name)) is Role.STATE and holds_state:
                 repository.state.append(candidate)
             elif role is not Role.TRANSIENT:

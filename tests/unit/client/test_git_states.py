@@ -111,8 +111,9 @@ async def test_work_on_different_branches_is_no_conflict(run):
     a = await run("a: sync both --delete")
     b = await run("b: sync both --delete")
     shell(a, "commit a")
-    shell(b, "aside old; git remote add origin elsewhere")
+    shell(b, "aside old; git remote add origin elsewhere; git fetch -q . old:refs/remotes/origin/old")
     await run(*WAYS["sync"])
     assert (
-        shell(a, "git for-each-ref --format='%(refname:short) %(subject)'; git remote") == "main a\nold aside\norigin\n"
+        shell(a, "git for-each-ref --format='%(refname:short) %(subject)'; git remote")
+        == "main a\nold aside\norigin/old aside\norigin\n"
     )

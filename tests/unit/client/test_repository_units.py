@@ -10,10 +10,11 @@ from dfs_core.client.excludes import Excluded
 from dfs_core.client.folders import retrieve
 from dfs_core.client.folders.store import FolderUploader, files_to_store
 from dfs_core.encoding.control_messages import FileFollows
-from dfs_core.errors import FileThere
+from dfs_core.errors import FileThere, Unconfirmed
 from tests.sync_model.commands import run_command
 
 from .conftest import Watcher, damage, fill, on_disk, retrieve_all, store_all, store_singly, write
+from .test_change_detection import check
 from .test_folder_sync import DOWN, synchronise
 
 OLD, NEW, OTHER = "1" * 40, "2" * 40, "3" * 40
@@ -128,7 +129,7 @@ async def test_a_repository_that_is_not_replaced_gets_its_lost_objects_and_no_co
 
 
 @pytest.mark.parametrize("command", ["store", "sync up --delete", "sync both --delete"])
-async def test_a_lost_object_stays_in_the_cluster(run, a, b, command):
+async def test_a_lost_object_stays_in_the_cluster(world, run, a, b, command):
     collect(a)
     commit(a, NEW)
     await run(command, a)
@@ -137,6 +138,27 @@ async def test_a_lost_object_stays_in_the_cluster(run, a, b, command):
     await run(command, a)
     await run("retrieve", b)
     assert on_disk(b) == before
+    assert not (await check(world.client, a, world.key("k"))).differs.called
+
+
+@pytest.mark.parametrize("command", ["store", "sync up --delete", "sync both --delete"])
+@pytest.mark.parametrize("name", [f"objects/11/{OLD[2:]}", MAIN])
+async def test_a_file_that_a_crash_has_emptied_does_not_damage_the_stored_repository(run, a, b, command, name):
+    await run(command, a)
+    before = on_disk(a)
+    (a / ".git" / name).write_bytes(b"")
+    assert "this repository is damaged" in (await run(command, a, a)).problems[0].text
+    await run("retrieve", b)
+    assert on_disk(b) == before
+
+
+async def test_the_objects_of_a_project_do_not_hide_that_its_files_were_emptied(run, a):
+    fill(a, *"cdef", *(f".git/objects/44/{number}" for number in range(20)))
+    await run("sync both --delete", a)
+    for name in "cdef":
+        (a / name).write_bytes(b"")
+    with pytest.raises(Unconfirmed):
+        await run("sync both --delete", a)
 
 
 async def test_only_the_names_of_git_are_state(world, run, a, b):

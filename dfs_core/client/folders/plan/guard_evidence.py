@@ -74,9 +74,11 @@ class PassChanges:
         here = [step for step in deletions if step.intended is SyncAction.REMOVE]
         there = [step for step in deletions if step.intended is SyncAction.DELETE]
         below_symlinks, behind_symlinks = await asyncio.to_thread(self._below_symlinks, here)
-        needs_count = bool(spoiled or below_symlinks)  # it reads the whole sync base
+        files = 0
+        if spoiled or below_symlinks:  # counting reads the whole sync base
+            files = await asyncio.to_thread(self.seen.base.file_count, with_empty=True, with_git=False)
         return Evidence(
-            files=await asyncio.to_thread(self.seen.base.file_count, with_empty=True) if needs_count else 0,
+            files=files,
             new_files=len(new_files(self.steps, SyncAction.STORE)),
             spoiled=spoiled,
             checked_out=checked_out,

@@ -39,7 +39,7 @@ class Deletions:
 class Evidence:
     """What one pass would take away, and what earlier passes have seen. All strings are keys."""
 
-    files: int = 0  # in the folder at the last sync
+    files: int = 0  # in the folder at the last sync; those in `.git` would outnumber the work of a project
     new_files: int = 0
     spoiled: Mapping[str, Loss] = field(default_factory=dict)
     checked_out: Collection[str] = ()  # files that were set back, probably by git

@@ -37,7 +37,7 @@ from dfs_core.client.units.git.names import (
     possible_git_folders,
     role_of,
 )
-from dfs_core.client.units.git.rules import WHOLE_COPY, Work, falsifying, survivors, work_of
+from dfs_core.client.units.git.rules import WHOLE_COPY, Work, emptied_problem, falsifying, survivors, work_of
 from dfs_core.client.units.git.state import Base, State, own_entries, own_files
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
@@ -111,7 +111,14 @@ class _Unit:
             await self._take_one_state()
         elif HEAD in self._steps and self._names(REMOVALS):
             await self._delete_or_keep()
+        self._hold_emptied()
         return self._in_waves()
+
+    def _hold_emptied(self) -> None:
+        for name in self._names([SyncAction.STORE]):
+            step = self._steps[name]
+            if problem := emptied_problem(name, step.pair.found, step.pair.entry):
+                self._steps[name] = step.held(HoldReason.ERROR, problem)
 
     def _names(self, actions: Iterable[SyncAction], role: Role | None = None) -> list[str]:
         """Return the files that have one of `actions`, and `role` if it is given."""

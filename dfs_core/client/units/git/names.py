@@ -72,7 +72,12 @@ def is_git_directory(path: str) -> bool:
 
 def is_transient(path: str) -> bool:
     """Return whether `path` is a lock or a temporary file of a git directory. Does blocking I/O."""
-    folders = (one for one in possible_git_folders(path) if role_of(path[len(one) + 1 :]) is Role.TRANSIENT)
+    return has_role(path, Role.TRANSIENT)
+
+
+def has_role(path: str, role: Role) -> bool:
+    """Return whether a file at `path` would have `role` in a git directory on the disk. Does blocking I/O."""
+    folders = (one for one in possible_git_folders(path) if role_of(path[len(one) + 1 :]) is role)
     return any(map(is_git_directory, folders))
 
 

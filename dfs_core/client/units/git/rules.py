@@ -5,6 +5,7 @@
 2. No commit of the loser's own work becomes unreachable (`survivors`). A ref keeps its name if that is free, and else
    gets a conflict name. If dfs cannot read the refs, the losing repository is copied whole.
 3. An upload leaves what another directory has stored, unless that is `falsifying`.
+4. A file that git never leaves empty does not replace its stored version if it is (`emptied_problem`).
 """
 
 from __future__ import annotations
@@ -19,17 +20,21 @@ from blake3 import blake3
 from dfs_core.client.conflict_names import conflict_name
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above
 from dfs_core.client.local_writer import numbered
+from dfs_core.client.tree import Found, Problem
 from dfs_core.client.units.git.names import (
     HEAD,
     Role,
     is_fetched,
     is_index,
     is_operation,
+    is_ref,
     is_table_list,
     role_of,
     work_tree_of,
 )
 from dfs_core.client.units.git.state import Base, State, logged_tips
+from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.errors import FileUnusable
 
 WHOLE_COPY = f"repository{CONFLICT_MARK}"  # how the name of a copied repository begins
 _STASH = "refs/stash"
@@ -79,6 +84,16 @@ def falsifying(names: set[str], local: State) -> set[str]:
     return in_the_way | set(filter(is_operation, names)) | {"shallow"}
 
 
+def emptied_problem(name: str, found: Found | None, stored: KeyEntry | None) -> Problem | None:
+    """Return why the local file must not be uploaded, if a crash has emptied an object, a ref or an index."""
+    if found is None or found.facts.st_size or stored is None or not stored.size:
+        return None
+    if role_of(name) is not Role.OBJECT and not is_ref(name) and not is_index(name):
+        return None
+    text = "is empty, so this repository is damaged. The stored version was kept; retrieve it to replace this file"
+    return Problem(found.path, FileUnusable(found.path, text))
+
+
 class SavedRef(NamedTuple):
     """A loose ref to write for the commit `tip`, at which the loser has the ref `original`."""
 
@@ -122,9 +137,12 @@ class _Replacement:
         endangered = []
         for name, _ in sorted(loser.refs.items() - self.winner.refs.items()):
             tip = loser.tip(name)
-            if not tip or is_fetched(name) or name in kept.files:
+            if not tip or name in kept.files:
                 continue
-            if await self.base.has_ref(loser, name):
+            if is_fetched(name):
+                if await self._keeps_fetch(name):
+                    kept.files |= {name, f"logs/{name}"}.intersection(loser.names)
+            elif await self.base.has_ref(loser, name):
                 if await self._is_forgotten(name):
                     endangered.append((name, tip))
             elif await self._keeps_name(name):
@@ -150,6 +168,12 @@ class _Replacement:
         if not self.loser.is_local or not name.startswith("refs/heads/") or f"logs/{HEAD}" not in self.winner.names:
             return False
         return await self.loser.has_been_at(HEAD, self.loser.tip(name))
+
+    async def _keeps_fetch(self, name: str) -> bool:
+        """Return whether only the loser has fetched this ref. Otherwise it goes, since git can fetch it again."""
+        if not self.is_two_way or name not in self.loser.names or await self.base.has_ref(self.loser, name):
+            return False
+        return await self._keeps_name(name)
 
     async def _keeps_name(self, name: str) -> bool:
         """Return whether a ref that the loser has moved fits into the winner's state."""
