@@ -50,7 +50,7 @@ def create_environment(directory: Path, version: str, resolution: str) -> Path:
     run("micromamba", "create", "--yes", "--quiet", "--prefix", base, "--channel", "conda-forge", wanted, "uv")
     uv, python = base / "bin/uv", environment / "bin/python"
     run(uv, "venv", "--quiet", "--seed", "--python", base / "bin/python", environment)
-    run(uv, "pip", "install", "--quiet", "--python", python, "--resolution", resolution, "--editable", ".[dev]")
+    run(uv, "pip", "install", "--quiet", "--python", python, "--resolution", resolution, "--editable", ".[test,dev]")
     return python
 
 
