@@ -47,6 +47,7 @@ from dfs_core.store.durable_io import DiskReserve
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.exchange import Exchange, Handler
 from dfs_core.transport.link import Link, connect_local
+from tests.support.real_disks import RealDisks, add_two_disks
 from tests.support.virtual_time import WITHIN_S, advance_until
 
 CHUNK = CHUNK_BYTES_MIN  # the size of chunks in this cluster
@@ -92,7 +93,7 @@ class World:
     def __init__(self, folder: Path) -> None:
         """Use `World.running` instead of calling this directly."""
         self.place = folder
-        self.chunks: dict[NodeId, MemoryChunkStore] = {}  # by node; a test may damage or delete chunks
+        self.chunks: dict[NodeId, MemoryChunkStore | RealDisks] = {}  # by node; a test may damage or delete chunks
         self.nodes: dict[NodeId, Node] = {}  # the running nodes
         self.requests: list[Message] = []  # all requests from clients
         self.answers: dict[type[Message], Message | Callable[[Any], Message | None]] = {}  # canned responses
@@ -104,8 +105,9 @@ class World:
         self.link: Link | None = None  # the node's end of the link that a client used last
         self.folder = ""  # the key prefix of the current test
         self._stack, self._node_stacks = AsyncExitStack(), dict[NodeId, AsyncExitStack]()
-        self._stores: dict[str, MemoryChunkStore] = {}  # by name of the data directory
+        self._stores: dict[str, MemoryChunkStore | RealDisks] = {}  # by name of the data directory
         self.on_disk: set[str] = set()  # names of the data directories that get a real chunk store
+        self.three_disks: set[str] = set()  # names of those that get three disks with small packs at their next start
         self.machines: dict[str, str] = {}  # by name of the data directory, for nodes that act as if on another machine
         self.folders: dict[NodeId, str] = {}  # names of the data directories below `place`
         self._paused = set(CHUNK_WORKERS)
@@ -128,6 +130,9 @@ class World:
             yield world
 
     async def _start(self, name: str) -> Node:
+        if name in self.three_disks and not isinstance(self._stores.get(name), RealDisks):
+            await add_two_disks(self.place / name)
+            self._stores[name] = RealDisks()
         store = self._stores.setdefault(name, MemoryChunkStore())
 
         async def opened(place: Path, *, capacity_bytes: int | None, durability: Durability) -> ChunkStore:
@@ -136,7 +141,9 @@ class World:
         environment = Environment(random=Random(name), local_requests=self._with_faults, reserve=_small_reserve)
         if name in self.machines:
             environment = replace(environment, kernel_id=lambda: self.machines[name])
-        if name not in self.on_disk:
+        if isinstance(store, RealDisks):
+            environment = replace(environment, open_store=store.open)
+        elif name not in self.on_disk:
             environment = replace(environment, open_store=opened)
         node_stack = await self._stack.enter_async_context(AsyncExitStack())
         with patch.object(worker, "WorkerRunner", self._runner):

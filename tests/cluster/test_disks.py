@@ -15,6 +15,7 @@ from dfs_core.disk import mounts
 from dfs_core.limits import GIB, MIB
 from dfs_core.model.storage_state import HUNG_S
 from dfs_core.store.offline_chunk_scan import chunks_in_directory
+from tests.support.damaged_files import failing_reads
 from tests.support.virtual_time import advance, advance_until
 from tests.unit.store.disks import hanging
 from tests.world import CHUNK
@@ -118,3 +119,18 @@ async def test_a_node_gets_disks_loses_one_and_is_repaired(own_world, role):
     await world.stop(node)
     code, text = await world.run("downgrade", folder="n2")
     assert code == 2 and ("deletion hold" if role == "vault" else str(kept)) in text
+
+
+async def test_an_unreadable_disk_is_removed_without_an_error_if_other_nodes_have_its_chunks(own_world):
+    world = own_world
+    world.on_disk.add("n2")
+    world.resume("resync")
+    node = await world.join()
+    client = await world.client_of(node)
+    await world.client.store("file", Random(0).randbytes(4 * CHUNK))
+    await advance_until(client.disks, lambda disks: disks[0].chunks == 4)
+    with failing_reads(node.data_dir):
+        await client.add_disk(world.place / "new", 20 * MIB)
+        await client.remove_disk(node.data_dir)
+        disks = await advance_until(client.disks, lambda disks: len(disks) == 1 or disks[0].reason)
+    assert [(disk.chunks, disk.reason) for disk in disks] == [(4, "")]

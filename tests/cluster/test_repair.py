@@ -1,5 +1,6 @@
 """A cluster that loses a node or copies repairs itself without any command."""
 
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -16,14 +17,24 @@ from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from tests.cluster.gc_scenarios import RaceSteps
 from tests.simulation.cluster import SimCluster
 from tests.simulation.scenarios import run_scenario
+from tests.support.real_disks import in_simulation
 
 FILES = {f"file {number}": Random(number).randbytes(500_000) for number in range(6)}  # eight chunks each
 
 OUT_MS = 15_000
 
 
-def simulated(tmp_path, work, *, nodes=4, vaults=0):
+@pytest.fixture(params=["in memory", pytest.param("three disks", marks=pytest.mark.model)])
+def simulated(tmp_path, request):
+    """A function that runs a scenario on a cluster that has FILES. The parameter is the first node's storage."""
+    with in_simulation(Random(7)):
+        yield partial(run_with_files, tmp_path, three_disks=request.param == "three disks")
+
+
+def run_with_files(tmp_path, work, *, three_disks, nodes=4, vaults=0):
     async def main(cluster: SimCluster) -> None:
+        if three_disks:
+            await cluster.use_real_disks(cluster.nodes[0], several=True)
         await cluster.pause_worker("snapshot")  # snapshot chunks would distort the counts
         first = cluster.nodes[0]
         change = SetSetting(cluster.random.randbytes(16), "out_ms", OUT_MS)
@@ -54,7 +65,7 @@ def all_chunks_placed(cluster: SimCluster) -> bool:
     )
 
 
-def test_lost_copies_are_replaced_and_are_surplus_when_the_node_returns_and_every_node_reports_it(tmp_path):
+def test_lost_copies_are_replaced_and_are_surplus_when_the_node_returns_and_every_node_reports_it(simulated):
     """A vault has no log to compare with the newest deletion record, so it must not be required to have read it."""
 
     async def work(cluster: SimCluster) -> None:
@@ -81,10 +92,10 @@ def test_lost_copies_are_replaced_and_are_surplus_when_the_node_returns_and_ever
             60.0,
         )
 
-    simulated(tmp_path, work, nodes=3, vaults=1)
+    simulated(work, nodes=3, vaults=1)
 
 
-def test_a_second_node_lost_during_repair_costs_no_file_and_both_return(tmp_path):
+def test_a_second_node_lost_during_repair_costs_no_file_and_both_return(simulated):
     async def work(cluster: SimCluster) -> None:
         first, _, second, third = cluster.nodes
         full = first.ready.full
@@ -116,7 +127,7 @@ def test_a_second_node_lost_during_repair_costs_no_file_and_both_return(tmp_path
             lambda: all_are(cluster, "HEALTHY") and all_chunks_placed(cluster), "all is as before", 120.0
         )
 
-    simulated(tmp_path, work)
+    simulated(work)
 
 
 FILE_CONTENT = Random(3).randbytes(200_000)

@@ -26,7 +26,7 @@ def lose_system_disk(machine: Machine) -> None:
 
 @follows(DIED, blocks=2)
 def test_a_new_node_takes_over_the_disks_with_the_last_copies(site):
-    desk, *_, shed = site.cluster(copies=1)
+    desk, *_, shed = site.cluster(copies=1, three_disks=False)
     disks = move_to_disks(shed)
     lose_system_disk(shed)
     assert not desk.reads()

@@ -15,6 +15,7 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster
 from dfs_core.model.ids import Address
+from dfs_core.store.disk_list import store_directories
 from tests.support.waiting import eventually
 
 from .helpers import (
@@ -51,14 +52,17 @@ DAMAGES: tuple[Callable[[bytes], bytes], ...] = (
 
 
 @pytest.fixture(scope="module")
-def cluster(cluster: LocalCluster) -> LocalCluster:
-    """The shared cluster, with a chunk size that splits files of a few MiB."""
+def cluster(cluster: LocalCluster, tmp_path_factory) -> LocalCluster:
+    """The shared cluster, with a chunk size that splits files of a few MiB. n2 has three disks."""
 
-    async def set_chunk_size() -> None:
+    async def prepare() -> None:
         async with await client_of(cluster, "n1") as client:
             await client.change_setting("chunk_bytes", CHUNK)
+        async with await client_of(cluster, "n2") as client:
+            for path in (cluster.node("n2").data_dir, tmp_path_factory.mktemp("disk"), tmp_path_factory.mktemp("disk")):
+                await client.add_disk(Path(path), 256 * MIB)
 
-    asyncio.run(set_chunk_size())
+    asyncio.run(prepare())
     return cluster
 
 
@@ -88,9 +92,12 @@ async def repaired(cluster: LocalCluster, name: str, intact: dict[str, bytes]) -
     await eventually(read_chunks, lambda found: found == intact)
 
 
+def on_disks(cluster: LocalCluster, name: str, pattern: str) -> list[Path]:
+    return [path for each in store_directories(Path(cluster.node(name).data_dir)) for path in each.glob(pattern)]
+
+
 def quarantined(cluster: LocalCluster, name: str) -> set[str]:
-    folder = Path(cluster.node(name).data_dir) / "quarantine"
-    return {path.name.partition(".")[0] for path in folder.iterdir()}
+    return {path.name.partition(".")[0] for path in on_disks(cluster, name, "quarantine/*")}
 
 
 async def test_damaged_copies_on_one_node_are_never_returned_but_reported_and_replaced(cluster):
@@ -127,12 +134,12 @@ def flip_bits(cluster: LocalCluster, addresses: set[str]) -> None:
 
 
 def cut_packs_in_half(cluster: LocalCluster, _: set[str]) -> None:
-    for pack in Path(cluster.node("n2").data_dir).glob("packs/" + "?" * 16):
+    for pack in on_disks(cluster, "n2", "packs/" + "?" * 16):
         os.truncate(pack, pack.stat().st_size // 2)
 
 
 def remove_packs(cluster: LocalCluster, _: set[str]) -> None:
-    for path in Path(cluster.node("n2").data_dir).glob("packs/*"):
+    for path in on_disks(cluster, "n2", "packs/*"):
         path.unlink()
 
 
@@ -202,10 +209,10 @@ async def test_a_node_rebuilds_its_damaged_catalog(cluster, cli):
 async def test_a_node_without_its_disk_is_named_and_returns_with_it(cluster):
     data, newer = content("unmounted", 2 * CHUNK), content("stored meanwhile", 2 * CHUNK)
     addresses = await store(cluster, "unmounted/before", data)
-    chunks = Path(cluster.node("n2").data_dir) / "chunks"
+    chunks = Path(cluster.node("n3").data_dir) / "chunks"
     chunks.rename(chunks.with_name("elsewhere"))
     try:
-        async with clients_of(cluster, "n1", "n3") as clients:
+        async with clients_of(cluster, "n1", "n2") as clients:
             await clients[0].store("unmounted/meanwhile", newer)
             for client in clients:
                 assert await client.retrieve("unmounted/before") == data
@@ -217,6 +224,6 @@ async def test_a_node_without_its_disk_is_named_and_returns_with_it(cluster):
         assert not chunks.exists()
     finally:
         chunks.with_name("elsewhere").rename(chunks)
-    assert {path.name for path in files_of(cluster, "n2", addresses)} == set(addresses)
+    assert {path.name for path in files_of(cluster, "n3", addresses)} == set(addresses)
     await everywhere(cluster, "unmounted/meanwhile", newer)
     await copies_are(cluster, "unmounted/meanwhile", 3)

@@ -24,7 +24,7 @@ from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.crypto.invitation import Invitation, redeem_proof
 from dfs_core.encoding.peer_messages import Admitted, Redeem
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
-from dfs_core.limits import CHUNK_BYTES_MIN, GIB, LOG_KEPT_BYTES
+from dfs_core.limits import CHUNK_BYTES_MIN, GIB, LOG_KEPT_BYTES, PACKED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import RaftSettings
@@ -48,6 +48,7 @@ from tests.simulation.loop import OWNER, VirtualLoop
 from tests.simulation.packed_chunks import PackedChunks
 from tests.support.memory_folder import memory_folder
 from tests.support.memory_network import MemoryDoor, MemoryNetwork
+from tests.support.real_disks import RealDisks, add_two_disks
 
 
 class Newcomer:
@@ -401,6 +402,19 @@ class SimCluster:
         self._spawn(node, self._run_process(node, started), f"node {node.number}")
         await started
 
+    async def use_real_disks(self, node: SimNode, *, several: bool, packed_bytes: int = PACKED_BYTES_MAX) -> None:
+        """Restart `node` with its chunks in a real store on one or three disks. Needs `real_disks.in_simulation`."""
+        await self.stop(node)
+        disks = RealDisks(packed_bytes)
+        store = await disks.open(node.data_dir, capacity_bytes=None, durability="durable")
+        for address, data in sorted(node.store.chunks.items()):
+            await store.put(address, data, verify=False)
+        await store.close()
+        if several:
+            await add_two_disks(node.data_dir)
+        node.store = disks
+        await self.start(node)
+
     async def force_quorum(self, node: SimNode, destroyed: Sequence[SimNode], *, last_voter: bool = False):
         """Run the steps of `recovery force-quorum --yes` on the stopped `node`.
 
@@ -435,7 +449,7 @@ class SimCluster:
             token=random.randbytes,
             raft=self.raft,
             network=lambda identity: MemoryDoor(self.network, identity.node_id),
-            open_store=open_store,
+            open_store=node.store.open if isinstance(node.store, RealDisks) else open_store,
             local_clients=False,
             log_kept_bytes=self._log_kept_bytes,
             spared_s=10.0,
@@ -576,6 +590,8 @@ class SimCluster:
 
     async def close(self) -> None:
         for node in self.nodes:
+            if isinstance(node.store, RealDisks):
+                await self.stop(node)  # closes its files
             await self.kill(node, silently=True)
 
 

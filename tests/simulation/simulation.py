@@ -50,7 +50,9 @@ from tests.simulation.clients import (
 )
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode, run_seed
 from tests.simulation.faults import FaultInjector
+from tests.simulation.read_errors import pass_read_errors
 from tests.simulation.storage_failures import StorageFailures, fast_storage_clock
+from tests.support.real_disks import in_simulation
 
 WITHIN_S = 180.0
 
@@ -226,6 +228,7 @@ class Simulation:
         self.bounds = MemoryBounds()
         self.faults = FaultInjector(self.cluster, Random(f"luck {seed}"))
         self.storage_failures = StorageFailures(self.cluster, Random(f"storage {seed}"))
+        self._read_errors = Random(f"read errors {seed}") if seed % 2 else None
         self.history = History()
         contents = [self.random.randbytes(100_000)]
         self.clients = [
@@ -255,6 +258,10 @@ class Simulation:
         if await self.storage_failures.check_one():
             await self.cluster.until(self._is_healed, "the cluster has healed after failed storage", HEALED_WITHIN_S)
         await self._lose_all_full_nodes()
+        if self._read_errors is not None:
+            with in_simulation(self._read_errors):
+                await pass_read_errors(self.cluster, self._read_errors)
+                await self._until_healed()
         stats = {
             "nodes": len(self.cluster.nodes),
             "stored": len(self.history.with_status(DONE)),
@@ -395,13 +402,7 @@ class Simulation:
             await self.clients[0].list_keys(node)
         if (log := nodes[0].ready.full.catalog.generation()).is_rolled_back:  # the only voter had lost its log
             await self.cluster.ask(nodes[0], nodes[0].ready.full.consensus.propose(LiftHold(b"l" * 16, log.number)))
-        try:
-            await self.cluster.until(self._is_healed, "every chunk is where it belongs", HEALED_WITHIN_S)
-        except AssertionError as error:
-            error.add_note(self._misplaced())
-            for node in self.cluster.nodes:
-                error.add_note(f"node {node.number}: {node.ready.health}")
-            raise
+        await self._until_healed()
         await self.cluster.until(self._is_caught_up, "missing copies are repaired", SETTLE_WITHIN_S)
         first = nodes[0].ready.full.applier
         for node in nodes[1:]:
@@ -412,6 +413,15 @@ class Simulation:
             assert full.writer.window.used == 0 == full.reader.window.used, "a memory window was not released"
         await self.cluster.until(self._windows_are_free, "the peer windows are released", SETTLE_WITHIN_S)
         self.cluster.check_failures()
+
+    async def _until_healed(self) -> None:
+        try:
+            await self.cluster.until(self._is_healed, "every chunk is where it belongs", HEALED_WITHIN_S)
+        except AssertionError as error:
+            error.add_note(self._misplaced())
+            for node in self.cluster.nodes:
+                error.add_note(f"node {node.number}: {node.ready.health}")
+            raise
 
     def _windows_are_free(self) -> bool:
         return all(node.ready.peer_api.window.used == 0 for node in self.cluster.nodes)  # a repair may be running

@@ -4,6 +4,7 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
+from dfs_core.store.disk_list import store_directories
 from dfs_core.store.packs import open_packs_read_only
 
 
@@ -26,7 +27,11 @@ class PackedChunk:
             os.pwrite(file.fileno(), data, self.at)
 
 
-def chunks_on_disk(folder: Path) -> dict[str, Path | PackedChunk]:
+def chunks_on_disk(data_dir: Path) -> dict[str, Path | PackedChunk]:
+    return {address: chunk for each in store_directories(data_dir) for address, chunk in _chunks_in(each).items()}
+
+
+def _chunks_in(folder: Path) -> dict[str, Path | PackedChunk]:
     found: dict[str, Path | PackedChunk] = {}
     packs = open_packs_read_only(folder)
     for address, _ in packs.page(None, 1_000_000, 4096):

@@ -4,6 +4,7 @@ A procedure is a row of the page's table, a section, or a part of a section that
 procedures with `follows`, and take their commands from the page. A test fails unless it has run all of them.
 """
 
+import asyncio
 import functools
 import json
 import os
@@ -22,6 +23,7 @@ import pytest
 from dfs_core.limits import CHUNK_BYTES_MIN
 from tests.support.cli import BLOCK, Cli, draw_base_port
 from tests.support.keyboard import answering_yes
+from tests.support.real_disks import add_two_disks
 from tests.support.shim import shim
 from tests.support.systemd import install_systemd
 from tests.support.waiting import DEADLINE_S, eventually_sync
@@ -172,8 +174,10 @@ class Machine:
         eventually_sync(lambda: not process.is_running())
         (self.home / "pid.dfs.service").unlink()
 
-    def join(self, invitation: str) -> None:
+    def join(self, invitation: str, *, three_disks: bool = False) -> None:
         self.run(f"dfs-core join {invitation.strip()} --name {self.name} --capacity 1G")
+        if three_disks:
+            asyncio.run(add_two_disks(self.data_dir))
         self.start()
 
     def store(self, key: str) -> None:
@@ -216,8 +220,11 @@ class Site:
             (made.home / "sheet.txt").write_text(self._sheet)
         return made
 
-    def cluster(self, fourth: str = "full", *, copies: int = 3) -> list[Machine]:
-        """Start the voters desk, attic and cellar, and a node `shed` with the role `fourth`. Store FILM on them."""
+    def cluster(self, fourth: str = "full", *, copies: int = 3, three_disks: bool = True) -> list[Machine]:
+        """Start the voters desk, attic and cellar, and a node `shed` with the role `fourth`. Store FILM on them.
+
+        `three_disks` applies to attic and shed.
+        """
         desk = self.machine("desk")
         desk.run("dfs-core init --name desk --capacity 1G > /dev/null")
         desk.start()
@@ -225,9 +232,11 @@ class Site:
         desk.run("dfs-core recovery export sheet.txt")
         self._sheet = (desk.home / "sheet.txt").read_text()
         for name in ("attic", "cellar"):
-            self.machine(name).join(desk.run("dfs-core invite 2> /dev/null"))
+            self.machine(name).join(
+                desk.run("dfs-core invite 2> /dev/null"), three_disks=three_disks and name == "attic"
+            )
         eventually_sync(lambda: len(desk.status()["voters"]) == 3)
-        self.machine("shed").join(desk.run(f"dfs-core invite --role {fourth} 2> /dev/null"))
+        self.machine("shed").join(desk.run(f"dfs-core invite --role {fourth} 2> /dev/null"), three_disks=three_disks)
         await_connected(*self.machines)
         desk.store(FILM)
         desk.await_copies(files=1)

@@ -24,7 +24,9 @@ class LostCluster:
     full: Node
     vault: Node
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, three_disks: bool = False) -> None:
+        """With `three_disks`, the vault has real ones."""
+        self._three_disks = three_disks
         self.folder, self.place = folder, folder / "n1"  # the parent of all data directories; the full node's one
         self.data = b"what must come back " * 5_000
         self._stack, self._restored = AsyncExitStack(), 0
@@ -32,6 +34,8 @@ class LostCluster:
     async def __aenter__(self) -> Self:
         self._world = await self._stack.enter_async_context(World.running(self.folder))
         self._world.resume("resync", "rebalance")
+        if self._three_disks:
+            self._world.three_disks.add("n2")
         self.sheet = RecoverySheet.parse(self._world.founded.recovery_sheet)
         self.full, self.vault = self._world.node, await self._world.join()
         self.vault_chunks = self._world.chunks[self.vault.node_id].chunks  # a test may damage or lose some

@@ -17,10 +17,12 @@ from tests.world import CHUNK, World
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
-@pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def cluster(tmp_path_factory) -> AsyncIterator[World]:
+@pytest_asyncio.fixture(scope="module", loop_scope="module", params=["one disk", "three disks"])
+async def cluster(tmp_path_factory, request) -> AsyncIterator[World]:
     async with World.running(tmp_path_factory.mktemp("world")) as world:
         world.on_disk |= {"n1", "n2", "n3"}
+        if request.param == "three disks":
+            world.three_disks |= world.on_disk
         async with world.stopped():
             pass
         world.client = await world.client_of(world.node)

@@ -36,10 +36,12 @@ from dfs_core.transport.mesh import DialResult
 from tests.support.lost_cluster import LostCluster
 from tests.support.virtual_time import advance_until
 
+also_on_disks = pytest.mark.parametrize("cluster", ["in memory", "three disks"], indirect=True)
+
 
 @pytest.fixture
-async def cluster(tmp_path):
-    async with LostCluster(tmp_path) as made:
+async def cluster(tmp_path, request):
+    async with LostCluster(tmp_path, three_disks=getattr(request, "param", "") == "three disks") as made:
         made.resume("snapshot", "collect")  # neither may take away what a restore needs
         yield made
 
@@ -51,6 +53,7 @@ async def restored(cluster, name="new", addresses=None, **how):
     return await asyncio.to_thread(restore, cluster.sheet, cluster.folder / name, addresses, **(usual | how))
 
 
+@also_on_disks
 async def test_a_restored_cluster_continues_with_a_new_node_once_the_user_confirms(cluster):
     lost = str(cluster.full.node_id)
     async with Client.connect(str(cluster.full.ready_line["control"])) as client:
@@ -277,12 +280,21 @@ async def rehearsed(cluster, sample=None):
     return await asyncio.to_thread(drill, cluster.sheet, [cluster.vault_address], sample=sample, rng=Random(1))
 
 
+@also_on_disks
+async def test_a_chunk_that_a_drill_misses_is_replaced(cluster):
+    lost = Address.parse(chunks_of(cluster, "file")[-1])
+    del cluster.vault_chunks[lost]
+    assert not (await rehearsed(cluster, 0)).ok
+    await advance_until(lambda: lost in cluster.vault_chunks)
+
+
 async def test_a_drill_needs_a_running_vault(cluster):
     await cluster.stop(cluster.vault)
     with pytest.raises(NotFound, match="no vault responded"):
         await asyncio.to_thread(drill, cluster.sheet, [cluster.full_address], sample=None, rng=Random(1))
 
 
+@also_on_disks
 async def test_a_drill_reads_all_files_or_a_sample_from_vaults_only(cluster):
     found = await rehearsed(cluster)
     assert (found.ok, found.read, found.read_bytes, found.snapshot.keys) == (True, 1, len(cluster.data), 1)
@@ -303,6 +315,7 @@ async def test_a_drill_reads_all_files_or_a_sample_from_vaults_only(cluster):
         assert sorted((each.key, each.current) for each in found.snapshot.lost_files) == sorted(lost)
 
 
+@also_on_disks
 async def test_a_damaged_or_missing_chunk_affects_only_its_file(cluster):
     """The root of a snapshot is a single chunk; if it is damaged, the previous snapshot is used."""
     await cluster.take_snapshot()

@@ -17,7 +17,7 @@ from dfs_core.errors import ChunkNotFound, InvalidInput, Refused, StoreError
 from dfs_core.limits import GIB, KIB, MIB
 from dfs_core.model.ids import PARTITION_COUNT, Address, ClusterId, NodeId, sum_of
 from dfs_core.model.storage_state import HUNG_S
-from dfs_core.store import disk_mover, local_backend
+from dfs_core.store import disk_mover, local_backend, packs
 from dfs_core.store.data_dir import DataDir, Marker, marker_of
 from dfs_core.store.disk_list import DiskOwner, create_disk_directory
 from dfs_core.store.local_backend import FileChunkStore
@@ -96,10 +96,12 @@ async def check(store: MultiDiskStore, expected: dict[Address, bytes]) -> None:
 
 class TestContract(ChunkStoreContract):
     @pytest.fixture
-    async def store(self, tmp_path):
+    async def store(self, tmp_path, monkeypatch):
+        monkeypatch.setattr(packs, "PACK_BYTES", KIB)
         machine = Machine(tmp_path)
         async with machine.running() as store:
             await machine.add("a")
+            await machine.add("b")
             machine.in_layout = machine.disks.wanted_capacity
             await advance_until(lambda: not machine.disks.wanted_capacity)
             store.set_capacity(GIB)

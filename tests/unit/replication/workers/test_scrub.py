@@ -256,12 +256,16 @@ async def test_a_scrub_counts_the_chunks_that_it_has_missed_unless_they_are_new(
 
 
 @pytest.mark.parametrize("moves", [False, True])
-async def test_packed_chunks_of_all_disks_are_read_in_batches_and_none_escapes_by_moving(bench, tmp_path, moves):
+async def test_packed_chunks_of_all_disks_are_read_in_batches_and_none_escapes_by_moving(
+    bench, tmp_path, monkeypatch, moves
+):
+    monkeypatch.setattr("dfs_core.store.packs.PACK_BYTES", 1000)
     machine = Machine(tmp_path)
     async with machine.running(works=False) as store:
         await machine.add("a")
         await machine.add("b")
-        await store.put_many([*bench.store.chunks.items()])
+        for first in range(0, len(CHUNKS), 20):
+            await store.put_many([*bench.store.chunks.items()][first : first + 20])
         await store.put(damaged := Address.of(b"tea"), b"mud", verify=False)
         store.get = Mock(wraps=store.get)
         bench.restart(store)
