@@ -11,10 +11,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
 from blake3 import blake3
 
 from dfs_core.client.conflict_names import conflict_name
@@ -102,12 +102,11 @@ class SavedRef(NamedTuple):
     original: str
 
 
-@dataclass
-class Survivors:
+class Survivors(msgspec.Struct):
     """What remains of the losing state. While anything does, it may need any of the loser's objects."""
 
-    files: set[str] = field(default_factory=set)  # they stay as they are
-    refs: list[SavedRef] = field(default_factory=list)
+    files: set[str] = msgspec.field(default_factory=set)  # they stay as they are
+    refs: list[SavedRef] = msgspec.field(default_factory=list)
     whole_copy: str = ""  # the directory, within the git directory, to which the repository is copied
 
     def has(self, name: str) -> bool:
@@ -123,8 +122,7 @@ async def survivors(loser: State, winner: State, base: Base, *, is_two_way: bool
     return await _Replacement(loser, winner, base, is_two_way).survivors()
 
 
-@dataclass
-class _Replacement:
+class _Replacement(msgspec.Struct):
     loser: State
     winner: State
     base: Base

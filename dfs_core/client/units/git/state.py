@@ -8,10 +8,10 @@ import os
 import re
 import stat
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
 
+import msgspec
 from blake3 import blake3
 
 from dfs_core.client import confined_disk as disk
@@ -96,16 +96,15 @@ def logged_tips(log: bytes) -> list[str]:
     return [tip for line in lines for tip in line.split(" ")[:2] if tip.strip("0")]
 
 
-@dataclass(eq=False)
-class State:
+class State(msgspec.Struct, eq=False):
     """The state files of one side. `refs` has each ref, loose or packed, as the content of a loose one."""
 
     names: Collection[str]
     is_local: bool
     _read: Callable[[str], Awaitable[bytes]]
     _contents: dict[str, bytes]
-    packed: dict[str, str] = field(default_factory=dict)
-    refs: dict[str, bytes] = field(default_factory=dict)
+    packed: dict[str, str] = msgspec.field(default_factory=dict)
+    refs: dict[str, bytes] = msgspec.field(default_factory=dict)
 
     @classmethod
     async def on_disk(cls, files: Mapping[str, Found]) -> State:

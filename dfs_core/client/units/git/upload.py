@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+
+import msgspec
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import is_folder_key
@@ -17,15 +18,14 @@ from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.util.format import counted
 
 
-@dataclass
-class UploadPlan:
+class UploadPlan(msgspec.Struct):
     """What to write before the state of the git directory `key` is uploaded, and what to remove afterwards."""
 
     key: str
-    kept: Survivors = field(default_factory=Survivors)
-    state: list[KeyEntry] = field(default_factory=list)
-    objects: list[KeyEntry] = field(default_factory=list)
-    foreign_refs: list[str] = field(default_factory=list)  # those of another directory, which stay
+    kept: Survivors = msgspec.field(default_factory=Survivors)
+    state: list[KeyEntry] = msgspec.field(default_factory=list)
+    objects: list[KeyEntry] = msgspec.field(default_factory=list)
+    foreign_refs: list[str] = msgspec.field(default_factory=list)  # those of another directory, which stay
 
     def notes(self, *, is_dry_run: bool) -> Iterator[str]:
         yield from rescue_notes(self.key, self.kept)
