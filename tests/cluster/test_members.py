@@ -6,7 +6,7 @@ from dfs_core.model.ids import NodeId
 from tests.simulation.cluster import SimCluster
 from tests.simulation.scenarios import run_scenario
 
-from .test_repair import all_are, simulated
+from .test_repair import all_are, run_with_files
 
 OUT_S = 12.0
 
@@ -51,7 +51,7 @@ def test_the_leader_of_two_voters_may_be_removed(tmp_path, via, slow_s):
         await cluster.until(lambda: stays.ready.full.consensus.leads, "the remaining node leads", 30.0)
         await cluster.ask(stays, stays.ready.store("afterwards", b"kept"))
 
-    simulated(tmp_path, work, nodes=2)
+    run_with_files(tmp_path, work, nodes=2)
 
 
 def test_the_only_node_that_is_always_on_may_be_removed(tmp_path):

@@ -31,7 +31,7 @@ def simulated(tmp_path, request):
         yield partial(run_with_files, tmp_path, three_disks=request.param == "three disks")
 
 
-def run_with_files(tmp_path, work, *, three_disks, nodes=4, vaults=0):
+def run_with_files(tmp_path, work, *, three_disks=False, nodes=4, vaults=0):
     async def main(cluster: SimCluster) -> None:
         if three_disks:
             await cluster.use_real_disks(cluster.nodes[0], several=True)

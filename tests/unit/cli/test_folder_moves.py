@@ -182,20 +182,22 @@ async def test_the_dashboard_moves_numbers_with_a_folder_and_back_with_its_undo(
 
 
 async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(world, tmp_path):
+    folder = tmp_path / "synced"
+
     async def sync():
-        return await synchronise_key(world.client, tmp_path, Direction.BOTH, world.key("k"), delete=True)
+        return await synchronise_key(world.client, folder, Direction.BOTH, world.key("k"), delete=True)
 
     for name in ("taxes/2024/a", "taxes/b", "taxes/c", "edited/d", "films/cover", "other"):
-        write(tmp_path / name, name)
-    write(tmp_path / "taxes/empty", "")
-    (tmp_path / "taxes/2024/later").mkdir()
+        write(folder / name, name)
+    write(folder / "taxes/empty", "")
+    (folder / "taxes/2024/later").mkdir()
     await set_numbers(world, {"k/taxes": 4, "k/taxes/2024": 5, "k/edited": 4, "k/films": 1})
     await sync()
-    (tmp_path / "taxes").rename(tmp_path / "tax")
-    (tmp_path / "edited").rename(tmp_path / "new")
-    write(tmp_path / "new/d", "another content")
-    shutil.rmtree(tmp_path / "films")
-    write(tmp_path / "photos/cover", "only the name is the same")
+    (folder / "taxes").rename(folder / "tax")
+    (folder / "edited").rename(folder / "new")
+    write(folder / "new/d", "another content")
+    shutil.rmtree(folder / "films")
+    write(folder / "photos/cover", "only the name is the same")
     world.requests.clear()
     assert not (await sync()).notes
     with_deleted_files = {"k/edited": 4, "k/films": 1}
@@ -203,7 +205,7 @@ async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(w
     moved = {request.source.removeprefix(world.key("k/taxes/")) for request in world.asked(CopyKey) if request.move}
     assert moved >= {"2024/a", "b", "empty", "2024/later/‛folder"}, "nothing of the folder counts as deleted"
     assert not (await sync()).acts
-    (tmp_path / "tax/b").rename(tmp_path / "b")
+    (folder / "tax/b").rename(folder / "b")
     (note,) = (await sync()).notes
     assert "k/b now has a target of 3 copies instead of 4" in note
 
