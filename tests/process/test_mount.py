@@ -134,6 +134,9 @@ def test_the_date_of_a_directory_changes_with_its_entries(node, mounts):
         eventually_sync(lambda: dates()["a"] > before["a"])
         return [name for name, date in dates().items() if date != before[name]]
 
+    # All dates advance for a moment when the mount has subscribed to the cluster's events, which may be late.
+    changed_by(lambda: node.store("dated/a/two"))
+    eventually_sync(lambda: dates() == dates())
     assert changed_by(lambda: node.store("dated/a/new/deep/file")) == ["a"]
     assert changed_by(lambda: node.run(node.client.remove("dated/a/new/deep/file"))) == ["a"]
 
