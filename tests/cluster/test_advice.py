@@ -979,6 +979,9 @@ async def test_a_disk_is_added_before_the_last_one_goes_and_a_missing_one_is_giv
         assert "exceeds the size" not in (await own_world.run("doctor", node=node))[1]
     disk.rename(own_world.place / "unmounted")
     (remove,) = await until_advice(own_world, advice.MOUNT_DISK, "disk", "list", at=node)
+    own_world.resume("scrub")
+    code, output = await own_world.run("scrub", "--now", node=node)
+    assert code == 1 and f"the disk {disk} is missing or has failed, and was not checked" in output
     await run_command(own_world, remove, node=node)
     assert str(disk) not in await run_command(own_world, "dfs-core disk list", node=node)
 

@@ -21,7 +21,7 @@ from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import OK, PARTIAL, USAGE, NodeSelector, exit_code_of, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.client.change_preview_text import verification_summary
-from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound, NotFound
+from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound, NotFound, PeerTooOld
 from dfs_core.limits import CHUNKS_LISTED_MAX
 from dfs_core.model.health_finding import findings_of
 from dfs_core.model.ids import to_nfc
@@ -403,7 +403,20 @@ async def scrub(client: Client, now: bool, as_json: bool) -> int:
         out(_last_pass_text(status))
     else:
         out_fields(_scrub_fields(status))
-    return PARTIAL if now and (status.last_damaged or status.missing or status.last_skipped or status.catalog) else OK
+    if not now:
+        return OK
+    lost_disks = await _lost_disks(client)
+    for path in lost_disks:
+        say(f"the disk {printable(path)} is missing or has failed, and was not checked; see 'dfs-core disk list'")
+    has_findings = status.last_damaged or status.missing or status.last_skipped or status.catalog
+    return PARTIAL if has_findings or lost_disks else OK
+
+
+async def _lost_disks(client: Client) -> list[str]:
+    try:
+        return [disk.path for disk in await client.disks() if disk.is_lost]
+    except PeerTooOld:  # such a node has only one disk
+        return []
 
 
 def _last_pass_text(status: ScrubStatus) -> str:
