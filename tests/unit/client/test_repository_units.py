@@ -161,6 +161,17 @@ async def test_the_objects_of_a_project_do_not_hide_that_its_files_were_emptied(
         await run("sync both --delete", a)
 
 
+async def test_a_merge_of_a_deleted_branch_is_not_taken_for_a_finished_one(run, a, b):
+    write(a / ".git/refs/heads/topic", f"{OTHER}\n", when_ns=10**18)
+    await run("sync both", a)
+    (a / ".git/refs/heads/topic").unlink()
+    write(a / ".git/logs/HEAD", f"{OTHER} {OLD} somebody\n", when_ns=11 * 10**17)
+    write(a / ".git/MERGE_HEAD", f"{OTHER}\n", when_ns=12 * 10**17)
+    before = on_disk(a)
+    await run("sync both", a, b)
+    assert on_disk(a) == on_disk(b) == before
+
+
 async def test_only_the_names_of_git_are_state(world, run, a, b):
     fill(a / ".git", "main/Cargo.lock", "main/deleted", "worktrees/x/yarn.lock")
     (a / ".git/hooks").symlink_to(a)

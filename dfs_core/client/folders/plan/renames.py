@@ -18,7 +18,7 @@ from dfs_core.client.folders.change_detection import KnownFile, attributes_match
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.plan.content_index import ContentIndex, hash_lookalikes
-from dfs_core.client.folders.plan.steps import RENAMES, Plan, Source, Step, SyncAction
+from dfs_core.client.folders.plan.steps import RENAMES, Plan, Source, Step, SyncAction, Wave
 from dfs_core.client.folders.plan.transfer_modes import with_download_mode
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import is_at_or_below
@@ -58,10 +58,18 @@ async def _from_keys(seen: Observation, steps: list[Step]) -> list[Step]:
     for step, content in local:
         assert step.pair.found is not None
         source, is_first = index.take(step, content, step.pair.found.facts.st_mode)
-        if source is not None:
+        if source is not None and not _is_other_git_state(step, source):
             action = SyncAction.RENAME_KEY if is_first and source.action is SyncAction.REMOVE else step.action
             matches.append(step._replace(action=action, source=Source(source, content)))
     return matches
+
+
+def _is_other_git_state(step: Step, source: Step) -> bool:
+    """Return whether a state file of git has the content of a file of another name, as refs to one commit do.
+
+    It would get that file's date, and could then pass for a leftover of an earlier release.
+    """
+    return step.wave is Wave.STATE and not source.pair.key.endswith(step.pair.key.removeprefix(step.repository))
 
 
 def same_base(step: Step) -> SyncBaseEntry | None:
