@@ -165,8 +165,8 @@ async def test_a_merge_of_a_deleted_branch_is_not_taken_for_a_finished_one(run, 
     write(a / ".git/refs/heads/topic", f"{OTHER}\n", when_ns=10**18)
     await run("sync both", a)
     (a / ".git/refs/heads/topic").unlink()
-    write(a / ".git/logs/HEAD", f"{OTHER} {OLD} somebody\n", when_ns=11 * 10**17)
-    write(a / ".git/MERGE_HEAD", f"{OTHER}\n", when_ns=12 * 10**17)
+    write(a / ".git/logs/HEAD", f"{OTHER} {OLD} somebody\n", when_ns=10**18 + 10**8)
+    write(a / ".git/MERGE_HEAD", f"{OTHER}\n", when_ns=10**18 + 10**9)
     before = on_disk(a)
     await run("sync both", a, b)
     assert on_disk(a) == on_disk(b) == before

@@ -198,7 +198,7 @@ ABLATIONS: list[tuple[str, Callable[[], RecordingDisk], tuple[Any, str, Any] | N
     (
         "the check of what was written last",
         RecordingDisk,
-        (packs, "_is_complete", lambda file, record: True),
+        (packs, "_is_complete", lambda *_: True),
         put_one_after_another,
         "is a part",
     ),
