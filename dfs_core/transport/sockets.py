@@ -254,6 +254,7 @@ class Wire(asyncio.BufferedProtocol):
 
 _THIN_LINEAR_TIMEOUTS = 16  # a Linux option: retransmit without exponential backoff
 _INTERACTIVE, _BULK = 0x48, 0x20  # DSCP AF21 and CS1, as OpenSSH uses them
+_PRIORITY_INTERACTIVE = 6  # the highest of Linux that needs no privilege
 
 
 def _enlarge_send_buffer(connection: socket.socket | None) -> None:
@@ -269,6 +270,9 @@ def _prioritise(connection: socket.socket | None) -> None:
         return
     _set_dscp(connection, _INTERACTIVE)
     _set(connection, "TCP_NOTSENT_LOWAT", PEER_BUFFER_BYTES)
+    # This must follow the DSCP mark, from which Linux derives a priority. It reads AF21 as the old type of service
+    # "throughput", which the queue pfifo_fast sends only when nothing else waits.
+    _set(connection, "SO_PRIORITY", _PRIORITY_INTERACTIVE, socket.SOL_SOCKET)
     if sys.platform == "linux":
         with contextlib.suppress(OSError):
             connection.setsockopt(socket.IPPROTO_TCP, _THIN_LINEAR_TIMEOUTS, 1)

@@ -382,3 +382,15 @@ async def test_a_client_waits_while_the_backlog_of_the_socket_is_full(tmp_path):
         node.accept()[0].close()
         transport, _ = await dialling
         transport.abort()
+
+
+@pytest.mark.needs("linux")
+async def test_the_kernel_sends_the_packets_of_a_link_between_nodes_first():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        transport, wire = await asyncio.get_running_loop().create_connection(Wire, *server.getsockname())
+        connection = Connection(hello(), dialled=False, codecs=CODECS, now=asyncio.get_running_loop().time())
+        wire.start(transport, connection, on_events=print, on_closed=print)
+        wire.set_low_latency()
+        priority = transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY)
+        wire.abort("done")
+    assert priority in (6, 7), "only these are in the first band of pfifo_fast"
