@@ -22,6 +22,7 @@ from math import inf
 from pathlib import Path
 
 from dfs_core.client.folders.batch_listing_and_hashing import BATCH_FILES, BATCHES_IN_FLIGHT
+from dfs_core.client.folders.retrieve import BATCHES_FETCHED
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.limits import BATCH_BYTES_MAX, CHUNK_BYTES_DEFAULT
 from dfs_core.model.ids import NodeId, VersionId
@@ -144,7 +145,7 @@ class Workloads:
 
     async def retrieve(self, node: SimNode, folder: str, size: int) -> None:
         """Download the files of `folder` in batches, as `dfs-core retrieve -r` does."""
-        slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
+        slots = asyncio.Semaphore(BATCHES_FETCHED)
 
         async def get(files: Sequence[tuple[str, int]]) -> None:
             async with read_batch(node.ready.full.reader, files, BATCH_BYTES_MAX) as found:

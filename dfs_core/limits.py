@@ -68,6 +68,8 @@ FRAME_BYTES_MAX = 256 * KIB  # payload of one DATA frame: a heartbeat is delayed
 MESSAGE_BYTES_MAX = 8 * MIB  # a log entry with its batch fits
 HELLO_BYTES_MAX = 16 * KIB
 STREAM_CREDIT_BYTES = 2 * MIB  # initial credit of each stream
+STREAM_WINDOW_GROWTH_MAX = 4  # a fast stream gets this multiple of it, which fills 1 Gbit/s at a round trip of 50 ms
+WINDOW_RECENT_S = 0.5  # a window grows by what was delivered in this time, which covers a round trip and a flush
 REQUESTS_PER_LINK_MAX = 1024  # open requests from one peer
 HELLO_TIMEOUT_S = 5.0  # from accepting a connection to its complete HELLO
 FRAME_TIMEOUT_S = 20.0  # from a frame's first byte to its last
@@ -123,8 +125,9 @@ CLIENT_BLOCK_BYTES = MIB  # size of one read or write of a local file; a transfe
 FILES_IN_FLIGHT = 16  # per directory tree: hides commit latency without crowding out other clients
 METADATA_OPS_IN_FLIGHT = 256  # for commands that transfer no files: the leader batches them into one entry
 DELTA_BYTES_MIN = 2 * KIB  # a remote client uploads less than this as it is, and uses no smaller file as a base
-# A remote client sends at most this much of a file beyond its last receipt, so an interruption wastes no more.
-UNRECEIPTED_BYTES_MAX = 15 * MIB
+# The window of what a remote client sends of a file beyond its last receipt. An interruption wastes no more.
+UNRECEIPTED_BYTES_MIN = 15 * MIB
+UNRECEIPTED_BYTES_MAX = 47 * MIB
 CLIENT_REPLY_TIMEOUT_S = 60.0  # from the last byte sent to the response: the node times out long before
 NODE_SILENT_S = 5.0  # after this long without a sign of life from a local node, a client switches to another
 DIAL_STAGGER_S = 1.0  # a client also dials the next node if the previous one has not responded by then

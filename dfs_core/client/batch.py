@@ -7,7 +7,7 @@ round trip each, and for uploads a log entry each.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import accumulate
 from typing import TYPE_CHECKING, cast
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 from blake3 import blake3
 
+from dfs_core.client.batch_stream import send_batch
 from dfs_core.client.connection import is_node_unreachable, label_link_errors, uses_deltas
 from dfs_core.client.download import open_stream
 from dfs_core.client.upload import OutcomeQueries, retry_until_reply, settle_upload
@@ -48,7 +49,6 @@ from dfs_core.limits import (
     BATCH_BYTES_MAX,
     CLIENT_REPLY_TIMEOUT_S,
     DELTA_BYTES_MIN,
-    FRAME_BYTES_MAX,
     INLINE_BYTES_MAX,
     LOOKUP_KEYS_MAX,
     REQUEST_TIMEOUT_S,
@@ -219,37 +219,11 @@ async def _send(link: Link, files: Sequence[SmallFile]) -> FilesStored:
 
         if (stored := await delta_upload.store_batch(link, files)) is not None:
             return stored
-    streamed = streams_contents(link) and size > IN_REQUEST_BYTES_MAX
-    request = StoreFiles(list(files))
-    if streamed:
-        described = [msgspec.structs.replace(file, content=b"") for file in files]
-        request = StoreFiles(described, [len(file.content) for file in files])
-    async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S, last=not streamed) as exchange:
-        if streamed:
-            for block in _blocks([file.content for file in files]):
-                await exchange.send(block)
-            await exchange.finish()
-        reply = await exchange.wait_reply()  # no deadline: the node replicates the contents before it replies
-    assert isinstance(reply, FilesStored)
-    return reply
-
-
-def _blocks(contents: Sequence[bytes]) -> Iterator[bytes]:
-    """Yield the contents in order, joining small ones into blocks of about FRAME_BYTES_MAX."""
-    small: list[bytes] = []
-    size = 0
-    for content in contents:
-        if len(content) >= FRAME_BYTES_MAX:
-            yield b"".join(small)
-            yield content
-            small, size = [], 0
-            continue
-        small.append(content)
-        size += len(content)
-        if size >= FRAME_BYTES_MAX:
-            yield b"".join(small)
-            small, size = [], 0
-    yield b"".join(small)
+    if not streams_contents(link) or size <= IN_REQUEST_BYTES_MAX:
+        return await send_batch(link, StoreFiles(list(files)), [])
+    described = [msgspec.structs.replace(file, content=b"") for file in files]
+    contents = [file.content for file in files]
+    return await send_batch(link, StoreFiles(described, [len(content) for content in contents]), contents)
 
 
 async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool = False) -> list[SmallContent]:

@@ -22,6 +22,7 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.client import upload
+from dfs_core.client.batch_stream import send_batch
 from dfs_core.client.connection import is_own_link_error
 from dfs_core.client.upload import FileSource, OutcomeQueries, Progress, Source
 from dfs_core.client.upload_journal import UploadJournal
@@ -47,9 +48,12 @@ from dfs_core.limits import (
     MIB,
     REQUEST_TIMEOUT_S,
     UNRECEIPTED_BYTES_MAX,
+    UNRECEIPTED_BYTES_MIN,
+    WINDOW_RECENT_S,
 )
 from dfs_core.model.block_matching import BlockLayout, BlockMatcher, Copy, Piece
 from dfs_core.transport.delta_stream import END, Segment, compress, encode, encode_next, encode_receipt, send_segment
+from dfs_core.transport.window import Window
 
 if TYPE_CHECKING:
     from dfs_core.transport.exchange import Exchange
@@ -243,6 +247,7 @@ class _DeltaTransfer:
         self, exchange: Exchange, content: _Content, progress: Progress, describe: Callable[[], Awaitable[None]]
     ) -> None:
         self._exchange, self._content, self._progress, self._describe = exchange, content, progress, describe
+        self._window = Window(UNRECEIPTED_BYTES_MIN, UNRECEIPTED_BYTES_MAX, WINDOW_RECENT_S)
         self._rebuilt = self._receipted = 0  # positions in the file
         self._unreceipted: deque[tuple[int, int]] = deque()  # the end in the file and the size of each such segment
         self._unreceipted_bytes = 0
@@ -286,9 +291,11 @@ class _DeltaTransfer:
     def _is_too_far_ahead(self, sent: int, segment: Segment) -> bool:
         """Return whether `segment`, which begins at the offset `sent` of the file, must wait for the node."""
         while self._unreceipted and self._unreceipted[0][0] <= self._receipted:
-            self._unreceipted_bytes -= self._unreceipted.popleft()[1]
+            size = self._unreceipted.popleft()[1]
+            self._unreceipted_bytes -= size
+            self._window.delivered(size, asyncio.get_running_loop().time())
         expects_receipt = bool(self._unreceipted) and sent - self._receipted >= CHUNK_BYTES_MAX
-        is_full = self._unreceipted_bytes + segment.size > UNRECEIPTED_BYTES_MAX
+        is_full = self._unreceipted_bytes + segment.size > self._window.size
         return (expects_receipt and is_full) or sent - self._rebuilt > _AHEAD_BYTES_MAX
 
     async def _follow_node(self) -> str:
@@ -343,13 +350,7 @@ async def _send_batch(link: Link, files: Sequence[SmallFile], bases: Mapping[int
     if encoded is None:
         return None
     request, segments = encoded
-    async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S) as exchange:
-        for segment in segments:
-            await send_segment(exchange.send, segment)
-        await exchange.finish()
-        reply = await exchange.wait_reply()  # no deadline: the node replicates the contents before it replies
-    assert isinstance(reply, FilesStored)
-    return reply
+    return await send_batch(link, request, [part for segment in segments for part in (segment.head, segment.body)])
 
 
 def _encode_batch(

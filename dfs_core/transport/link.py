@@ -106,6 +106,7 @@ class Link:
         self.via = via  # the member that relays this link; None if it is direct
         self.closed = False
         self.lanes: set[Lane] = set()
+        self.sending_batch = asyncio.Lock()  # held by a client while it sends a large batch of files
         self.lanes_sent_bytes = self.lanes_received_bytes = 0
         self._notified = notified
         self._responder = Responder(self, handler)

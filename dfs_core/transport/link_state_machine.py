@@ -44,7 +44,14 @@ from dfs_core.encoding.frame import (
 )
 from dfs_core.encoding.message_base import is_understood
 from dfs_core.errors import HelloRefused, LocalProtocolError, PeerTooOld, ProtocolError, RemoteProtocolError
-from dfs_core.limits import FRAME_TIMEOUT_S, HELLO_TIMEOUT_S, LINK_SILENT_S, PING_INTERVAL_S, STREAM_STALL_S
+from dfs_core.limits import (
+    FRAME_TIMEOUT_S,
+    HELLO_TIMEOUT_S,
+    LINK_SILENT_S,
+    PING_INTERVAL_S,
+    STREAM_STALL_S,
+    WINDOW_RECENT_S,
+)
 from dfs_core.model.round_trips import RoundTrips, timeout_factor
 from dfs_core.transport.hello import Hello, LinkTerms, decode_hello, encode_hello, negotiate
 from dfs_core.transport.streams import Inbox, ReceiveStream, SendStream
@@ -364,12 +371,13 @@ class Timing(msgspec.Struct, frozen=True):
     ping_s: float | None = PING_INTERVAL_S
     silent_s: float = LINK_SILENT_S
     stall_s: float | None = STREAM_STALL_S  # how long a stream may stall while a task waits; None for no limit
+    window_s: float = WINDOW_RECENT_S  # the window of a stream grows by what was read in this time
 
 
 # For clients on the same machine, where the socket reports when the other process exits. A user may pause a terminal or
 # suspend the program (Ctrl-Z) in the middle of a frame. That ties up at most one message, and the number of links is
-# limited.
-LOCAL_TIMING = Timing(ping_s=None, stall_s=None, frame_s=None)
+# limited. There is no latency that a larger window could hide.
+LOCAL_TIMING = Timing(ping_s=None, stall_s=None, frame_s=None, window_s=0.0)
 
 
 class Deadlines:
@@ -501,7 +509,8 @@ class Connection:
         self.state = State.GREETING
         self.hello: Hello | None = None  # the peer's
         self.ours, self._dialled, self._codecs, self._judge = hello, dialled, codecs, judge
-        self.deadlines = Deadlines(timing or Timing(), now)
+        self._timing = timing or Timing()
+        self.deadlines = Deadlines(self._timing, now)
         self._terms: LinkTerms | None = None
         self._codec: Codec | None = None
         self._events: list[Event] = []
@@ -691,7 +700,7 @@ class Connection:
 
         Call this after reading from the incoming stream.
         """
-        if not exchange.over and (due := exchange.incoming.credit_due()):
+        if not exchange.over and (due := exchange.incoming.credit_due(self._now)):
             self._outbox.add_urgent(encode_frame(Kind.CREDIT, encode_credit(due), id_=exchange.id))
 
     # -- received frames (`streams.FrameSink`)
@@ -819,7 +828,8 @@ class Connection:
 
     def _streams(self, *, ours: bool, last: bool) -> tuple[ReceiveStream, SendStream]:
         assert self._terms is not None
-        incoming, outgoing = ReceiveStream(self.ours.stream_credit), SendStream(self._terms.send_credit)
+        incoming = ReceiveStream(self.ours.stream_credit, self._timing.window_s)
+        outgoing = SendStream(self._terms.send_credit)
         if last and ours:
             outgoing.drop()
         elif last:

@@ -17,6 +17,8 @@ from typing import Protocol
 
 from dfs_core.encoding.frame import HEADER_BYTES, Header, Kind, parse_header
 from dfs_core.errors import LocalProtocolError, RemoteProtocolError
+from dfs_core.limits import STREAM_WINDOW_GROWTH_MAX
+from dfs_core.transport.window import Window
 
 
 class SendStream:
@@ -91,9 +93,11 @@ class SendStream:
 class ReceiveStream:
     """The receiving half of a byte stream: data that has not been read yet, and the buffer for the next bytes."""
 
-    def __init__(self, credit: int) -> None:
+    def __init__(self, credit: int, recent_s: float = 0.0) -> None:
+        """The window starts at `credit`, and grows by what was read in the last `recent_s` seconds."""
         self.credit = credit  # bytes that the other side may still send
-        self._window = credit
+        self._window = Window(credit, STREAM_WINDOW_GROWTH_MAX * credit, recent_s)
+        self._granted = credit  # the credit, the unread data and `_unreturned` together
         self._unreturned = 0  # read, but not returned as credit yet
         self._arrived: deque[memoryview] = deque()
         self._spill: memoryview | None = None
@@ -207,16 +211,22 @@ class ReceiveStream:
 
     def limit_window(self, window: int) -> None:
         """Limit unread data to `window` bytes. The sender must set the same limit before it sends data."""
-        self.credit, self._window = min(self.credit, window), min(self._window, window)
+        self.credit = min(self.credit, window)
+        self._granted = min(self._granted, window)
+        self._window = Window(self._granted, self._granted, 0.0)
 
-    def credit_due(self) -> int:
+    def credit_due(self, now: float = 0.0) -> int:
         """Return the flow control credit to grant to the sender now, and count it as granted.
 
-        Returns 0 if at most half of the window has been read since the last grant, or if the stream is ending.
+        Returns 0 if at most half of the initial window was read since the last grant, or if the stream is ending.
         """
-        if self.ending or self._unreturned <= self._window // 2:
+        if self.ending or self._unreturned <= self._window.smallest // 2:
             return 0
-        due, self._unreturned = self._unreturned, 0
+        self._window.delivered(self._unreturned, now)
+        self._granted -= self._unreturned
+        self._unreturned = 0
+        due = max(0, self._window.size - self._granted)
+        self._granted += due
         self.credit += due
         return due
 

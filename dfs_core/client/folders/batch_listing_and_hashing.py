@@ -26,7 +26,7 @@ BATCHING_RELEASE = (0, 2)  # the first release whose nodes transfer small files 
 BATCH_FILES = 256
 LARGE_BYTES = MIB
 LARGE_IN_FLIGHT = 6  # limit for files above LARGE_BYTES: the node buffers several MiB of each
-BATCHES_IN_FLIGHT = 2  # one being processed by the node and one in transit; more would only use memory
+BATCHES_IN_FLIGHT = 4  # one being read, one in transit, and two on their way through the holders and the log
 FIRST_BATCH_FILES = 32  # the first batch is small so that it is sent early; each later one is twice as large
 
 

@@ -41,7 +41,6 @@ from dfs_core.client.download import (
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_below, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import (
-    BATCHES_IN_FLIGHT,
     BATCHING_RELEASE,
     LARGE_BYTES,
     LARGE_IN_FLIGHT,
@@ -87,6 +86,7 @@ from dfs_core.model.ids import normal_forms, to_nfc
 if TYPE_CHECKING:
     from datetime import datetime
 
+BATCHES_FETCHED = 2  # one being read by the node and one in transit; the node holds each until it has been sent
 _BATCHES_WRITTEN = 2  # one batch is written while another is fsynced
 
 
@@ -322,8 +322,8 @@ class _TreeDownloader:
             folder, modes, self._names, replace=replace, set_modes=local_files is not None, protects=protects
         )
         self._afterwards = Afterwards(together=True)
-        self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT + _BATCHES_WRITTEN)
-        self._fetching = asyncio.Semaphore(BATCHES_IN_FLIGHT)  # continues while earlier batches wait for the disk
+        self._batch_slots = asyncio.Semaphore(BATCHES_FETCHED + _BATCHES_WRITTEN)
+        self._fetching = asyncio.Semaphore(BATCHES_FETCHED)  # continues while earlier batches wait for the disk
         self._large_file_slots = asyncio.Semaphore(LARGE_IN_FLIGHT)
         self._writing = asyncio.Semaphore(_BATCHES_WRITTEN)
         self._listed: tuple[Path, frozenset[str]] = (Path(), frozenset())

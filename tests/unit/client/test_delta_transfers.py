@@ -149,7 +149,7 @@ async def test_an_interrupted_upload_continues_with_the_file_as_it_is_now(world,
     assert not list((home() / STATE_DIR / "uploads").iterdir())
 
 
-async def test_a_client_sends_at_most_16_mib_that_have_no_receipt(world, laptop, tmp_path, monkeypatch):
+async def test_a_client_sends_at_most_16_mib_before_the_first_receipt(world, laptop, tmp_path, monkeypatch):
     (path := tmp_path / "film").write_bytes(Random(world.folder).randbytes(18 * MIB))
     written, put = asyncio.Event(), world.node.full.writer.chunks.replicate
 

@@ -111,6 +111,19 @@ def test_a_second_reader_is_refused():
         incoming.offer(memoryview(bytearray(1)))
 
 
+def test_the_window_grows_to_its_limit_while_a_stream_is_fast_and_shrinks_when_it_slows_down():
+    incoming = ReceiveStream(1000, recent_s=0.5)
+
+    def credit_after_reading(size, now):
+        land(incoming, bytes(size))
+        incoming.take(size)
+        incoming.credit_due(now)
+        return incoming.credit
+
+    assert [credit_after_reading(incoming.credit, now) for now in (0.04, 0.08, 0.12)] == [2000, 4000, 4000]
+    assert [credit_after_reading(600, now) for now in range(1, 7)] == [3400, 2800, 2200, 1600, 1600, 1600]
+
+
 def test_credit_is_used_by_arrival_and_returned_by_reading():
     incoming = ReceiveStream(100)
     land(incoming, bytes(90))
