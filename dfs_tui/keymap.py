@@ -184,14 +184,6 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("open", "enter", "Open", "open the retrieved file in its default app", _TRANSFERS, 34),
         ReadAction("transfer_detail", "l", "Open details", "show the details of the selected transfer", _TRANSFERS, 38),
         ReadAction("retry", "R", "Retry", "retry transfers that failed or were cancelled", _TRANSFERS, 37),
-        ReadAction(
-            "sooner", "less_than_sign", "Sooner", "raise the priority of this transfer's queued files", _TRANSFERS, 38
-        ),
-        ReadAction(
-            "later", "greater_than_sign", "Later", "lower the priority of this transfer's queued files", _TRANSFERS, 38
-        ),
-        ReadAction("tab_before", "left_square_bracket", "Previous tab", "go to the previous tab", _TRANSFERS),
-        ReadAction("tab_after", "right_square_bracket", "Next tab", "go to the next tab", _TRANSFERS, 40),
         ReadAction("clear", "", "Clear", "clear the list of finished transfers", _TRANSFERS, in_menu="c"),
     ),
     *_group(
@@ -274,6 +266,15 @@ ACTIONS: tuple[Action, ...] = (
     ),
 )
 
+# Actions of earlier releases. They exist only for users whose settings bind them.
+RETIRED_ACTIONS = _group(
+    "Transfers",
+    ReadAction("sooner", "", "Sooner", "explain how to let a transfer go first", _TRANSFERS),
+    ReadAction("later", "", "Later", "explain how to let a transfer wait", _TRANSFERS),
+    ReadAction("tab_before", "", "Previous state", "filter the transfers by the previous state", _TRANSFERS),
+    ReadAction("tab_after", "", "Next state", "filter the transfers by the next state", _TRANSFERS),
+)
+
 # Keys that the tables handle themselves; listed for the help and the docs.
 MOVES: tuple[tuple[str, str], ...] = (
     ("j k", "Down, up"),
@@ -298,7 +299,7 @@ FIRST_HINTS: dict[str, tuple[str, ...]] = {
         *("retrieve", "look", "filter", "new_name", "remove", "file_actions", "mark", "cut", "paste", "new_folder"),
         *("undo", "share", "history", "machine", "folders", "sort", "copy"),
     ),
-    "transfers": ("hold", "cancel", "retry", "filter", "tab_after", "menu", "mark", "open", "transfer_detail"),
+    "transfers": ("hold", "cancel", "retry", "filter", "menu", "mark", "open", "transfer_detail"),
     **dict.fromkeys(("logs", "timeline", "activity"), ("filter", "kind_after", "level", "node_lines", "menu", "copy")),
     "folders": ("add_folder", "pause_folder", "run_folder", "menu", "filter", "sort", "command"),
     "gateways": ("share_folders", "add_access", "revoke", "copy", "filter", "sort", "command"),

@@ -22,7 +22,7 @@ from dfs_tui.logs.action_history import CannotRepeat, activity_lines, repeating_
 from dfs_tui.nodes.new_node_form import parse_add_arguments
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.repair.state import worker_rows
-from dfs_tui.transfers.state import TAB_NAMES
+from dfs_tui.transfers.render import STATE_FILTERS
 from dfs_tui.widgets.path_completion import CommandCompletion, expand, path_completions, split_path, typed_path
 from dfs_tui.widgets.text_dialog import TextDialog
 
@@ -178,7 +178,7 @@ class Commands(Controller):
                 self.app.enter(name)
                 self.app.lists.filter_by(command.filter, everywhere=True)
                 if words:
-                    self._show_transfers_tab(words[0])
+                    self._filter_transfers(words[0], command.filter)
             case "store":
                 command, excluded = command.without_exclusions()
                 paths, folder = command.split_at("as")
@@ -239,11 +239,11 @@ class Commands(Controller):
             else:
                 self.app.perform("retrieve")
 
-    def _show_transfers_tab(self, tab: str) -> None:
-        if tab not in TAB_NAMES:
-            self.show_message(f"Transfers has no tab '{tab}': use one of {', '.join(TAB_NAMES)}.", Level.WARNING)
+    def _filter_transfers(self, state: str, text: str) -> None:
+        if state not in STATE_FILTERS:
+            self.show_message(f"There is no state '{state}': use one of {', '.join(STATE_FILTERS)}.", Level.WARNING)
             return
-        self.app.transfers.show_tab(tab)
+        self.app.lists.filter_by(f"{STATE_FILTERS[state]} {text}")
 
     def _show_keys_at(self, when: str) -> None:
         at_s = local_fs.parse_point_in_time(when)

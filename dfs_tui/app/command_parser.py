@@ -24,12 +24,12 @@ from dfs_tui.keymap import VIEW_ALIASES, VIEW_NAMES
 from dfs_tui.nodes.new_node_form import OPTIONS, parse_add_arguments
 from dfs_tui.repair.state import ALL_WORKERS, WORKER_ACTIONS, parse_worker_request
 from dfs_tui.transfers.drop_handler import DROP_MODES
-from dfs_tui.transfers.state import TAB_NAMES
+from dfs_tui.transfers.render import STATE_FILTERS
 from dfs_tui.widgets.path_completion import COMPLETIONS_MAX, CommandCompletion, split
 
 Actions = Literal["action", "worker", "link"]  # kinds with several words, each completed separately
 Kind = (
-    Literal["", "key", "node", "path", "words", "theme", "sort", "cluster", "place", "tab", "drop", "limit"] | Actions
+    Literal["", "key", "node", "path", "words", "theme", "sort", "cluster", "place", "state", "drop", "limit"] | Actions
 )
 
 
@@ -68,7 +68,7 @@ COMMANDS: tuple[CommandSpec, ...] = (  # descriptions have at most 40 characters
     CommandSpec("attach", "attach PLACE", "open a cluster: HOST:PORT, path or demo", "place", 1),
     CommandSpec("nodes", "nodes [/FILTER]", "list the nodes, optionally filtered"),
     CommandSpec("peers", "peers [ACTION FROM TO]", "connections: ban, allow, disconnect", "link"),
-    CommandSpec("transfers", "transfers [TAB] [/FILTER]", "transfers: active, queued, done, failed", "tab"),
+    CommandSpec("transfers", "transfers [STATE] [/FILTER]", "transfers: active, queued, done, failed", "state"),
     CommandSpec("repair", "repair [rate 80M]", "show repair, or limit its rate (0: none)", "limit"),
     CommandSpec("workers", "workers [ACTION WORKER [NODE]]", "pause, resume or throttle workers", "worker"),
     CommandSpec("scrub", "scrub [NODE]", "check all chunks for damage now", "node"),
@@ -287,7 +287,7 @@ def completions(text: str, sources: CompletionSources) -> list[CommandCompletion
         "sort": sources.sorts,
         "cluster": sources.clusters,
         "place": sources.locations,
-        "tab": TAB_NAMES,
+        "state": tuple(STATE_FILTERS),
         "drop": DROP_MODES,
         "limit": ("rate 80M", "rate 0"),
     }

@@ -21,6 +21,7 @@ from dfs_tui.files.render import KEY_COLUMNS
 from dfs_tui.keymap import (
     ACTIONS,
     DEFAULT_KEY_TABLE,
+    RETIRED_ACTIONS,
     USER_COMMANDS,
     VIEW_ALIASES,
     VIEW_NAMES,
@@ -301,12 +302,13 @@ def _key_table(reader: _Reader, given: object, commands: Mapping[str, UserComman
         Action(name, "", each.name, " ".join(each.run), each.views or ("keys",) * each.needs("key"), 15, USER_COMMANDS)
         for name, each in commands.items()
     ]
-    every = {action.id: action for action in (*ACTIONS, *user_actions)}
+    built_in = (*ACTIONS, *RETIRED_ACTIONS)
+    every = {action.id: action for action in (*built_in, *user_actions)}
     paths: dict[str, TomlPath] = {
         name: ("commands", int(name.removeprefix(USER_ACTION_PREFIX)) - 1, "key") for name in commands
     }
     wanted = [(name, each.key) for name, each in commands.items()]
-    wanted += reader.known_entries(given, ("keys",), tuple(action.id for action in ACTIONS), "action")
+    wanted += reader.known_entries(given, ("keys",), tuple(action.id for action in built_in), "action")
     chosen: dict[str, list[str]] = {}
 
     def conflicting_action(action: Action, key: str) -> str:
@@ -341,6 +343,7 @@ def _key_table(reader: _Reader, given: object, commands: Mapping[str, UserComman
             bound=" ".join(chosen.get(name, [key for key in action.keys if not is_taken(action, key)])),
         )
         for name, action in every.items()
+        if chosen.get(name) or action not in RETIRED_ACTIONS
     )
 
 

@@ -25,14 +25,12 @@ from dfs_tui.cluster.events import FinishedCleared
 from dfs_tui.cluster.shared_value_types import Level, TransferState
 from dfs_tui.cluster.state import Connection, node_names
 from dfs_tui.transfers import open_with, scan
-from dfs_tui.transfers.render import priority_message, transfer_lines
+from dfs_tui.transfers.render import STATE_FILTERS, transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
-from dfs_tui.transfers.state import DownloadRequest, PendingUpload, Transfer, UploadRequest, in_order, in_tab, next_tab
-from dfs_tui.transfers.synced_folder_rows import watched_folders, watched_lines
+from dfs_tui.transfers.state import DownloadRequest, PendingUpload, Transfer, UploadRequest, in_order
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.transfers.temp_dirs import PrivateTempDir, mark_opened, mark_stored, mtime_ns
 from dfs_tui.transfers.upload_plan import NO_EXCLUDES
-from dfs_tui.transfers.view import TransfersPane
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.path_completion import expand, user_home
 from dfs_tui.widgets.text_dialog import TextDialog
@@ -385,11 +383,6 @@ class TransferActions(Controller):
 
     def do_transfer_detail(self) -> None:
         row = self.app.pane.selected_transfer()
-        folder = watched_folders(self.bridge.view).get(row)
-        if folder is not None:
-            lines = watched_lines(folder, self.app.size.width - 12)
-            self.show_dialog(TextDialog("Synced folder", lines, self.glyphs))
-            return
         transfer = self.bridge.transfers.get(row)
         if transfer is None:
             self.show_message("No transfer is selected.", Level.WARNING)
@@ -437,33 +430,10 @@ class TransferActions(Controller):
         )
 
     def do_sooner(self) -> None:
-        self._prioritise(1)
+        self.show_message("Transfers run in the order of their start. To let this one go first, pause the others.")
 
     def do_later(self) -> None:
-        self._prioritise(-1)
-
-    def _prioritise(self, step: int) -> None:
-        """Change the priority of the selected waiting transfers by `step`.
-
-        The marks are kept, because the user often needs more than one step.
-        """
-        waiting = [transfer for transfer in self._selected_unfinished() if transfer.waits]
-        if not waiting:
-            self.show_message(
-                "No file is waiting: the priority only affects files that have not started.", Level.WARNING
-            )
-            return
-        found = [(transfer, self.bridge.own_transfers.prioritise(transfer.id, step)) for transfer in waiting]
-        affected = [(transfer.name, priority) for transfer, priority in found if priority is not None]
-        if affected:
-            name, priority = affected[0]
-            who = fmt.clip_middle(fmt.printable(name), 40, self.glyphs.ellipsis) if len(affected) == 1 else "They"
-            self.show_message(priority_message(who, priority if len(affected) == 1 else step, many=len(affected) > 1))
-        else:
-            self.show_message(
-                "You can change the priority only of transfers that this dashboard started.", Level.WARNING
-            )
-        self.app.pump()
+        self.show_message("Transfers run in the order of their start. To let the others go first, pause this one.")
 
     def do_retry(self) -> None:
         self.continue_jobs([transfer.id for transfer in self._selected()])
@@ -475,7 +445,7 @@ class TransferActions(Controller):
         if not ended:
             others = (self.bridge.transfers[row] for row in rows if row in self.bridge.transfers)
             text = "Only this dashboard's failed or cancelled transfers can be retried."
-            if any(each.job.is_command for each in in_tab(others, "failed")):
+            if any(each.job.is_command and each.is_incomplete for each in others):
                 text = "A command started this transfer. To continue it, repeat the command."
             self.show_message(text, Level.WARNING)
             return
@@ -491,24 +461,21 @@ class TransferActions(Controller):
                 self.run(own.retrieve_all(job.work, job.row, is_temporary=job.is_temporary), "retrieve", "transfers")
 
     def do_tab_before(self) -> None:
-        self._cycle_tab(-1)
+        self._cycle_state_filter(-1)
 
     def do_tab_after(self) -> None:
-        self._cycle_tab(1)
+        self._cycle_state_filter(1)
 
-    def _cycle_tab(self, step: int) -> None:
-        self.show_tab(next_tab(self.app.main_widget(TransfersPane, "#transfers").tab, step))
+    def _cycle_state_filter(self, step: int) -> None:
+        filters = list(STATE_FILTERS.values())
+        current = self.app.pane.main_table().filter.text
+        position = filters.index(current) if current in filters else 0
+        self.app.lists.filter_by(filters[(position + step) % len(filters)])
 
     def do_clear(self) -> None:
         self.bridge.own_transfers.forget([*self.bridge.own_transfers.jobs])
         self.bridge.receive(FinishedCleared())
         self.app.pump()
-
-    def show_tab(self, tab: str) -> None:
-        """Switch the Transfers view to `tab`, which selects transfers by state, and clear the marks."""
-        self.bridge.row_marks["transfers"].reset()
-        self.app.main_widget(TransfersPane, "#transfers").tab = tab
-        self.app.draw()
 
 
 def folder_of(path: str, base: str) -> str:

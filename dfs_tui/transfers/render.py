@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING
 
@@ -11,7 +11,7 @@ from dfs_core.util.rate_estimator import format_file_rate
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.files.render import keys_empty
-from dfs_tui.transfers.state import TAB_NAMES, Summary, Transfer, done_word, in_order, in_tab, summarise
+from dfs_tui.transfers.state import Summary, Transfer, done_word, in_order, summarise
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import (
@@ -45,6 +45,8 @@ TRANSFER_COLUMNS = (
     Column("left", "TIME LEFT", 12, align="right", priority=1),
     Column("place", "FROM / TO", 16, flex=2, priority=5),
 )
+# The filter that each word after `:transfers` stands for. Each row has one of these texts in a hidden cell.
+STATE_FILTERS = {"all": "", **{word: f"is:{word}" for word in ("active", "queued", "done", "failed")}}
 
 
 def transfer_cells(
@@ -65,16 +67,15 @@ def transfer_cells(
         Direction.REPAIR: glyphs.repair,
     }[transfer.direction]
     whole = name = fmt.printable(transfer.name)
-    first = f"{transfer.priority:+d} " if transfer.priority and not transfer.ended else ""
     if name_width:
-        name = fmt.clip_middle(name, name_width - 2 - len(first), glyphs.ellipsis)
+        name = fmt.clip_middle(name, name_width - 2, glyphs.ellipsis)
     head: Row = {
         "name": (
             (f"{sign} ", "dim" if transfer.ended else "accent"),
-            *(((first, "accent"),) if first else ()),
             (name, ""),
         ),
         "what": cell("sync" if transfer.job.syncs else transfer.direction, "dim"),
+        "=state": cell(STATE_FILTERS[_state_group(transfer)]),
         "=name": cell(whole),
         "=size": cell(fmt.size(max(transfer.size_bytes, 0))),
     }
@@ -95,15 +96,10 @@ def _place(transfer: Transfer) -> str:
     return fmt.printable(transfer.place if transfer.own else transfer.job.source)
 
 
-def priority_message(name: str, priority: int, *, many: bool = False) -> str:
-    """Return the message that confirms a transfer's new priority.
-
-    With `many`, the message is about several transfers, and `priority` is the step by which each has changed.
-    """
-    go = "go" if many else "goes"
-    if not priority:
-        return f"{name} {go} in the default order"
-    return f"{name} {go} {'before' if priority > 0 else 'after'} others ({priority:+d}); running files continue"
+def _state_group(transfer: Transfer) -> str:
+    if transfer.ended:
+        return "failed" if transfer.is_incomplete else "done"
+    return "queued" if transfer.state is TransferState.QUEUED else "active"
 
 
 def _progress(transfer: Transfer, glyphs: Glyphs) -> Cell:
@@ -242,9 +238,6 @@ def _total(transfer: Transfer) -> str:
     return f"{fmt.plural(transfer.files, 'file')}, {size}" if transfer.files > 1 else size
 
 
-DONE_WORDS = {Direction.STORE: "stored", Direction.RETRIEVE: "retrieved"}
-
-
 def counts(summary: Summary) -> list[str]:
     """Return phrases such as "2 active" for the numbers of active, paused and queued transfers, omitting zeros."""
     named = ((summary.active, "active"), (summary.paused, "paused"), (summary.queued, "queued"))
@@ -257,10 +250,10 @@ def remaining_phrases(summary: Summary) -> list[str]:
     return phrases + ([f"ETA {fmt.duration(summary.remaining_s)}"] if summary.remaining_s is not None else [])
 
 
-def summary_line(summary: Summary, glyphs: Glyphs, width: int, *, pointer: str = "   5 Transfers") -> Cell:
+def summary_line(summary: Summary, glyphs: Glyphs, width: int) -> Cell:
     """Return one line with the combined progress of all unfinished transfers, or an empty cell if there are none.
 
-    `pointer` names the view that lists them, and is appended if it fits into `width`.
+    The name of the view that lists them is appended if it fits into `width`.
     """
     if not summary.under_way:
         return ()
@@ -269,7 +262,8 @@ def summary_line(summary: Summary, glyphs: Glyphs, width: int, *, pointer: str =
     text = f"  {f' {glyphs.dot} '.join(parts)}"
     bar = charts.bar(min(summary.share, 0.999), min(BAR_CELLS, max(width - len(text), 4)), glyphs)
     spans: Cell = (*bar, (f" {int(min(summary.share, 0.99) * 100):>3}%", "strong"), (text, ""))
-    return (*spans, (pointer, "dim")) if pointer and len(text_of(spans)) + len(pointer) < width else spans
+    pointer = "   5 Transfers"
+    return (*spans, (pointer, "dim")) if len(text_of(spans)) + len(pointer) < width else spans
 
 
 def transfer_lines(
@@ -358,21 +352,6 @@ def _timing(transfer: Transfer, now: float, glyphs: Glyphs) -> list[Cell]:
 
 def _field(name: str, value: str, tone: Tone = "") -> Cell:
     return ((f"{name:<12}", "dim"), (value, tone))
-
-
-def tab_line(transfers: Iterable[Transfer], tab: str) -> Cell:
-    """Return the tab bar of the Transfers view, with the number of transfers in each tab and `tab` highlighted."""
-    listed = list(transfers)
-    spans: list[Span] = [(" [ ]  ", "dim")]
-    for name in TAB_NAMES:
-        found = in_tab(listed, name)
-        stopped = sum(each.state is not TransferState.FAILED for each in found) if name == "failed" else 0
-        count = len(found) - stopped
-        tone: Tone = "accent" if name == tab else "dim"
-        label = f"{name} {count}" if count or stopped else name
-        label += f", stopped {stopped}" if stopped else ""
-        spans.append((f"[{label}] " if name == tab else f" {label}  ", tone))
-    return tuple(spans)
 
 
 ROWS = 3  # transfers listed in the dock; its height is fixed, so that the view above does not jump

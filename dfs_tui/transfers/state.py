@@ -85,7 +85,6 @@ class Transfer(msgspec.Struct, frozen=True):
     text: str = ""
     path: str = ""  # the full local path of a finished download
     keys: frozenset[str] = frozenset()
-    priority: int = 0
     node_progress: UploadProgress = UploadProgress()  # for an upload
     requests: Mapping[str, NodeTransfer] | None = None  # in the row of a source: those that are running, by id
 
@@ -158,11 +157,9 @@ class Transfer(msgspec.Struct, frozen=True):
         return self.state in ENDED
 
     @property
-    def waits(self) -> bool:
-        """Whether some of the transfer's files may still be waiting for a slot, so that its priority matters."""
-        if self.state is TransferState.ACTIVE:
-            return self.files - self.files_done > 1
-        return not self.ended
+    def is_incomplete(self) -> bool:
+        """Whether the transfer has ended before all its work was done."""
+        return self.state in (TransferState.FAILED, TransferState.CANCELLED, TransferState.STOPPED)
 
 
 Transfers = Mapping[str, Transfer]
@@ -201,8 +198,6 @@ def apply_event(transfers: Transfers, event: events.TransferEvent, now: float) -
         case events.TransferHeld():
             state = TransferState.PAUSED if event.paused else TransferState.QUEUED  # a resumed transfer is queued again
             transfer = _restarted(transfer, state, now)
-        case events.TransferPrioritised():
-            transfer = replace(transfer, priority=event.priority)
     return _updated(transfers, transfer)
 
 
@@ -272,7 +267,7 @@ def _apply_job(transfers: Transfers, link: str, job: Job, now: float) -> Transfe
 def _is_continued_by(row: Transfer, job: Job) -> bool:
     """Return whether `job` repeats the unfinished command in `row`, and so takes its place."""
     same = attrgetter("source", "direction", "name", "place")
-    is_unfinished = row.ended and row.state is not TransferState.DONE and not row.own
+    is_unfinished = row.is_incomplete and not row.own
     return is_unfinished and not job.syncs and job.serial > row.job.serial and same(row.job) == same(job)
 
 
@@ -428,17 +423,16 @@ _RANK = {TransferState.ACTIVE: 0, TransferState.PAUSED: 0, TransferState.QUEUED:
 
 
 def in_order(transfers: Iterable[Transfer]) -> list[Transfer]:
-    """Sort transfers for display: active and paused by start time, then queued by priority, then finished.
+    """Sort transfers for display: active and paused by start time, then queued, then finished.
 
     Finished transfers are sorted newest first.
     """
     return sorted(transfers, key=_sort_key)
 
 
-def _sort_key(transfer: Transfer) -> tuple[int, int, float, str]:
+def _sort_key(transfer: Transfer) -> tuple[int, float, str]:
     rank = _RANK.get(transfer.state, 2)
-    first = -transfer.priority if transfer.state is TransferState.QUEUED else 0
-    return rank, first, -transfer.ended_at if transfer.ended else transfer.begun_at, transfer.id
+    return rank, -transfer.ended_at if transfer.ended else transfer.begun_at, transfer.id
 
 
 def path_retrieved_to(key: str, transfers: Transfers) -> str:
@@ -491,26 +485,6 @@ def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
         share=done / total if total else 0.0,
         remaining_s=max((total - done) / rate, slowest) if settled and rate > 0 and done < total else None,
     )
-
-
-TABS: dict[str, frozenset[TransferState]] = {
-    "all": frozenset(TransferState),
-    "active": frozenset((TransferState.ACTIVE, TransferState.PAUSED)),
-    "queued": frozenset((TransferState.QUEUED,)),
-    "done": frozenset((TransferState.DONE, TransferState.SKIPPED)),
-    "failed": frozenset((TransferState.FAILED, TransferState.CANCELLED, TransferState.STOPPED)),
-}
-TAB_NAMES = tuple(TABS)
-
-
-def next_tab(tab: str, step: int) -> str:
-    """Return the tab that is `step` positions after `tab`, wrapping around."""
-    return TAB_NAMES[(TAB_NAMES.index(tab) + step) % len(TAB_NAMES)]
-
-
-def in_tab(transfers: Iterable[Transfer], tab: str) -> list[Transfer]:
-    """Return the transfers whose state belongs to `tab`, keeping their order."""
-    return [transfer for transfer in transfers if transfer.state in TABS[tab]]
 
 
 class UploadRequest(msgspec.Struct, frozen=True):

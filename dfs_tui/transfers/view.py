@@ -1,4 +1,4 @@
-"""The Transfers view (tab 5): the running and the recently finished transfers, in tabs by state."""
+"""The Transfers view (tab 5): the running and the recently finished transfers."""
 
 from __future__ import annotations
 
@@ -8,24 +8,21 @@ from typing import TYPE_CHECKING
 
 from textual.app import ComposeResult
 
+from dfs_core.client.job_progress import PROBLEMS_MAX
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import node_names
-from dfs_tui.transfers.detail import selected_section, totals_section
 from dfs_tui.transfers.render import (
     TRANSFER_COLUMNS,
     activity_line,
     counts,
-    remaining_phrases,
-    summary_line,
-    tab_line,
     transfer_cells,
+    transfer_lines,
     transfers_empty,
 )
-from dfs_tui.transfers.state import ENDED_MAX, Transfer, in_order, in_tab, summarise
-from dfs_tui.transfers.synced_folder_rows import watched_cells, watched_folders
+from dfs_tui.transfers.state import ENDED_MAX, Transfer, in_order, summarise
 from dfs_tui.transfers.traffic_graphs import traffic_lines
-from dfs_tui.widgets.cells import Cell, Row, cell
-from dfs_tui.widgets.sections import SectionsBox
+from dfs_tui.widgets.cells import Cell, Row
+from dfs_tui.widgets.sections import Section, SectionsBox, paragraph
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
@@ -41,17 +38,15 @@ def list_transfers(
     shown: Iterable[Transfer],
     empty: Sequence[Cell],
     *,
-    folders: bool = True,
     activity: bool = False,
 ) -> None:
     """Fill `table`, which has TRANSFER_COLUMNS, with the transfers `shown`.
 
-    If `folders` is set, the folders that clients are syncing are listed first. If `activity` is set, a transfer of
-    several files is followed by a row with its current file, whose id ends with ACTIVITY_ROW.
+    If `activity` is set, a transfer of several files is followed by a row with its current file, whose id ends with
+    ACTIVITY_ROW.
     """
     by_id = {transfer.id: transfer for transfer in shown}
     width, names = table.column_width("name"), node_names(view_model.view)
-    watched = watched_folders(view_model.view) if folders else {}
 
     details: dict[str, Cell] = {}
     ids: list[str] = []
@@ -64,11 +59,9 @@ def list_transfers(
     def draw(row: str) -> Row:
         if row in details:
             return {">name": details[row]}
-        if row in watched:
-            return watched_cells(watched[row], view_model.wall_s, view_model.glyphs, name_width=width)
         return transfer_cells(by_id[row], view_model.now, view_model.glyphs, name_width=width, names=names)
 
-    table.set_rows([*watched, *ids], draw, empty=empty)
+    table.set_rows(ids, draw, empty=empty)
 
 
 def show_traffic(box: Lines, view_model: ViewModel) -> None:
@@ -80,7 +73,7 @@ def show_traffic(box: Lines, view_model: ViewModel) -> None:
 
 
 class TransfersPane(Pane):
-    """The pane of the Transfers view. It lists all transfers, unfinished ones first, and shows their total progress."""
+    """The pane of the Transfers view. It lists all transfers, unfinished ones first."""
 
     view = "transfers"
     detail: SectionsBox
@@ -91,17 +84,12 @@ class TransfersPane(Pane):
             VirtualTable("transfers", TRANSFER_COLUMNS, sorts="rows", noun="transfer"), SectionsBox("transfer-detail")
         )
         self.table.stays_on_top = True  # new transfers appear at the top
-        self.tabs = Lines("transfer-tabs")
-        self.total = Lines("transfer-total")
         self.traffic = Lines("transfer-traffic", classes="panel")
-        self.tab = "all"
         self._unfinished: list[str] = []
         self._followed = ""  # the running transfer on which `select_node` has put the cursor
 
     def compose(self) -> ComposeResult:
-        yield self.tabs
         yield self.table
-        yield self.total
         yield self.detail
         yield self.traffic
 
@@ -125,34 +113,23 @@ class TransfersPane(Pane):
             marks.keep(view_model.transfers)
         subtitle = [f"{len(marks)} marked"] if marks else []
         subtitle += ["range: v ends it"] if marks is not None and marks.anchor else []
-        subtitle += [*counts(summary), *remaining_phrases(summary)]
+        subtitle += counts(summary)
         subtitle += [f"{summary.failed} failed"] if summary.failed else []
         subtitle += [f"the last {ENDED_MAX} finished"] if len(every) - summary.under_way >= ENDED_MAX else []
         self.table.set_title("Transfers", f" {view_model.glyphs.dot} ".join(subtitle))
-        self.tabs.set_lines([tab_line(every, self.tab)])
-        total = summary_line(summary, view_model.glyphs, self.total.size.width, pointer="")
-        self.total.set_class(bool(total), "-on")
-        self.total.set_lines([*self._activity(view_model, every), ((" all  ", "dim"), *total)] if total else [])
-        shown, folders = in_tab(every, self.tab), self.tab in ("all", "active")
-        self._unfinished = [transfer.id for transfer in shown if not transfer.ended]
+        self._unfinished = [transfer.id for transfer in every if not transfer.ended]
         if self._followed and self._followed not in self._unfinished:
             self.table.stays_on_top, self._followed = self.table.cursor_id == self._followed, ""
-        list_transfers(self.table, view_model, shown, self._empty(view_model), folders=folders)
+        list_transfers(self.table, view_model, every, transfers_empty(view_model))
         self.detail.set_title("Details")
-        self.detail.show(
-            partial(selected_section, view_model, self.table.cursor_id), partial(totals_section, view_model)
-        )
+        self.detail.show(partial(_selected_section, view_model, self.table.cursor_id))
         show_traffic(self.traffic, view_model)
 
-    def _activity(self, view_model: ViewModel, transfers: Sequence[Transfer]) -> list[Cell]:
-        """Return the current file of the selected transfer or, if it has none, of the first transfer that has one."""
-        selected_first = sorted(transfers, key=lambda transfer: transfer.id != self.table.cursor_id)
-        width = self.size.width - 8
-        lines = (activity_line(transfer, view_model.now, view_model.glyphs, width) for transfer in selected_first)
-        line = next(filter(None, lines), None)
-        return [(("      ", ""), *line)] if line else []
 
-    def _empty(self, view_model: ViewModel) -> list[Cell]:
-        if self.tab == "all" or not view_model.transfers:
-            return transfers_empty(view_model)
-        return [cell(f"The '{self.tab}' tab has no transfers.", ""), (), cell("[ and ] switch tabs", "dim")]
+def _selected_section(view_model: ViewModel, row: str, width: int) -> Section:
+    transfer = view_model.transfers.get(row)
+    if transfer is None:
+        return Section("Selected transfer", paragraph("No transfer is selected.", width))
+    names = node_names(view_model.view)
+    lines = transfer_lines(transfer, view_model.now, view_model.glyphs, names, width, PROBLEMS_MAX)
+    return Section("Selected transfer", lines)

@@ -116,7 +116,6 @@ def transfers():
 
     cases = [
         ("queued", moved(), 1.0),
-        ("queued before others", moved((0.0, events.TransferPrioritised("own/1", 2))), 1.0),
         ("begun", moved(begun), 1.9),
         ("begun, and nothing moved", moved(begun), 2.0),
         ("begun, and nothing moved for long", moved(begun), 60.0),

@@ -128,9 +128,9 @@ async def _filtered(drive, keep):
     queued = events.TransferQueued("own/1", Direction.STORE, "a.txt", 10, 1, frozenset(("a.txt",)), "~/a.txt")
     drive.app.bridge.receive(queued)
     drive.app.enter("transfers")
-    await drive.press("right_square_bracket")
+    drive.app.lists.filter_by("no such thing")
     await keep("filtered-transfers", drive)
-    await drive.press("left_square_bracket")
+    drive.app.lists.filter_by("")
     drive.app.bridge.receive(events.TransferEnded("own/1", TransferState.DONE))
     drive.app.bridge.receive(events.FinishedCleared())
 

@@ -113,12 +113,8 @@ async def test_a_command_stores_a_path_completed_from_the_disk_into_a_given_fold
     await drive.sees("holiday/pics/a b.raw")
 
 
-async def test_an_address_opens_a_view_of_another_cluster_or_a_tab(drive):
+async def test_an_address_opens_a_view_of_another_cluster(drive):
     drive.offer()
-    await drive.command("transfers failed")
-    await drive.sees("[failed]")
-    await drive.command("transfers sunk")
-    await drive.sees("no tab 'sunk'")
     await drive.command("keys /notes @se")
     await drive.until(lambda: drive.app.clusters.shown == "second")
     await drive.until(lambda: drive.app.view_name == "keys")

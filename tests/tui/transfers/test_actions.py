@@ -1,4 +1,4 @@
-"""Transfers are paused, ordered, repeated, opened and, in a browser, downloaded."""
+"""Transfers are paused, repeated, opened and, in a browser, downloaded."""
 
 from pathlib import Path
 from unittest import mock
@@ -7,6 +7,7 @@ import pytest
 from textual.events import DeliveryComplete, DeliveryFailed
 
 from dfs_core.client.job_progress import Job
+from dfs_tui.app.config import parse_settings
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.cluster.events import JobReported
 from dfs_tui.cluster.source import SourceError
@@ -87,31 +88,10 @@ async def queue(drive: Drive, folder: Path, names: str) -> None:
         await drive.look()
 
 
-async def test_a_prioritised_transfer_runs_next_and_shows_it(tmp_path, drive):
-    await queue(drive, tmp_path, "xy")
-    assert [transfer.key for transfer in drive.cluster.transfers.values()] == [f"many/{number}" for number in range(4)]
-    await drive.press("G", "less_than_sign")
-    assert "y goes before others (+1)" in drive.message
-    assert drive.text.index("↑ +1 y") < drive.text.index("↑ x")
-    store = drive.cluster.store = mock.Mock(side_effect=drive.cluster.store)
-    await drive.until(lambda: store.call_count == 3)
-    assert [call.args[0] for call in store.call_args_list] == ["y", "many/4", "x"]
-    await drive.until(lambda: "many/4" in drive.cluster.keys)
-    await drive.press("g", "less_than_sign")
-    assert "No file is waiting" in drive.message or "No running" in drive.message
-
-
-async def test_marked_transfers_are_deprioritised_and_cancelled_together(tmp_path, drive):
+async def test_marked_transfers_are_cancelled_together(tmp_path, drive):
     await queue(drive, tmp_path, "xyz")
-    await drive.press("g", "j", "space")
-    assert "1 marked" in drive.text
-    await drive.press("right_square_bracket")
-    assert "marked" not in drive.text, "marks are for one tab"
-    await drive.press("left_square_bracket", "g", "j", "space", "space")
+    await drive.press("g", "j", "space", "space")
     assert "2 marked" in drive.text
-    await drive.press("greater_than_sign")
-    assert "They go after others (-1)" in drive.message
-    assert drive.text.index("↑ z") < drive.text.index("↑ -1 x") < drive.text.index("↑ -1 y")
     await drive.press("x")
     await drive.until(lambda: drive.text.count("○ cancelled") == 2)
     assert "marked" not in drive.text
@@ -225,3 +205,18 @@ async def test_the_job_of_a_command_is_continued_by_repeating_the_command(drive)
     await drive.sees("photos/")
     await drive.press("R")
     assert "repeat the command" in drive.message
+
+
+async def test_the_commands_and_bindings_of_the_former_tabs_filter_by_state(drive):
+    drive.app.configure(parse_settings('[keys]\ntab_before = "["\nsooner = "<"'))
+    for state in ("active", "done", "stopped"):
+        drive.app.bridge.receive(JobReported("n1", Job(state, "store", "failed.txt", state=state)))
+    await drive.command("transfers failed /txt")
+    table = drive.app.pane.main_table()
+    await drive.until(lambda: table.ids == ["job/stopped"])
+    await drive.press("left_square_bracket", "left_square_bracket")
+    assert table.ids == ["job/done"]
+    await drive.press("less_than_sign")
+    await drive.sees("pause the others")
+    await drive.command("transfers sunk")
+    await drive.sees("no state 'sunk'")

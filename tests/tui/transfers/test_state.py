@@ -9,23 +9,17 @@ from dfs_tui.cluster.events import (
     TransferAdvanced,
     TransferEnded,
     TransferHeld,
-    TransferPrioritised,
     TransferQueued,
 )
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.transfers import state
-from dfs_tui.transfers.render import priority_message, tab_line
 from dfs_tui.transfers.state import (
     ENDED_MAX,
-    TAB_NAMES,
     Transfer,
     Transfers,
     in_order,
-    in_tab,
-    next_tab,
     summarise,
 )
-from dfs_tui.widgets.cells import text_of
 from tests.tui.values import replace, transfer_of
 from tests.tui.worlds import transfers_of
 
@@ -172,26 +166,6 @@ def test_a_lost_link_fails_only_the_transfers_reported_by_its_node():
     assert {name: t.ended for name, t in book.items()} == {"own/1": False, "n1/t1": True, "n2/t1": False}
 
 
-def test_a_priority_moves_only_waiting_transfers():
-    waiting = state.apply_event(book_of_all_states(), TransferQueued("own/8", Direction.STORE, "late", 1, 1), 9.0)
-    assert [t.id for t in in_order(waiting.values())][:3] == ["own/2", "own/3", "own/8"]
-    for name in waiting:
-        waiting = state.apply_event(waiting, TransferPrioritised(name, 2 if name == "own/8" else 0), 0.0)
-    assert [t.id for t in in_order(waiting.values())][:3] == ["own/2", "own/8", "own/3"]
-    assert waiting["own/8"].priority == 2
-    over = state.apply_event(waiting, TransferPrioritised("own/0", 5), 0.0)
-    assert over["own/0"].priority == 0
-
-
-def test_only_a_transfer_with_remaining_files_waits():
-    book = state.apply_event({}, TransferQueued("own/1", Direction.STORE, "x", 10, 2), 0.0)
-    assert book["own/1"].waits
-    book = state.apply_event(book, TransferAdvanced("own/1", 1, 0), 0.0)
-    assert book["own/1"].waits, "one of its two files is still to begin"
-    book = state.apply_event(book, TransferAdvanced("own/1", 5, 1), 0.0)
-    assert not book["own/1"].waits
-
-
 def test_the_mean_rate_of_a_paused_transfer_counts_from_its_continuation():
     book = transfers_of(TransferQueued("own/1", Direction.STORE, "a", 1000, 1), TransferAdvanced("own/1", 0, 0))
     for now, event in (
@@ -203,19 +177,6 @@ def test_the_mean_rate_of_a_paused_transfer_counts_from_its_continuation():
     ):
         book = state.apply_event(book, event, now)
     assert book["own/1"].mean_per_s == 100
-
-
-def test_a_priority_is_described_by_its_effect():
-    assert priority_message("x", 2) == "x goes before others (+2); running files continue"
-    assert priority_message("x", 0) == "x goes in the default order"
-    assert priority_message("They", -1, many=True) == "They go after others (-1); running files continue"
-
-
-def test_every_transfer_is_in_one_tab_besides_all_and_tabs_can_be_cycled():
-    every = [replace(one(own()), state=each) for each in TransferState]
-    assert sorted(found.state for tab in TAB_NAMES for found in in_tab(every, tab)) == sorted([*TransferState] * 2)
-    assert {found.state for found in in_tab(every, "active")} == {TransferState.ACTIVE, TransferState.PAUSED}
-    assert (next_tab("all", -1), next_tab(TAB_NAMES[-1], 1)) == (TAB_NAMES[-1], "all")
 
 
 def test_an_upload_in_batches_has_a_rate_and_does_not_stall_between_them():
@@ -232,8 +193,3 @@ def test_a_refused_command_loses_its_row():
     job = Job("1", "retrieve", "missing")
     book = transfers_of(JobReported("n1", job))
     assert book and not transfers_of(JobReported("n1", Job("1", "retrieve", "missing", state="refused")), before=book)
-
-
-def test_the_tab_counts_as_failed_only_what_the_footer_does():
-    reports = (JobReported("n1", Job(end, "store", end, state=end)) for end in ("failed", "cancelled", "stopped"))
-    assert "failed 1, stopped 2" in text_of(tab_line(transfers_of(*reports).values(), "all"))
