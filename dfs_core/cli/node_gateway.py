@@ -48,6 +48,7 @@ class _Settings(msgspec.Struct, frozen=True):
     domain: str = ""
     events: str = ""
     stale_reads: str = "off"
+    thumbnails: str = "on"
 
 
 class _Service:
@@ -86,7 +87,9 @@ class _Service:
         settings, endpoint = self.settings, await asyncio.to_thread(self._endpoint)
         async with await connected(self._where, moves=True) as client:
             if self._name == "drive":
-                await serve_drive(client, endpoint, self._on_ready, by_node=True)
+                await serve_drive(
+                    client, endpoint, self._on_ready, by_node=True, thumbnails=settings.thumbnails == "on"
+                )
             else:
                 await serve_s3(
                     client,

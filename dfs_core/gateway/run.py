@@ -79,14 +79,19 @@ async def serve_s3(
 
 
 async def serve_drive(
-    client: Client, endpoint: Endpoint, ready: Callable[[Listener], None], *, by_node: bool = False
+    client: Client,
+    endpoint: Endpoint,
+    ready: Callable[[Listener], None],
+    *,
+    by_node: bool = False,
+    thumbnails: bool = True,
 ) -> None:
     """Serve the file page and WebDAV until cancelled. Raises the errors of `listening`."""
     from dfs_core.gateway.drive import server  # imported late: most S3 gateways have no drive
 
     await client.gather()
-    drive = server.Drive(client)
-    async with listening(client, endpoint, drive.handle, server.connection_to) as listener:
+    drive = server.Drive(client, thumbnails=thumbnails)
+    async with contextlib.aclosing(drive), listening(client, endpoint, drive.handle, server.connection_to) as listener:
         client.jobs.introduce(f"drive at {listener.url.partition('//')[2]}")
         log.info("the drive is at %s; sign in with the name and the secret of an access key", listener.url)
         _log_authority(listener)

@@ -110,6 +110,7 @@ class NodeConfig:
     drive: str = setting("", "HOST:PORT of a drive for browsers and WebDAV that starts and stops with the node")
     drive_certificate: str = setting("", "like s3_certificate, for the drive")
     drive_names: tuple[str, ...] = setting((), "like s3_names, for the drive")
+    drive_thumbnails: Switch = setting("on", "'off' keeps the drive from decoding uploaded pictures for its gallery")
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "data_dir", expand_path(self.data_dir))
@@ -131,7 +132,7 @@ class NodeConfig:
         _ = self.hold_s, self.capacity_bytes
         if self.durability not in get_args(Durability):
             raise InvalidInput(f"durability must be 'durable' or 'relaxed', not {self.durability!r}")
-        for name in ("map_port", "s3_stale_reads"):
+        for name in ("map_port", "s3_stale_reads", "drive_thumbnails"):
             if getattr(self, name) not in get_args(Switch):
                 raise InvalidInput(f"{name} must be 'on' or 'off', not {getattr(self, name)!r}")
         if self.mdns not in get_args(Mdns):
@@ -300,7 +301,7 @@ def _typed(name: str, value: object, source: str) -> object:
         if isinstance(items, list | tuple) and all(isinstance(item, str) for item in items):
             return tuple(item.strip() for item in items if item.strip())
         raise ConfigError(f"{source}: {name} must be a list of {_LISTS[name]}")
-    if isinstance(value, bool) and name in ("mdns", "map_port", "s3_stale_reads"):
+    if isinstance(value, bool) and name in ("mdns", "map_port", "s3_stale_reads", "drive_thumbnails"):
         raise ConfigError(f"""{source}: write {name} = "{"on" if value else "off"}", with the quotes""")
     if not isinstance(value, str):
         raise ConfigError(f"{source}: {name} must be text in quotes, not {value!r}")

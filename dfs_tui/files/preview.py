@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import io
-import struct
 import tarfile
 import zipfile
 import zlib
@@ -21,6 +20,7 @@ import msgspec
 from rich.color import Color
 from rich.style import Style
 
+from dfs_core.util.pictures import DECODE_ERRORS, open_picture, upright
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Span, cell
 
@@ -36,11 +36,6 @@ _UNPACKED_BYTES_MAX = 16 << 20  # how much of a compressed tar file is unpacked 
 _PIXELS_MAX = 120_000_000
 _IMAGE_FORMATS = ("JPEG", "PNG", "GIF", "WEBP", "BMP", "TIFF", "ICO", "PPM", "AVIF")
 _TOO_LARGE = (cell("This file is too large to preview.", "dim"),)
-# The exceptions that Pillow's decoders raise for damaged images.
-_DECODE_ERRORS = (
-    *(ArithmeticError, EOFError, LookupError, OSError, RuntimeError, SyntaxError, TypeError, ValueError),
-    *(struct.error, zlib.error),
-)
 # The module that unpacks a compressed file and the file's usual suffix, by its first bytes.
 _COMPRESSIONS = {b"\x1f\x8b": ("gzip", ".gz"), b"\xfd7zXZ\0": ("lzma", ".xz"), b"BZh": ("bz2", ".bz2")}
 _HEX_BYTES = 4096
@@ -174,13 +169,11 @@ def _render_image(file: PartialFile, start: bytes, width: int, height: int, *, s
     """
     if start[:1] in b"\t\n\r #/<{[\"'" or start[:64].isalnum():  # rules out most texts without probing
         return None
-    from PIL import Image, ImageOps  # imported here: few sessions show images
+    from PIL import Image  # imported here: few sessions show images
 
-    Image.init()
-    file.seek(0)
     wanted = max(width, 1), max(2 * height, 2)
     try:
-        with Image.open(cast("IO[bytes]", file), formats=_IMAGE_FORMATS) as image:
+        with open_picture(cast("IO[bytes]", file), _IMAGE_FORMATS) as image:
             what = f"{image.format} {image.width} x {image.height}"
             too_large = image.width * image.height > _PIXELS_MAX
             enough = wanted
@@ -193,19 +186,19 @@ def _render_image(file: PartialFile, start: bytes, width: int, height: int, *, s
                 return FilePreview(what, _TOO_LARGE)
             image.draft("RGB", (2 * wanted[0], 2 * wanted[1]))  # decode a JPEG at a reduced size
             try:
-                upright = ImageOps.exif_transpose(small or image)
+                shown = upright(small or image)
             except ReadLimitExceeded:
                 return FilePreview(what, _TOO_LARGE)
             if graphics is not None:
-                drawn = graphics.add_image(upright.convert("RGBA"), width, height)
+                drawn = graphics.add_image(shown.convert("RGBA"), width, height)
                 return FilePreview(what, [cell(line) for line in drawn], is_image=True)
-            scale = min(wanted[0] / upright.width, wanted[1] / upright.height)
+            scale = min(wanted[0] / shown.width, wanted[1] / shown.height)
             # At least one pixel each way, so that a very thin image stays visible.
-            size = max(round(upright.width * scale), 1), max(round(upright.height * scale), 1)
-            fitted = upright.convert("RGBA").resize(size)
+            size = max(round(shown.width * scale), 1), max(round(shown.height * scale), 1)
+            fitted = shown.convert("RGBA").resize(size)
     except Image.DecompressionBombError:  # Pillow's own size limit, raised before we learn the dimensions
         return FilePreview("image", _TOO_LARGE)
-    except _DECODE_ERRORS:
+    except DECODE_ERRORS:
         return None
     return FilePreview(what, tuple(_half_blocks(fitted)), is_image=True)
 

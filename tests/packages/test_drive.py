@@ -1,6 +1,7 @@
-"""The drive and its static files work from the wheel and from the .deb, outside the checkout."""
+"""The drive, its static files and its thumbnails work from the wheel and from the .deb, outside the checkout."""
 
 import base64
+import io
 import json
 import os
 import ssl
@@ -12,9 +13,11 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from PIL import Image, ImageCms
 
 from dfs_core import __version__
 from tests.support.cli import draw_base_port
+from tests.support.pictures import encoded
 from tests.support.waiting import eventually_sync
 from tools.packages.project import ROOT, native_architecture
 
@@ -64,5 +67,10 @@ def test_a_node_serves_the_page_and_takes_an_upload(install, tmp_path):
         login = {"Authorization": f"Basic {base64.b64encode(f'anna:{secret}'.encode()).decode()}"}
         fetch("/family/a.txt", method="PUT", data=b"sun", headers=login)
         assert run("cat", "family/a.txt") == b"sun"
+        profile = ImageCms.ImageCmsProfile(ImageCms.createProfile("sRGB")).tobytes()
+        for kind in ("jpeg", "png", "gif", "webp"):
+            picture = encoded(Image.new("RGB", (640, 480)), kind, icc_profile=profile)
+            fetch(f"/family/a.{kind}", method="PUT", data=picture, headers=login)
+            assert Image.open(io.BytesIO(fetch(f"/family/a.{kind}?picture=320", headers=login))).size == (320, 240)
     finally:
         run("local", "down")

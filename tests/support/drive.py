@@ -35,7 +35,8 @@ def windows_date(year: int) -> bytes:
 @asynccontextmanager
 async def serving(client: Client, ssl=None) -> AsyncIterator[str]:
     """Serve the drive through `client`, and yield its URL."""
-    server = web.Server(Drive(client).handle)
+    drive = Drive(client)
+    server = web.Server(drive.handle)
     listening = await asyncio.get_running_loop().create_server(lambda: connection_to(server), "127.0.0.1", 0, ssl=ssl)
     try:
         yield f"{'https' if ssl else 'http'}://127.0.0.1:{listening.sockets[0].getsockname()[1]}"
@@ -43,6 +44,7 @@ async def serving(client: Client, ssl=None) -> AsyncIterator[str]:
         listening.close()
         server.pre_shutdown()
         await server.shutdown(1.0)
+        await drive.aclose()
 
 
 def basic(name: str, secret: str) -> str:

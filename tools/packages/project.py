@@ -18,7 +18,8 @@ DEBIAN_PREFIX = "/usr/lib/dfs"
 STANDARD_LIBRARY = f"lib/python{PYTHON}"
 SITE_PACKAGES = f"{STANDARD_LIBRARY}/site-packages"
 
-_DEVELOPMENT_EXTRAS = ("test", "dev", "bench")
+# The first three are for developers. The wheels for `heic` contain x265, which would put the packages under the GPL.
+_OMITTED_EXTRAS = ("test", "dev", "bench", "heic")
 
 
 class BuildError(Exception):
@@ -46,9 +47,9 @@ def native_architecture() -> Architecture:
 
 
 def requirements() -> list[str]:
-    """Return the dependencies of dfs, with those of every extra that is not only for developers."""
+    """Return the dependencies of dfs, with those of every extra that the packages contain."""
     project = PYPROJECT["project"]
-    extras = [needs for name, needs in project["optional-dependencies"].items() if name not in _DEVELOPMENT_EXTRAS]
+    extras = [needs for name, needs in project["optional-dependencies"].items() if name not in _OMITTED_EXTRAS]
     return [*project["dependencies"], *(requirement for needs in extras for requirement in needs)]
 
 

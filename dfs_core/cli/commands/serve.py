@@ -119,8 +119,16 @@ def s3(
 
 @serve.command()
 @_endpoint_options("127.0.0.1:7443")
+@click.option("--no-thumbnails", is_flag=True, help="Decode no uploaded pictures. The page then has no gallery.")
 @node_options
-def drive(where: NodeSelector, listen: str, certificate: Path | None, key: Path | None, names: tuple[str, ...]) -> int:
+def drive(
+    where: NodeSelector,
+    listen: str,
+    certificate: Path | None,
+    key: Path | None,
+    names: tuple[str, ...],
+    no_thumbnails: bool,
+) -> int:
     """Run the drive, a file page for browsers with WebDAV, until Ctrl-C or SIGTERM.
 
     People sign in with the name and the secret of an access key ('dfs-core access create'). For other devices, use
@@ -136,7 +144,12 @@ def drive(where: NodeSelector, listen: str, certificate: Path | None, key: Path 
     endpoint = _endpoint(where, "the drive", listen, certificate, key, names)
 
     async def run(client: Client) -> None:
-        await serve_drive(client, endpoint, lambda at: print_event("ready", url=at.url, fingerprint=at.fingerprint))
+        await serve_drive(
+            client,
+            endpoint,
+            lambda at: print_event("ready", url=at.url, fingerprint=at.fingerprint),
+            thumbnails=not no_thumbnails,
+        )
 
     return _serve_by_hand(where, listen, run)
 

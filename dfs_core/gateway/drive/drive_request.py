@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 
 from aiohttp import web
@@ -14,6 +15,7 @@ from dfs_core.gateway.drive.files import Files, Item
 from dfs_core.gateway.drive.if_header import Alternative, parse_if
 from dfs_core.gateway.drive.locks import Locks
 from dfs_core.gateway.drive.paths import path_of
+from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.metadata import etag_of, matches
 from dfs_core.gateway.server import RequestContent
 
@@ -34,10 +36,11 @@ class _CheckedContent(RequestContent):
 
 
 class DriveRequest:
-    def __init__(self, http: web.BaseRequest, files: Files, locks: Locks) -> None:
+    def __init__(self, http: web.BaseRequest, files: Files, locks: Locks, thumbnails: Thumbnails) -> None:
         """Parse the path and the If header. Raises DriveError if one of them is malformed."""
         self.http, self.headers, self.files, self.locks = http, http.headers, files, locks
         self.permissions, self.user = files.permissions, files.permissions.access.name
+        self.thumbnails = thumbnails
         url = http.raw_path.partition("?")[0]
         self.path, self._names_folder = path_of(url), url.endswith("/")
         self._alternatives = parse_if(self.headers.get("if", ""), self.path)
@@ -46,6 +49,11 @@ class DriveRequest:
     def passed(self, *names: str) -> dict[str, str]:
         """Return these headers for the S3 layer. Others, such as x-amz-acl, must not reach it."""
         return {name: ",".join(self.headers.getall(name)) for name in names if name in self.headers}
+
+    def version_number(self, parameter: str) -> int:
+        if not re.fullmatch(r"[0-9]{1,18}", text := self.http.query[parameter]):
+            raise DriveError(400, f"The parameter {parameter} must be the number of a version.")
+        return int(text)
 
     def body(self, at_end: Callable[[], None] = lambda: None) -> Body:
         headers = self.passed("content-length", "transfer-encoding", "content-md5")

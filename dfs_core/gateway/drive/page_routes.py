@@ -16,6 +16,7 @@ from dfs_core.gateway.drive.files import Item
 from dfs_core.gateway.drive.history import LISTED_MAX, History
 from dfs_core.gateway.drive.paths import name_of, parent_of
 from dfs_core.gateway.drive.permissions import Permissions
+from dfs_core.gateway.drive.picture_route import picture
 from dfs_core.gateway.drive.responses import CSP, JSON, PROTECTION, reply, send_file, send_texts
 from dfs_core.gateway.metadata import etag_of, matches
 
@@ -70,7 +71,8 @@ async def _list(request: DriveRequest) -> web.StreamResponse:
     may_write, may_delete = [await request.permissions.may(each, f"{folder.path}/new") for each in ("PUT", "DELETE")]
 
     async def document() -> AsyncIterator[str]:
-        yield json.dumps({"may_write": may_write, "may_delete": may_delete, "entries": []}).removesuffix("]}")
+        head = {"may_write": may_write, "may_delete": may_delete, "thumbnails": request.thumbnails.extensions}
+        yield json.dumps({**head, "entries": []}).removesuffix("]}")
         separator = ""
         async for page in request.files.children(folder.path):
             if rows := [_row(item) for item in page if _is_shown(item.path)]:
@@ -106,7 +108,7 @@ async def _versions(request: DriveRequest) -> web.StreamResponse:
 
 async def _version(request: DriveRequest) -> web.StreamResponse:
     history = History(request.files)
-    entry = await history.version(request.path, _number(request, "version"))
+    entry = await history.version(request.path, request.version_number("version"))
     result = await history.read(request.http.method, entry, request.passed(*READ_HEADERS))
     return await send_file(request.http, request.path, entry, result)
 
@@ -122,7 +124,7 @@ async def _deleted(request: DriveRequest) -> web.StreamResponse:
 
 async def _restore(request: DriveRequest) -> web.StreamResponse:
     history = History(request.files)
-    entry = await history.version(request.path, _number(request, "restore"))
+    entry = await history.version(request.path, request.version_number("restore"))
     await request.permissions.require("PUT", request.path)
     item = await request.files.find(request.path)
     await request.check(item, request.path)
@@ -130,12 +132,6 @@ async def _restore(request: DriveRequest) -> web.StreamResponse:
         raise DriveError(409, "A folder has this name now. Rename it first.")
     await history.restore(request.path, entry, unchanged(item) if request.tests_etag else {})
     return reply(204)
-
-
-def _number(request: DriveRequest, name: str) -> int:
-    if not re.fullmatch(r"[0-9]{1,18}", text := request.http.query[name]):
-        raise DriveError(400, f"The parameter {name} must be the number of a version.")
-    return int(text)
 
 
 def _is_shown(path: str) -> bool:
@@ -149,6 +145,8 @@ def _json(value: object) -> web.Response:
 ROUTES: dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamResponse]]] = {  # by method and parameter
     ("GET", "session"): _session,
     ("GET", "list"): _list,
+    ("GET", "picture"): picture,
+    ("HEAD", "picture"): picture,
     ("GET", "versions"): _versions,
     ("GET", "version"): _version,
     ("HEAD", "version"): _version,

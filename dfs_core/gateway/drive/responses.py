@@ -52,14 +52,14 @@ PART_CHARS = 128 * 1024
 log = logging.getLogger("dfs.drive")
 
 
-def _extension(path: str) -> str:
+def extension_of(path: str) -> str:
     _, dot, extension = name_of(path).rpartition(".")
     return extension.lower() if dot else ""
 
 
 def media_type(path: str) -> str:
     """Return the type that describes a file in listings and for S3. A download may get a more careful one."""
-    extension = _extension(path)
+    extension = extension_of(path)
     return mimetypes.types_map.get(f".{extension}") or _INLINE.get(extension, _UNKNOWN)
 
 
@@ -74,7 +74,7 @@ def reply(status: int, text: str = "", kind: str = TEXT, headers: Mapping[str, s
 
 async def send_file(request: web.BaseRequest, path: str, entry: KeyEntry, result: S3Response) -> web.StreamResponse:
     """Send the S3 layer's `result` for the version `entry` of the file `path`, without the uploader's headers."""
-    kind = _INLINE.get(_extension(path))
+    kind = _INLINE.get(extension_of(path))
     name = quote(name_of(path), safe="")
     headers = PROTECTION | {each: result.headers[each] for each in ("etag", "content-range") if each in result.headers}
     headers |= {

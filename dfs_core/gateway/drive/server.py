@@ -25,6 +25,7 @@ from dfs_core.gateway.drive.files import Files
 from dfs_core.gateway.drive.locks import Locks
 from dfs_core.gateway.drive.permissions import Permissions
 from dfs_core.gateway.drive.responses import reply
+from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import Peer
 
@@ -59,10 +60,11 @@ def connection_to(server: web.Server) -> web.RequestHandler:
 class Drive:
     """The HTTP request handler of the drive. It serves a cluster's files through one `Client`."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, *, thumbnails: bool = True) -> None:
         self._client, self._dispatcher, self._logins = client, S3Dispatcher(client), login.Logins(client)
         self._locks, self._static = Locks(), page_routes.StaticFiles()
         self._in_flight, self._failed_uploads = 0, FailedUploads()
+        self._thumbnails = Thumbnails(enabled=thumbnails)
         self._methods: dict[str, Callable[[DriveRequest], Awaitable[web.StreamResponse]]] = {
             "GET": webdav.get,
             "HEAD": webdav.get,
@@ -76,6 +78,10 @@ class Drive:
             "LOCK": webdav.lock,
             "UNLOCK": webdav.unlock,
         }
+
+    async def aclose(self) -> None:
+        """End the drive's child processes. Call this after the last request."""
+        self._thumbnails.close()
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Handle one HTTP request and return its response. A client that disconnects is not treated as an error."""
@@ -124,4 +130,5 @@ class Drive:
         routes = (page_routes.ROUTES.get((method, name)) for name in query)
         if (handler := next(filter(None, routes), self._methods.get(method))) is None:
             raise DriveError(405, "The drive does not support this method.", webdav.ALLOW)
-        return await handler(DriveRequest(request, Files(self._client, self._dispatcher, permissions), self._locks))
+        files = Files(self._client, self._dispatcher, permissions)
+        return await handler(DriveRequest(request, files, self._locks, self._thumbnails))

@@ -16,6 +16,8 @@ from dfs_core.client import Client, ConfigError, InvalidInput, RunningDrive
 from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.source import SystemClock
 from tests.support.cli import Cli, draw_base_port
+from tests.support.drive import Visitor
+from tests.support.pictures import photo
 from tests.support.waiting import eventually
 from tests.tui.app_driver import dashboard
 from tests.tui.qr_scanner import scanned
@@ -94,6 +96,21 @@ async def test_a_drive_runs_without_s3_and_keeps_the_authority_that_the_command_
     assert ready["fingerprint"] in text
     assert "not running" not in text
     assert await status_of(ready["url"], ssl=ssl.create_default_context(cadata=authority)) == 200
+
+
+async def test_the_setting_and_the_option_switch_thumbnails_off(make_cluster, tmp_path):
+    cluster = await asyncio.to_thread(partial(make_cluster, 1, DFS_DRIVE_THUMBNAILS="off"))
+    process = Cli(tmp_path).start("serve", "drive", "--listen", "127.0.0.1:0", "--no-thumbnails")
+    try:
+        async with await Client.connect(cluster.nodes()[0].control) as client, aiohttp.ClientSession() as http:
+            await client.store("family/a.jpg", photo())
+            key = await client.create_access("phone")
+            by_node = await client.set_drive(f"127.0.0.1:{draw_base_port()}")
+            by_hand = json.loads(await asyncio.to_thread(process.stdout.readline))
+            for url in (by_node.url, by_hand["url"]):
+                assert await Visitor(http, url, key).status("GET", "family/a.jpg", query="picture=320") == 415
+    finally:
+        stop_endpoint(process)
 
 
 async def test_one_action_of_the_dashboard_starts_the_drive_and_signs_a_device_in(make_cluster):

@@ -11,6 +11,7 @@ from aiohttp.test_utils import RawTestServer
 from dfs_core.client import KeyStatement
 from dfs_core.gateway.server import S3Gateway
 from tests.support.drive import LOCK, windows_date
+from tests.support.pictures import photo
 from tests.support.rights_model import signed
 from tests.unit.gateway.conftest import policy
 
@@ -108,6 +109,10 @@ async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, 
                 folder,
                 method,
             )
+        picture = await client.store(f"{path}.jpg", photo(), attributes=TAGGED)
+        assert await dav.status("GET", picture.key, query="picture=320") in ((200,) if reads else (403, 404)), folder
+        earlier = await dav.status("GET", picture.key, query=f"picture=320&version={picture.version}")
+        assert earlier == await dav.status("GET", picture.key, query=f"version={picture.version}"), folder
         assert (await dav.status("LOCK", f"{path}5", LOCK) == 201) == tests, folder
         assert await dav.status("GET", path, query=f"version={version}") != 200 or (reads and deletes), folder
         assert await dav.status("DELETE", path) != 204 or deletes, folder

@@ -4,6 +4,8 @@ import pytest
 import pytest_asyncio
 
 from tests.support.drive import LOCK, proppatch
+from tests.support.pictures import photo
+from tests.support.waiting import eventually
 
 
 @pytest_asyncio.fixture(loop_scope="module")
@@ -26,6 +28,7 @@ async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(peo
             found += [await one("GET", path, query=query) for query in ("", "list", "deleted", "versions", "version=1")]
             found += [await one(method, path, to=f"{mine}2") for method in ("PUT", "MKCOL", "DELETE", "MOVE", "COPY")]
             found += [await one("PROPFIND", path, body, depth="1") for body in (None, space)]
+            found += [await one("GET", path, query=query) for query in ("picture=320", "picture=320&version=1")]
             found += [await one("LOCK", path, LOCK), await one("PROPPATCH", path, proppatch("<a/>"))]
             found += [await one("POST", path, query="restore=1"), await one("COPY", mine, to=path, overwrite="F")]
             found += [await one("PUT", mine, b"mine", If=f"</{path}> ([*])")]
@@ -36,6 +39,31 @@ async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(peo
         assert await two.status(method, f"{other}/{name}", {"PUT": b"secret", "LOCK": LOCK}.get(method)) < 300
     assert await answers() == before
     assert (await one("PROPFIND", f"{box}/home", depth="1")).paths == [f"/{box}/home/one/"]
+
+
+@pytest.mark.integration
+async def test_a_cached_thumbnail_is_refused_to_another_key_after_a_purge_and_after_a_revocation(world, people, box):
+    one, two = people
+    kept = await world.client.store(f"{box}/home/two/kept.jpg", photo())
+    purged = await world.client.store(f"{box}/home/two/purged.jpg", photo())
+    etag = (await two("GET", kept.key, query="picture=320")).headers["etag"]
+
+    async def statuses(person, file):
+        return {
+            await person.status("GET", file.key, query=query, if_none_match=known)
+            for query in ("picture=320", f"picture=320&version={file.version}")
+            for known in (None, etag)
+        }
+
+    async def is_signed_out():
+        return await statuses(two, kept) == {401}
+
+    assert await statuses(two, purged) == {200, 304}
+    assert await statuses(one, kept) <= {403, 404}
+    await world.client.remove(purged.key, purge=True)
+    assert await statuses(two, purged) == {404}
+    await world.client.revoke_access(two.key.name)
+    await eventually(is_signed_out)
 
 
 async def test_a_file_that_moves_to_a_shared_folder_leaves_its_drafts_private(world, people, box):

@@ -1,0 +1,59 @@
+"""`GET file?picture=SIDE`: an upright JPEG without metadata, for the tiles and the preview of the file page."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
+from functools import partial
+
+from aiohttp import web
+
+from dfs_core.client import KeyEntry
+from dfs_core.gateway.drive.drive_request import DriveRequest
+from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.history import History
+from dfs_core.gateway.drive.responses import PROTECTION, extension_of
+from dfs_core.gateway.metadata import matches
+from dfs_core.gateway.request import S3Response
+
+_SIDES = ("320", "1600")
+
+_Read = Callable[[str], Awaitable[S3Response]]  # authorizes and answers a GET or a HEAD
+
+
+async def picture(request: DriveRequest) -> web.StreamResponse:
+    side = request.http.query["picture"]
+    if side not in _SIDES:
+        raise DriveError(400, f"The parameter picture must be {' or '.join(_SIDES)}.")
+    entry, read = await _original(request)
+    await read("HEAD")  # a cached thumbnail and a 304 need the same rights as the original
+    if extension_of(request.path) not in request.thumbnails.extensions:
+        raise DriveError(415, "This drive makes no thumbnails for this kind of file.")
+    headers = PROTECTION | {"etag": f'"{entry.hash[:32]}-{side}"'}
+    if matches(request.headers.get("if-none-match", ""), headers["etag"]):
+        return web.Response(status=304, headers=headers)
+    jpeg = await request.thumbnails.get(entry, int(side), partial(_blocks, read), lambda: bool(request.http.transport))
+    if not jpeg:
+        raise DriveError(415, "This picture is damaged, or too large for a thumbnail.")
+    return web.Response(headers=headers | {"content-type": "image/jpeg"}, body=jpeg)
+
+
+async def _original(request: DriveRequest) -> tuple[KeyEntry, _Read]:
+    if "version" in request.http.query:
+        history = History(request.files)
+        entry = await history.version(request.path, request.version_number("version"))
+        return entry, lambda method: history.read(method, entry, {})
+    item = await request.files.file(request.path)
+    if item is None or item.entry is None:
+        raise DriveError(404)
+    return item.entry, lambda method: request.files.read(method, item, {})
+
+
+async def _blocks(read: _Read) -> AsyncGenerator[memoryview]:
+    result = await read("GET")
+    if result.stream is None:
+        yield memoryview(result.body)
+        return
+    async with aclosing(result.stream) as blocks:  # type: ignore[type-var]
+        async for block in blocks:
+            yield block

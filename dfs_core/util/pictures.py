@@ -1,0 +1,71 @@
+"""Open pictures with Pillow and turn them upright, for the dashboard's previews and the drive's thumbnails.
+
+Pillow is imported only when a picture is opened, because most processes that import this module never open one.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Sequence
+from functools import cache
+from importlib.util import find_spec
+from typing import IO, TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
+
+# The exceptions that Pillow's decoders raise for damaged images.
+DECODE_ERRORS = (
+    *(ArithmeticError, EOFError, LookupError, OSError, RuntimeError, SyntaxError, TypeError, ValueError),
+    *(struct.error, zlib.error),
+)
+
+
+@cache
+def reads_heic() -> bool:
+    """Return whether the extra `heic` is installed."""
+    return find_spec("pillow_heif") is not None
+
+
+def open_picture(file: IO[bytes], formats: Sequence[str]) -> Image:
+    """Read the header of a picture that has one of Pillow's `formats`, or is a HEIC while `reads_heic` holds.
+
+    Raises one of DECODE_ERRORS for any other file.
+    """
+    from PIL import Image
+
+    file.seek(4)
+    if file.read(4) == b"ftyp" and reads_heic():
+        import pillow_heif
+
+        pillow_heif.register_heif_opener(depth_images=False, aux_images=False)
+        formats = ("HEIF", *formats)
+    return Image.open(file, formats=tuple(formats))
+
+
+def upright(image: Image) -> Image:
+    """Decode `image`, and return it turned as its EXIF data say, in a mode with eight bits for each channel.
+
+    Unlike `ImageOps.exif_transpose`, this also accepts an intact picture whose EXIF data are damaged.
+    """
+    from PIL.ExifTags import Base
+    from PIL.Image import Transpose
+
+    turns = {
+        2: Transpose.FLIP_LEFT_RIGHT,
+        3: Transpose.ROTATE_180,
+        4: Transpose.FLIP_TOP_BOTTOM,
+        5: Transpose.TRANSPOSE,
+        6: Transpose.ROTATE_270,
+        7: Transpose.TRANSVERSE,
+        8: Transpose.ROTATE_90,
+    }
+    image.load()
+    try:
+        turn = turns.get(image.getexif().get(Base.Orientation, 1))
+    except DECODE_ERRORS:
+        turn = None
+    if image.mode == "I;16":  # `convert` alone would make every value above 255 white
+        image = image.point(lambda value: value / 256).convert("L")
+    return image if turn is None else image.transpose(turn)

@@ -1,0 +1,91 @@
+"""The child process that turns pictures into small JPEGs. The parent's side is `thumbnail_process.py`.
+
+It writes READY, and then answers requests until its input ends. A request is a REQUEST followed by the file. A response
+is a RESPONSE followed by the JPEG, which is empty if the file is damaged, too large or of another format.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import resource
+import struct
+import sys
+from typing import TYPE_CHECKING
+
+from dfs_core.util.pictures import DECODE_ERRORS, open_picture, upright
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
+
+READY = b"ready"
+REQUEST = struct.Struct("!II")  # the longest side of the thumbnail, and the length of the file
+RESPONSE = struct.Struct("!I")  # the length of the JPEG
+MEMORY_MAX = 384 * 2**20
+_FORMATS = ("JPEG", "PNG", "GIF", "WEBP")  # few, because a flaw in any of their decoders is open to every uploader
+_PIXELS_MAX = 26_000_000  # that must be decoded: a large JPEG is decoded at a fraction of its size
+_QUALITY = 78
+
+
+def _thumbnail(content: bytes, side: int) -> bytes:
+    from PIL import Image
+
+    Image.MAX_IMAGE_PIXELS = None  # it would refuse the JPEGs of 200-megapixel cameras
+    image = open_picture(io.BytesIO(content), _FORMATS)
+    scale = side / max(image.size)
+    image.draft("RGB", (max(1, int(image.width * scale)), max(1, int(image.height * scale))))
+    if image.width * image.height > _PIXELS_MAX:
+        return b""
+    profile = image.info.get("icc_profile")
+    image = upright(image)
+    mode = "RGBA" if image.has_transparency_data else "RGB"
+    if image.mode != mode:
+        image = image.convert(mode)
+    image.thumbnail((side, side))
+    sheet = Image.new("RGB", image.size, "white")  # a new image has none of the original's metadata
+    sheet.paste(image, mask=image if mode == "RGBA" else None)
+    if profile:
+        _convert_to_srgb(sheet, profile)
+    output = io.BytesIO()
+    sheet.save(output, "JPEG", quality=_QUALITY, optimize=True)
+    return output.getvalue()
+
+
+def _convert_to_srgb(image: Image, profile: bytes) -> None:
+    """Apply a colour profile, without which the photos of phones look pale. An unusable one is ignored."""
+    from PIL import ImageCms
+
+    with contextlib.suppress(ImageCms.PyCMSError):
+        ImageCms.profileToProfile(image, io.BytesIO(profile), ImageCms.createProfile("sRGB"), inPlace=True)
+
+
+def _limit_resources() -> None:
+    sys.dont_write_bytecode = True
+    resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would hold the picture in plaintext
+    if sys.platform == "linux":  # macOS does not enforce this limit, so the parent also watches the memory
+        with contextlib.suppress(ValueError):  # the limit is lower already
+            resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_MAX, MEMORY_MAX))
+
+
+def _send(data: bytes) -> None:
+    sys.stdout.buffer.write(data)
+    sys.stdout.buffer.flush()
+
+
+def main() -> None:
+    _limit_resources()
+    _send(READY)
+    while header := sys.stdin.buffer.read(REQUEST.size):
+        side, length = REQUEST.unpack(header)
+        content = sys.stdin.buffer.read(length)
+        try:
+            jpeg = _thumbnail(content, side)
+        except DECODE_ERRORS:
+            jpeg = b""
+        del content
+        _send(RESPONSE.pack(len(jpeg)) + jpeg)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,134 @@
+"""`?picture` gives an upright JPEG without metadata, from child processes whose failures harm no other picture."""
+
+import asyncio
+import io
+import struct
+
+import psutil
+import pytest
+from PIL import Image, ImageCms, ImageOps
+from PIL.ExifTags import GPS, IFD, Base
+
+from dfs_core.gateway.drive import thumbnails
+from dfs_core.util import thumbnail_process
+from tests.support.pictures import encoded, photo, unusable_pictures
+from tests.support.waiting import eventually_sync
+
+pytestmark = [pytest.mark.integration, pytest.mark.real_time]
+
+SMALL = "picture=320"
+
+
+def decoders() -> list[psutil.Process]:
+    running = [each for each in psutil.Process().children() if each.status() != psutil.STATUS_ZOMBIE]
+    return [each for each in running if "dfs_core.util.thumbnail_child" in each.cmdline()]
+
+
+def kill_decoders() -> None:
+    for each in decoders():
+        each.kill()
+        eventually_sync(lambda each=each: each.status() == psutil.STATUS_ZOMBIE)
+
+
+async def thumbnail(dav, path: str, content: bytes, query: str = SMALL) -> Image.Image:
+    await dav("PUT", path, content)
+    answer = await dav("GET", path, query=query)
+    assert answer.status == 200, answer
+    return Image.open(io.BytesIO(answer.body), formats=["JPEG"])
+
+
+def colours(image: Image.Image) -> list[int]:
+    return list(image.convert("RGB").resize((12, 12), Image.Resampling.NEAREST).tobytes())
+
+
+@pytest.mark.parametrize("kind", ["jpeg", "png", "webp", "heif"])
+async def test_all_orientations_are_upright_and_no_metadata_remain(dav, box, kind):
+    if kind == "heif":
+        pytest.importorskip("pillow_heif").register_heif_opener()
+    original = Image.open(io.BytesIO(photo()))
+    for orientation in range(1, 9):
+        exif = original.getexif()
+        exif[Base.Orientation] = orientation
+        exif.get_ifd(IFD.GPSInfo)[GPS.GPSAreaInformation] = b"at home"
+        content = encoded(original, kind, exif=exif.tobytes(), comment=b"at home", xmp=b"<at-home/>")
+        shown = await thumbnail(dav, f"{box}/a.{kind}", content)
+        assert shown.size == ((320, 240) if orientation < 5 else (240, 320))
+        assert colours(shown) == pytest.approx(colours(ImageOps.exif_transpose(original)), abs=16)
+        assert [name for name, _ in shown.applist] == ["APP0"]
+
+
+async def test_unusual_pictures_keep_their_colours(dav, box):
+    red = Image.new("RGB", (40, 30), "red")
+    srgb = ImageCms.ImageCmsProfile(ImageCms.createProfile("sRGB")).tobytes()
+    red_is_blue = srgb.replace(b"rXYZ", b"?XYZ").replace(b"bXYZ", b"rXYZ").replace(b"?XYZ", b"bXYZ")
+    for content, colour in (
+        (encoded(Image.new("RGBA", (40, 30)), "PNG"), (255, 255, 255)),
+        (encoded(Image.new("I;16", (40, 30), 0x8000), "PNG"), (128, 128, 128)),
+        (encoded(red.convert("CMYK")), (255, 0, 0)),
+        (encoded(red.resize((4000, 1))), (255, 0, 0)),
+        (encoded(red, "GIF"), (255, 0, 0)),
+        (encoded(red, "PNG", exif=b"Exif\0\0damaged!"), (255, 0, 0)),
+        (encoded(red, icc_profile=b"damaged"), (255, 0, 0)),
+        (encoded(red, icc_profile=red_is_blue), (0, 0, 255)),
+    ):
+        shown = await thumbnail(dav, f"{box}/a.JPG", content)
+        assert shown.getpixel((0, 0)) == pytest.approx(colour, abs=8)
+        assert "icc_profile" not in shown.info
+
+
+async def test_there_are_two_sizes_and_a_browser_can_revalidate_them(dav, box):
+    path = f"{box}/a.jpg"
+    several_chunks = photo(size=(2000, 1000)) + bytes(5 * 2**20)
+    assert (await thumbnail(dav, path, several_chunks, "picture=1600")).size == (1600, 800)
+    assert await dav.status("GET", path, query="picture=321") == 400
+    etag = (await dav("GET", path, query=SMALL)).headers["etag"]
+    assert await dav.status("GET", path, query=SMALL, if_none_match=etag) == 304
+    await dav("PUT", path, photo())
+    assert await dav.status("GET", path, query=SMALL, if_none_match=etag) == 200
+
+
+async def test_two_processes_decode_each_file_once_also_an_unusable_one(dav, box):
+    files = unusable_pictures() | {"empty.jpg": b"", "photo.txt": photo(), "good.jpg": photo(box)}
+    for name, content in files.items():
+        await dav("PUT", f"{box}/{name}", content)
+    for processes in (2, 0):
+        kill_decoders()
+        statuses = await asyncio.gather(*(dav.status("GET", f"{box}/{name}", query=SMALL) for name in files))
+        assert statuses == [415] * (len(files) - 1) + [200]
+        assert [each.num_fds() for each in decoders()] == [3] * processes
+
+
+async def test_a_full_cache_drops_the_thumbnail_that_was_used_longest_ago(dav, box, monkeypatch):
+    await thumbnail(dav, f"{box}/a.jpg", photo() + b"a")
+    monkeypatch.setattr(thumbnails, "CACHE_BYTES", 2.9 * len((await dav("GET", f"{box}/a.jpg", query=SMALL)).body))
+    for name in "bac":
+        await thumbnail(dav, f"{box}/{name}.jpg", photo() + name.encode())
+    kill_decoders()
+    for name, processes in (("a", 0), ("b", 1)):
+        assert await dav.status("GET", f"{box}/{name}.jpg", query=SMALL) == 200
+        assert len(decoders()) == processes
+
+
+@pytest.mark.parametrize(("limit", "reason"), [("TIME_MAX_S", "too long"), ("MEMORY_MAX", "too much memory")])
+async def test_a_decoder_that_exceeds_a_limit_is_replaced(dav, box, monkeypatch, caplog, limit, reason):
+    kill_decoders()
+    await thumbnail(dav, f"{box}/before.jpg", photo((box, 1)))
+    await dav("PUT", f"{box}/a.jpg", photo((box, 2)))
+    (decoder,) = decoders()
+    decoder.suspend()
+    with monkeypatch.context() as patch:
+        patch.setattr(thumbnail_process, limit, 0)
+        assert await dav.status("GET", f"{box}/a.jpg", query=SMALL) == 415
+    assert reason in caplog.text and not decoder.is_running()
+    assert await dav.status("GET", f"{box}/a.jpg", query=SMALL) == 415
+    await thumbnail(dav, f"{box}/after.jpg", photo((box, 3)))
+
+
+@pytest.mark.needs("linux")
+async def test_a_decoder_gets_no_gigabyte_and_can_write_no_file(dav, box):
+    progressive = encoded(Image.new("RGB", (401, 301)), progressive=True)  # decoded at full size, whatever is needed
+    await dav("PUT", f"{box}/a.jpg", progressive.replace(struct.pack("!HH", 301, 401), struct.pack("!H", 20000) * 2))
+    kill_decoders()
+    assert await dav.status("GET", f"{box}/a.jpg", query=SMALL) == 415
+    (decoder,) = decoders()
+    assert decoder.rlimit(psutil.RLIMIT_FSIZE) == decoder.rlimit(psutil.RLIMIT_CORE) == (0, 0)
