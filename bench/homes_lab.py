@@ -13,38 +13,33 @@ from __future__ import annotations
 
 import os
 import shutil
-import signal
-import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from statistics import median
 from xml.etree import ElementTree
 
+from bench.namespaces import Namespaces, run, until
+
 BYTES_S, ONE_WAY_MS = 2_500_000, 10  # a packet passes two uplinks
 WORKLOADS = {"500 files of 10 KB": (500, 10_000), "5,000 files of 1 KB": (5000, 1000), "20 MB": (1, 20_000_000)}
 HOMES = (1, 2, 3)
-DONE_WITHIN_S = 300.0
 
 
-class Lab:
+class Lab(Namespaces):
     """Three sites (1 to 3) and a router (0), each a network namespace. All of them share the directory `folder`."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self._name, self._running = folder, f"dfslab{os.getpid()}", list[subprocess.Popen[bytes]]()
-        _run("ip", "netns", "add", self._name)
+        super().__init__(folder, HOMES)
         self.on(0, "sysctl", "-qw", "net.ipv4.ip_forward=1")
         for home in HOMES:
             self._add_site(home)
 
     def _add_site(self, home: int) -> None:
-        """Create a site's namespace and its shaped uplink: a veth pair, a bridge, a tap, wirefilter and another tap."""
+        """Create a site's shaped uplink: a bridge, a tap, wirefilter and another tap."""
         space, socket = f"{self._name}-{home}", str(self.folder / f"wire{home}")
-        _run("ip", "netns", "add", space)
-        _run("ip", "link", "add", f"h{home}", "netns", self._name, "type", "veth", "peer", "eth0", "netns", space)
         for command in (
             f"tuntap add a{home} mode tap",
             f"tuntap add b{home} mode tap",
@@ -55,68 +50,20 @@ class Lab:
             f"link set b{home} up",
             f"addr add 10.77.{home}.1/24 dev b{home}",
         ):
-            _run("ip", "-n", self._name, *command.split())
+            run("ip", "-n", self._name, *command.split())
         self.start(0, "vde_switch", "--hub", "--tap", f"a{home}", "--sock", socket)
-        _until(lambda: Path(socket, "ctl").exists())
+        until(lambda: Path(socket, "ctl").exists())
         limits = ("-d", str(ONE_WAY_MS), "-b", str(BYTES_S))
         self.start(0, "wirefilter", "-v", f"{socket}:tap://b{home}", *limits)
         for command in ("link set lo up", f"addr add 10.77.{home}.2/24 dev eth0", "link set eth0 up"):
-            _run("ip", "-n", space, *command.split())
-        _run("ip", "-n", space, "route", "add", "default", "via", f"10.77.{home}.1")
-
-    def _command(self, home: int, command: tuple[str | Path, ...]) -> list[str]:
-        space = f"{self._name}-{home}" if home else self._name
-        own = [f"HOME={self.folder}/{home}", f"DFS_HOME={self.folder}/{home}/dfs", "DFS_MDNS=off"]
-        return ["ip", "netns", "exec", space, "env", *own, *map(str, command)]
-
-    def on(self, home: int, *command: str | Path) -> str:
-        """Run a command at a site and return its output. Exits the benchmark if the command fails."""
-        return _run(*self._command(home, command))
-
-    def works(self, home: int, *command: str | Path) -> bool:
-        """Run a command at a site and return whether it succeeded."""
-        return subprocess.run(self._command(home, command), capture_output=True, check=False).returncode == 0
-
-    def start(self, home: int, *command: str | Path) -> None:
-        """Start a program at a site in the background. It runs until `close`."""
-        with (self.folder / "programs.log").open("ab") as log:
-            process = subprocess.Popen(
-                self._command(home, command), stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True
-            )
-        self._running.append(process)
-
-    def close(self) -> None:
-        """Kill all processes in the namespaces, and delete the namespaces."""
-        spaces = [f"{self._name}-{home}" if home else self._name for home in (*HOMES, 0)]
-        for space in spaces:  # some programs leave their process group
-            for number in _run("ip", "netns", "pids", space).split():
-                with suppress(ProcessLookupError):
-                    os.kill(int(number), signal.SIGKILL)
-        for process in self._running:
-            process.wait()
-        for space in spaces:
-            _run("ip", "netns", "del", space)
+            run("ip", "-n", space, *command.split())
+        run("ip", "-n", space, "route", "add", "default", "via", f"10.77.{home}.1")
 
 
 def require_programs(*others: str) -> None:
     """Exit unless the programs that a `Lab` needs, and `others`, are installed."""
     if missing := [name for name in ("ip", "vde_switch", "wirefilter", *others) if not shutil.which(name)]:
         sys.exit(f"this benchmark needs {', '.join(missing)}")
-
-
-def _run(*command: str) -> str:
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode:
-        sys.exit(f"{' '.join(command)}: {done.stderr.strip()}")
-    return done.stdout
-
-
-def _until(holds: Callable[[], bool]) -> None:
-    end = time.monotonic() + DONE_WITHIN_S
-    while not holds():
-        if time.monotonic() > end:
-            sys.exit(f"timed out after {DONE_WITHIN_S:.0f} s")
-        time.sleep(0.02)
 
 
 def rsync(lab: Lab) -> Callable[[Path], None]:
@@ -167,14 +114,14 @@ def syncthing(lab: Lab) -> Callable[[Path], None]:
         lab.start(home, "syncthing", "serve", f"--home={place}", "--no-browser", "--no-restart", "--no-upgrade")
         while not lab.on(home, *rest, "GET", "system/ping").strip():  # peers stop dialling after three failures
             time.sleep(0.1)
-    _until(lambda: lab.on(1, *rest, "GET", "system/connections").count('"connected": true') == 2)
+    until(lambda: lab.on(1, *rest, "GET", "system/connections").count('"connected": true') == 2)
 
     def send(source: Path) -> None:
         shutil.copytree(source, homes[1] / "shared" / source.name)
         lab.on(1, *rest, "POST", "db/scan?folder=shared")
         there = [homes[home] / "shared" / source.name for home in (2, 3)]
         count = len(list(source.iterdir()))
-        _until(lambda: any(len(list(place.glob("f*"))) == count for place in there))
+        until(lambda: any(len(list(place.glob("f*"))) == count for place in there))
 
     return send
 

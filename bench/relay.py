@@ -11,12 +11,13 @@ _PIECES_IN_FLIGHT = 64  # at 20 ms each way, this allows several hundred MiB/s
 
 
 class Relay:
-    """Forwards connections to the loopback port `target`. `round_trip_s` may be changed at any time."""
+    """Forwards connections to the port `target` of `host`. `round_trip_s` may be changed at any time."""
 
-    def __init__(self, target: int) -> None:
+    def __init__(self, target: int, host: str = "127.0.0.1") -> None:
         self.round_trip_s = 0.0
         self.http_requests = self.received_bytes = self.port = 0
         self._target = target
+        self._host = host
 
     async def start(self) -> asyncio.Server:
         """Listen on a free port, which is then in `port`."""
@@ -25,7 +26,7 @@ class Relay:
         return server
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        replies, requests = await asyncio.open_connection("127.0.0.1", self._target, limit=_PIECE_BYTES)
+        replies, requests = await asyncio.open_connection(self._host, self._target, limit=_PIECE_BYTES)
         await asyncio.gather(self._carry(reader, requests, True), self._carry(replies, writer, False))
 
     async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, to_target: bool) -> None:

@@ -23,7 +23,7 @@ from tests.released.program import RELEASES, program
 from tests.support import other_stores
 from tests.support.cli import draw_base_port
 from tests.support.other_stores import Store
-from tests.support.seaweed import KEY, SECRET, Seaweed
+from tests.support.seaweed import KEY, SECRET, Machine, Seaweed
 
 COPIES, TRANSFERS = 3, "16"
 MINIO_HOST = "10.99.0.1"  # exists only in the benchmark's network namespace
@@ -84,9 +84,13 @@ def dfs_nodes(folder: Path, environment: Mapping[str, str] | None = None) -> Ite
         asyncio.run(cluster.down())
 
 
+def pids_of(nodes: Sequence[LocalNode]) -> list[int]:
+    return [node.pid for node in nodes if node.pid]
+
+
 def with_dfs_core(
     name: str,
-    nodes: Sequence[LocalNode],
+    servers: Sequence[int],
     ways: Sequence[Sequence[str | Path]],
     environment: Mapping[str, str] | None = None,
 ) -> System:
@@ -94,7 +98,7 @@ def with_dfs_core(
     dfs_core = partial(run, *PROGRAM, environment={**os.environ, **(environment or {})})
     return System(
         name,
-        [node.pid for node in nodes if node.pid],
+        servers,
         lambda source: dfs_core("store", "-r", source, *ways[0]),
         lambda source, target: dfs_core("retrieve", "-r", source.name, "-o", target, *ways[1]),
     )
@@ -103,17 +107,24 @@ def with_dfs_core(
 @contextmanager
 def dfs_local(folder: Path) -> Iterator[System]:
     with dfs_nodes(folder) as nodes:
-        yield with_dfs_core("dfs, local client", nodes, [("--control", node.control) for node in nodes])
+        yield with_dfs_core("dfs, local client", pids_of(nodes), [("--control", node.control) for node in nodes])
+
+
+def environment_of(release: str) -> dict[str, str]:
+    """Return the variables with which PROGRAM is an earlier release from the git history."""
+    source = program(RELEASES[release])
+    run(sys.executable, "-m", "compileall", "-q", source / "dfs_core")
+    return {"PYTHONPATH": str(source), "PYTHONSAFEPATH": "1"}  # `python -m` would import this checkout
 
 
 @contextmanager
 def dfs_release(release: str, folder: Path) -> Iterator[System]:
-    """Run an earlier release from the git history, with a local client."""
-    source = program(RELEASES[release])
-    run(sys.executable, "-m", "compileall", "-q", source / "dfs_core")
-    environment = {"PYTHONPATH": str(source), "PYTHONSAFEPATH": "1"}  # `python -m` would import this checkout
+    """Run an earlier release with a local client."""
+    environment = environment_of(release)
     with dfs_nodes(folder, environment) as nodes:
-        yield with_dfs_core(f"dfs {release}", nodes, [("--control", node.control) for node in nodes], environment)
+        yield with_dfs_core(
+            f"dfs {release}", pids_of(nodes), [("--control", node.control) for node in nodes], environment
+        )
 
 
 @contextmanager
@@ -122,12 +133,12 @@ def dfs_remote(folder: Path) -> Iterator[System]:
         invitation = json.loads(run(*PROGRAM, "invite", "--role", "operator", "--json", "--control", nodes[0].control))
         run(*PROGRAM, "join", invitation["line"], "--data-dir", folder / "operator")
         ways = [("--connect", node.listen, "--operator-dir", folder / "operator") for node in nodes]
-        yield with_dfs_core("dfs, client over TLS", nodes, ways)
+        yield with_dfs_core("dfs, client over TLS", pids_of(nodes), ways)
 
 
 @contextmanager
-def seaweed_servers(folder: Path) -> Iterator[tuple[str, Seaweed]]:
-    server = Seaweed(path_of("weed"), folder, copies=COPIES, volume_mib=1024)
+def seaweed_servers(folder: Path, machines: Sequence[Machine] = ()) -> Iterator[tuple[str, Seaweed]]:
+    server = Seaweed(path_of("weed"), folder, copies=COPIES, volume_mib=1024, machines=machines)
     try:
         server.start()
         yield f"SeaweedFS {version('weed', 'version')}", server
@@ -135,29 +146,37 @@ def seaweed_servers(folder: Path) -> Iterator[tuple[str, Seaweed]]:
         server.stop()
 
 
+def with_weed(name: str, server: Seaweed, prefix: Sequence[str] = ()) -> System:
+    """SeaweedFS has no command that downloads a directory, so curl is given the names and need not list them."""
+
+    def upload(source: Path) -> None:
+        filer = f"{server.filer_url}.{server.filer_grpc_port}"
+        run(*prefix, "weed", "filer.copy", "-c", TRANSFERS, source, f"{filer}/bench/")
+
+    def download(source: Path, target: Path) -> None:
+        url = f"{server.filer_url}/bench/{source.name}"
+        wanted = "".join(f'url = "{url}/{file}"\noutput = "{target}/{file}"\n' for file in files_below(source))
+        options = ("-sSf", "--create-dirs", "--parallel", "--parallel-max", TRANSFERS)
+        run(*prefix, "curl", *options, "-K", "-", given=wanted)
+
+    return System(name, server.pids, upload, download)
+
+
 @contextmanager
 def seaweed(folder: Path) -> Iterator[System]:
-    """SeaweedFS has no command that downloads a directory, so curl is given the names and need not list them."""
     with seaweed_servers(folder) as (name, server):
-
-        def upload(source: Path) -> None:
-            run("weed", "filer.copy", "-c", TRANSFERS, source, f"{server.filer_url}.{server.filer_grpc_port}/bench/")
-
-        def download(source: Path, target: Path) -> None:
-            url = f"{server.filer_url}/bench/{source.name}"
-            wanted = "".join(f'url = "{url}/{file}"\noutput = "{target}/{file}"\n' for file in files_below(source))
-            run("curl", "-sSf", "--create-dirs", "--parallel", "--parallel-max", TRANSFERS, "-K", "-", given=wanted)
-
-        yield System(name, server.pids, upload, download)
+        yield with_weed(name, server)
 
 
-def with_rclone(name: str, servers: Sequence[int], store: Store, provider: str = "Other") -> System:
+def with_rclone(
+    name: str, servers: Sequence[int], store: Store, provider: str = "Other", prefix: Sequence[str] = ()
+) -> System:
     environment = rclone_environment(store.url, {"access_key_id": store.key, "secret_access_key": store.secret})
     environment |= {"RCLONE_CONFIG_S3_PROVIDER": provider, "RCLONE_CONFIG_S3_REGION": store.region}
 
     def rclone(*words: str | Path) -> str:
         options = ("--transfers", TRANSFERS, "--checkers", TRANSFERS, "--fast-list", "--s3-no-check-bucket")
-        return run("rclone", *options, *words, environment=environment)
+        return run(*prefix, "rclone", *options, *words, environment=environment)
 
     run("rclone", "mkdir", "--retries", "10", "s3:bench", environment=environment)
     return System(
@@ -173,12 +192,12 @@ def with_rclone(name: str, servers: Sequence[int], store: Store, provider: str =
 def dfs_s3(folder: Path) -> Iterator[System]:
     with dfs_nodes(folder) as nodes, gateway_of(nodes) as (gateway, url, key):
         store = Store(url, key["access_key_id"], key["secret_access_key"])
-        yield with_rclone("dfs", [gateway, *(node.pid for node in nodes if node.pid)], store)
+        yield with_rclone("dfs", [gateway, *pids_of(nodes)], store)
 
 
 @contextmanager
 def minio(folder: Path) -> Iterator[System]:
-    with other_stores.minio_cluster(path_of("minio"), folder, MINIO_HOST) as store:
+    with other_stores.minio_cluster(path_of("minio"), folder, [Machine(MINIO_HOST)] * 4) as store:
         yield with_rclone(f"MinIO {version('minio', '--version')}", servers_in(folder), store, "Minio")
 
 

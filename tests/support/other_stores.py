@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.support.seaweed import HOST, START_S, answers, free_port
+from tests.support.seaweed import HOST, START_S, Machine, answers, free_port
 
 GARAGE_KEY, GARAGE_SECRET = "GK" + "ab" * 12, "cd" * 32
 MINIO_KEY = "minioadmin"
@@ -59,12 +59,15 @@ def minio(program: str, folder: Path, **environment: str) -> Iterator[Store]:
 
 
 @contextmanager
-def minio_cluster(program: str, folder: Path, host: str) -> Iterator[Store]:
-    """Run four MinIO nodes with one drive each. They refuse 127.0.0.1, so `host` needs a private network namespace."""
+def minio_cluster(program: str, folder: Path, machines: Sequence[Machine]) -> Iterator[Store]:
+    """Run a MinIO node with one drive on each machine. They refuse 127.0.0.1, so they need a private network."""
     folder.mkdir()
-    addresses = [f"{host}:{port}" for port in range(9000, 9004)]
+    addresses = [f"{machine.host}:{port}" for port, machine in enumerate(machines, 9000)]
     drives = [f"http://{address}{folder}/drive{number}" for number, address in enumerate(addresses)]
-    commands = [[program, "server", "--quiet", "--address", address, *drives] for address in addresses]
+    commands = [
+        [*machine.prefix, program, "server", "--quiet", "--address", address, *drives]
+        for machine, address in zip(machines, addresses, strict=True)
+    ]
     urls = [f"http://{address}/minio/health/cluster" for address in addresses]
     with _running(commands, folder, urls, MINIO_BROWSER="off", **MINIO_SETTINGS):
         yield Store(f"http://{addresses[0]}", MINIO_KEY, MINIO_KEY)

@@ -7,8 +7,10 @@ import subprocess
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from dfs_core.local.state import is_free
 from tests.support.cli import BLOCK, draw_base_port
@@ -20,6 +22,13 @@ SERVICES = ("master", "volume", "filer", "s3")
 _PORTS = (port for base in iter(draw_base_port, None) for port in range(base, base + BLOCK))
 
 
+class Machine(NamedTuple):
+    """Where a server runs: its address, and the words that start a command there."""
+
+    host: str = HOST
+    prefix: Sequence[str] = ()
+
+
 def find_weed() -> str | None:
     return os.environ.get("DFS_TEST_WEED") or shutil.which("weed")
 
@@ -27,17 +36,21 @@ def find_weed() -> str | None:
 class Seaweed:
     """A SeaweedFS server with its S3 API. Its data stays in `folder` while it is stopped."""
 
-    def __init__(self, program: str, folder: Path, *, copies: int = 1, volume_mib: int = 64) -> None:
+    def __init__(
+        self, program: str, folder: Path, *, copies: int = 1, volume_mib: int = 64, machines: Sequence[Machine] = ()
+    ) -> None:
         """Keep `copies` copies of each object, on separate volume servers. The first runs in the main process."""
         self._program, self._folder, self._copies, self._volume_mib = program, folder, copies, volume_mib
+        self._machines = machines or [Machine()] * copies
+        self._host = self._machines[0].host
         folder.mkdir()
         ports = [free_port() for _ in range(2 * (len(SERVICES) + copies - 1))]
         pairs = list(zip(ports[::2], ports[1::2], strict=True))
         self._ports = {name: port for name, (port, _) in zip(SERVICES, pairs, strict=False)}
         self._grpc_ports = {name: port for name, (_, port) in zip(SERVICES, pairs, strict=False)}
         self._further_ports = pairs[len(SERVICES) :]
-        self.url = f"http://{HOST}:{self._ports['s3']}"
-        self.filer_url = f"http://{HOST}:{self._ports['filer']}"
+        self.url = f"http://{self._host}:{self._ports['s3']}"
+        self.filer_url = f"http://{self._host}:{self._ports['filer']}"
         self.filer_grpc_port = self._grpc_ports["filer"]
         self._access = folder / "s3.json"
         permissions = ["Admin", "Read", "Write", "List", "Tagging"]
@@ -56,24 +69,26 @@ class Seaweed:
         options += [f"-master.defaultReplication=00{self._copies - 1}"]
         options += ["-master.telemetry=false"]  # how 'weed server' spells -telemetry=false
         options += ["-volume.max=40", "-volume.preStopSeconds=0", "-filer", "-s3", f"-s3.config={self._access}"]
-        self._run("server", "data", *self._without_other_ports(), *options)
-        master = f"-master={HOST}:{self._ports['master']}.{self._grpc_ports['master']}"
+        self._run(self._machines[0], "server", "data", *self._without_other_ports(), *options)
+        master = f"-master={self._host}:{self._ports['master']}.{self._grpc_ports['master']}"
         for number, (port, grpc_port) in enumerate(self._further_ports, 2):
             ports = (f"-port={port}", f"-port.grpc={grpc_port}")
-            self._run("volume", f"data{number}", master, *ports, "-max=40", "-preStopSeconds=0")
+            self._run(
+                self._machines[number - 1], "volume", f"data{number}", master, *ports, "-max=40", "-preStopSeconds=0"
+            )
         deadline = time.monotonic() + START_S
         while not self._is_ready():
             if any(process.poll() is not None for process in self._processes) or time.monotonic() > deadline:
                 raise AssertionError((self._folder / "log.txt").read_text()[-3000:])
             time.sleep(0.1)
 
-    def _run(self, command: str, data: str, *options: str) -> None:
+    def _run(self, machine: Machine, command: str, data: str, *options: str) -> None:
         (self._folder / data).mkdir(exist_ok=True)
-        places = (f"-ip={HOST}", f"-ip.bind={HOST}", f"-dir={self._folder / data}")
+        places = (f"-ip={machine.host}", f"-ip.bind={machine.host}", f"-dir={self._folder / data}")
         with (self._folder / "log.txt").open("ab") as log:
             self._processes.append(
                 subprocess.Popen(
-                    [self._program, command, *places, *options],
+                    [*machine.prefix, self._program, command, *places, *options],
                     stdout=log,
                     stderr=log,
                     cwd=self._folder,
@@ -100,7 +115,7 @@ class Seaweed:
 
     def _is_ready(self) -> bool:
         """Return whether the server accepts writes. The volume server is the last part to start."""
-        assign = f"http://{HOST}:{self._ports['master']}/dir/assign"
+        assign = f"http://{self._host}:{self._ports['master']}/dir/assign"
         with suppress(OSError, ValueError), urllib.request.urlopen(assign, timeout=2) as answer:
             return "fid" in json.load(answer) and answers(f"{self.url}/status")
         return False

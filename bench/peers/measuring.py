@@ -1,0 +1,65 @@
+"""The steps that all comparisons share: timing a transfer, checking it, and controlling the page cache."""
+
+from __future__ import annotations
+
+import filecmp
+import os
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TypeVar
+
+from bench.peers.systems import System, files_below
+from bench.transfers import Workload, used_s
+from dfs_core.limits import MIB
+
+Item = TypeVar("Item")
+QUIET_S, QUIET_SHARE, QUIET_TRIES = 0.2, 0.15, 25  # servers are idle if they use under 15 % of a core for 0.2 s
+WARM_UP = Workload("", [10_000] * 16)  # the first upload is slow where it creates volumes or connections
+
+
+def timed(system: System, step: Callable[[], object]) -> float:
+    """Return the seconds that `step` takes. Then let the servers finish, so that they do not slow the next step."""
+    os.sync()
+    started = time.perf_counter()
+    step()
+    took_s = time.perf_counter() - started
+    for _ in range(QUIET_TRIES):
+        before_s = used_s(system.servers)
+        time.sleep(QUIET_S)
+        if used_s(system.servers) - before_s < QUIET_SHARE * QUIET_S:
+            break
+    return took_s
+
+
+def check(system: System, source: Path, names: Sequence[str], target: Path | None = None) -> None:
+    """End the benchmark unless `names` are the files of `source`, and have the same content in `target`."""
+    if sorted(names) != files_below(source):
+        raise SystemExit(f"{system.name} has returned other files than were uploaded")
+    if target and not all(filecmp.cmp(source / name, target / name, shallow=False) for name in names):
+        raise SystemExit(f"{system.name} has returned other content than was uploaded")
+
+
+def read_into_cache(source: Path) -> None:
+    """Read all files of `source`. A system that found them evicted would share the disk with their reads."""
+    for name in files_below(source):
+        with (source / name).open("rb") as file:
+            while file.read(MIB):
+                pass
+
+
+def evict(folder: Path) -> None:
+    """Remove the files below `folder` from the page cache. What a server keeps in its own memory stays."""
+    os.sync()
+    for name in files_below(folder):
+        with suppress(OSError), (folder / name).open("rb") as file:  # a socket, or a file that is gone
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def turns(own: Sequence[Item], peers: Sequence[Item], rounds: int, peer_rounds: int) -> Iterator[tuple[int, Item]]:
+    """Yield the round and the system of each turn. The order alternates, so that a drift of the machine cancels out."""
+    for number in range(1, rounds + 1):
+        systems = [*own, *peers] if number <= peer_rounds else own
+        for system in systems if number % 2 else reversed(systems):
+            yield number, system
