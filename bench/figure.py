@@ -33,7 +33,7 @@ class Figure:
 def table(columns: Sequence[str], rows: Mapping[str, Sequence[str]]) -> str:
     """Format a Markdown table. `rows` maps the title of each row to its cells."""
     lines = [("", *columns), ["---"] * (len(columns) + 1), *((name, *cells) for name, cells in rows.items())]
-    return "\n".join(f"| {' | '.join(line)} |" for line in lines).replace("|  |", "| |")
+    return "\n".join(f"| {' | '.join(line)} |" for line in lines).replace("|  ", "| ")
 
 
 def resident_mib(process: int | str = "self") -> float:

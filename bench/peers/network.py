@@ -7,8 +7,10 @@ import shutil
 import sys
 import tempfile
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -19,7 +21,7 @@ from bench.peers import clusters
 from bench.peers.clusters import Cluster, StartCluster
 from bench.peers.measuring import WARM_UP, check, read_into_cache, timed, turns
 from bench.peers.switch import Switch
-from bench.peers.systems import files_below
+from bench.peers.systems import System, files_below
 from bench.transfers import Workload, fill, used_s
 
 MB = 1_000_000
@@ -31,32 +33,55 @@ PEERS: dict[str, StartCluster] = {"weed": clusters.seaweed, "minio": clusters.mi
 
 
 class Case(NamedTuple):
-    """An upload. The download that checks it is also measured if the client is distant."""
+    """An upload, and the download that checks it. With `is_crowd`, each folder has its own client process."""
 
     link: str
     mbit: int
     client: str
     workload: Workload
+    measures_download: bool = False
+    is_crowd: bool = False
 
 
+CROWD = Workload("mixed files", [10 * MB, *[MB] * 20] * 50, per_folder=21)
 CASES = {
     "local": Case("1 Gbit/s, from a node", 1000, "local", Workload("a large file", [1000 * MB])),
     "large": Case("500 Mbit/s", 500, "remote", Workload("a large file", [500 * MB])),
     "5MB": Case("500 Mbit/s", 500, "remote", Workload("files of 5 MB", [5 * MB] * 100)),
     "1MB": Case("500 Mbit/s", 500, "remote", Workload("files of 1 MB", [MB] * 500)),
-    "distant": Case("500 Mbit/s and 40 ms", 500, "distant", Workload("a large file", [500 * MB])),
+    "distant": Case(
+        "500 Mbit/s and 40 ms", 500, "distant", Workload("a large file", [500 * MB]), measures_download=True
+    ),
     "slow": Case("60 Mbit/s, from a node", 60, "local", Workload("a large file", [128 * MB])),
+    "crowd": Case("300 Mbit/s, shared by 50 clients", 300, "remote", CROWD, measures_download=True, is_crowd=True),
 }
-DEFAULT = [name for name in CASES if name != "slow"]
+DEFAULT = [name for name in CASES if name not in ("slow", "crowd")]
 Figures = Mapping[str, Mapping[str, Sequence[float]]]  # by row and by column
+
+
+def crowd_of(system: System) -> System:
+    """Return `system` with one client for each folder of a transfer. They all run at once."""
+
+    def for_each_folder(source: Path, step: Callable[[Path], object]) -> None:
+        folders = list(source.iterdir())
+        with ThreadPoolExecutor(len(folders)) as pool:
+            list(pool.map(step, folders))
+
+    def download(source: Path, target: Path) -> None:
+        target.mkdir()
+        for_each_folder(source, lambda folder: system.download(folder, target / folder.name))
+
+    return replace(system, upload=partial(for_each_folder, step=system.upload), download=download)
 
 
 def rates(switch: Switch, cluster: Cluster, case: Case, source: Path) -> Iterator[tuple[str, str, float]]:
     """Run one case, and yield the row, the column and the figure for the system and for a plain TCP stream."""
     system = cluster.clients[case.client]
+    if case.is_crowd:
+        system = crowd_of(system)
     target = source.with_name("downloaded")
     steps = {"upload": partial(system.upload, source)}
-    if case.client == "distant":
+    if case.measures_download:
         steps["download"] = partial(system.download, source, target)
     switch.shape(case.mbit)
     tcp = switch.tcp_bytes_per_s(is_distant=case.client == "distant")
@@ -70,7 +95,7 @@ def rates(switch: Switch, cluster: Cluster, case: Case, source: Path) -> Iterato
         )
         yield row, system.name, sum(case.workload.sizes) / MB / took_s
         yield row, TCP, tcp / MB
-    if "download" not in steps:
+    if not case.measures_download:
         switch.shape(UNLIMITED_MBIT)
         cluster.clients["local"].download(source, target)
     check(system, source, files_below(target), target)
