@@ -11,7 +11,11 @@ from tools.manual import cli, json_page, permissions, settings
 
 from .source_tree import ROOT, sources_with, tracked_files
 
-DOCUMENTS = ["DEVELOPERS.md", *sorted(path.relative_to(ROOT).as_posix() for path in (ROOT / "docs").rglob("*.md"))]
+DOCUMENTS = [
+    "DEVELOPERS.md",
+    "bench/README.md",
+    *sorted(path.relative_to(ROOT).as_posix() for path in (ROOT / "docs").rglob("*.md")),
+]
 
 
 def text_of(name: str) -> str:
