@@ -54,6 +54,7 @@ from dfs_core.client.job_reporter import JobReporter
 from dfs_core.client.read_confirmation import Dials, OtherNodes, is_confirmed, unconfirmed_error
 from dfs_core.client.read_scope import Demand, confirmed_if, current_demand, is_tracked, record_stale_read
 from dfs_core.client.units.sqlite.sources import open_whole
+from dfs_core.client.upload_scope import record_uploads
 from dfs_core.client.version_history import HistoryCalls, wall_ms
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding.admin_messages import SEARCHING, LockKeyVersion
@@ -647,6 +648,7 @@ class Client(HistoryCalls, AdministrationCalls):
                 plain = msgspec.structs.asdict(request)
                 request = StoreFileWith(**plain, expects=expects, attributes=dict(attributes or {}), lock=lock)
             link = await self._open_link()
+            record_uploads([request])
             if uses_deltas(link) and not 0 <= source.size < DELTA_BYTES_MIN:
                 from dfs_core.client import delta_upload  # imported late: local clients do not need zstd
 
@@ -706,7 +708,9 @@ class Client(HistoryCalls, AdministrationCalls):
         NotEnoughCopies if too few nodes are available; no file is stored then. Raises OutcomeUnknown if the connection
         to the node was lost; it is safe to store the files again.
         """
-        return await batch.store_batch(as_list(files, SmallFile), self._open_link, self)
+        files = as_list(files, SmallFile)
+        record_uploads(files)
+        return await batch.store_batch(files, self._open_link, self)
 
     async def settle(self, store_id: bytes) -> StoreSettled:
         """Return whether the upload with the id `store_id` was committed. If it was not, prevent a later commit."""

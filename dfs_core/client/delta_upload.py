@@ -26,6 +26,7 @@ from dfs_core.client.batch_stream import send_batch
 from dfs_core.client.connection import is_own_link_error
 from dfs_core.client.upload import FileSource, OutcomeQueries, Progress, Source
 from dfs_core.client.upload_journal import UploadJournal
+from dfs_core.client.upload_scope import record_uploads
 from dfs_core.encoding.control_messages import FileMoved, FilesStored, FileStored, FileVersion, SmallFile, StoreFile
 from dfs_core.encoding.delta_messages import (
     BASE_UNUSABLE,
@@ -149,6 +150,7 @@ async def store(
         if journal is not None:
             await asyncio.to_thread(journal.delete)
         request = msgspec.structs.replace(request, id=upload.new_upload_id())  # the node may have barred the old one
+        record_uploads([request])
     if journal is not None or await asyncio.to_thread(_seems_compressible, source):
         return await send(None, _Content(source, journal=journal))
     return await upload.store(link, request, source, client, progress, attributes)

@@ -116,8 +116,15 @@ class RunningJob:
         self.error = self.error or why
 
     def file_skipped(self, name: str, why: str) -> None:
+        self._uncarry(name)
         self.files_skipped += 1
         self.problems.append(JobProblem(name, why, skipped=True))
+
+    def clear_problems(self) -> None:
+        """Forget what has failed or was skipped, because the job tries it again."""
+        self.files_failed = self.files_skipped = self.folders_failed = 0
+        self.problems = []
+        self.error = ""
 
     def _finish(self, key: str) -> None:
         self.stopped(key)
@@ -140,6 +147,11 @@ class RunningJob:
             self.state, self.error = "failed", str(error)
         else:
             self.state = "cancelled"
+        self.on_end()
+
+    def stop(self) -> None:
+        """End a job that nobody has cancelled, because its program ends."""
+        self.state = "stopped"
         self.on_end()
 
     def refuse(self) -> None:

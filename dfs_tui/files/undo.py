@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from functools import partial
-from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from dfs_core.client import DfsError, KeyEntry, KeyNotFound, NotFound, Refused, VersionChanged
@@ -300,7 +299,10 @@ async def _revert_key(client: Client, key: str, before: KeyEntry | None, now: in
 
 
 def upload_step(names: str, made: Mapping[str, int], over: Mapping[str, int]) -> Step:
-    """Return the step for an upload. The arguments are those of `UndoStack.record_upload`."""
+    """Return the step for an upload, whose files `names` describes in messages.
+
+    `made` maps the keys to their new versions, and `over` to the versions that they replaced.
+    """
     return Step(f"upload of {names}", [{key: Change(now, now, over.get(key, 0))} for key, now in made.items()])
 
 
@@ -395,15 +397,9 @@ class UndoStack:
         """Return the step that `redo` would repeat, or None if there is nothing to redo."""
         return self._undone[-1] if self._undone else None
 
-    def record_upload(
-        self, names: str, made: Mapping[str, int], over: Mapping[str, int] = MappingProxyType({})
-    ) -> None:
-        """Record a finished upload as an undoable step, and tell the user.
-
-        `names` describes the files in messages. `made` maps the keys to their new versions, and `over` to the versions
-        that they replaced.
-        """
-        self.push(upload_step(names, made, over))
+    def record_upload(self, names: str, made: Mapping[str, int]) -> None:
+        """Record the upload of new files as an undoable step, and tell the user. See `upload_step`."""
+        self.push(upload_step(names, made, {}))
         self.bridge.note(Level.INFO, f"{names} {'is' if len(made) == 1 else 'are'} stored; z undoes it")
 
     async def undo(self) -> None:
@@ -461,6 +457,7 @@ class UndoStack:
                     steps.append(step.rest(left))
             if reversal.skipped and not done and not reversal.copied:
                 raise SourceError(_skipped_message(reversal.skipped))
+            self.bridge.own_transfers.forget_undone(step)
             action.outcome = message.format(step.description)
             if reversal.skipped:
                 action.level = Level.WARNING

@@ -92,7 +92,7 @@ class PaneCopy(Controller):
             if choice == "both":
                 chosen = plan(found, folder, there, conflict=Conflict.RENAME)
             elif choice == "keep":
-                chosen = made.only([file for file in made.files if file.key not in there])
+                chosen = made.without_existing(there)
             if chosen.files:
                 origin = paths[0] if len(paths) == 1 else ""
                 self.run(self._store(bridge, UploadRequest(chosen, origin, folder)), "copy")
@@ -102,14 +102,7 @@ class PaneCopy(Controller):
         self._confirm_overwrite(taken, about, store, is_local=False)
 
     async def _store(self, bridge: Bridge, request: UploadRequest) -> None:
-        there, keys = bridge.keys.entries, [file.key for file in request.plan.files]
-        over = {key: there[key].version for key in keys if key in there}
-        made: dict[str, int] = {}
-        try:
-            await bridge.own_transfers.store(request, made)
-        finally:
-            if made:
-                bridge.steps.record_upload(fmt.names_or_count(list(made)), made, over)
+        await bridge.own_transfers.store(request)
         self.app.local_pane.compare_again()
 
     def _copy_to_local(self) -> None:

@@ -117,8 +117,8 @@ class TransferActions(Controller):
         name = own.new_id()
         request = await own.wait_for_scan(confirmed, name) if isinstance(confirmed, PendingUpload) else confirmed
         if request is not None:
-            slowly = self._private_dir is not None and Path(request.origin).parent == self._temp_dir()
-            await self._store_all(replace(request, slowly=slowly), own, name)
+            is_temporary = self._private_dir is not None and Path(request.origin).parent == self._temp_dir()
+            await self._store_all(replace(request, is_temporary=is_temporary), own, name)
 
     async def _store_all(self, request: UploadRequest, own: OwnTransfers, name: str = "") -> None:
         """Upload the requested files.

@@ -42,6 +42,7 @@ class DropHandler(Controller):
         self._guard: BurstGuard[events.Key] = BurstGuard(instant=INSTANT)
         self._pasted: list[str] = []
         self._instant_upload: Worker[None] | None = None  # the most recent instant upload, which may have finished
+        self._instant_row = ""
         self._instant_keys: frozenset[str] = frozenset()
         self._pending_undo: set[str] = set()  # keys to remove as soon as their upload completes
         self._just_stored: set[str] = set()  # keys that are stored but not yet on the undo stack
@@ -161,7 +162,8 @@ class DropHandler(Controller):
             self.app.transfers.open_store(paths)
             return
         self._instant_keys = frozenset(file.key for file in request.plan.files)
-        self._instant_upload = self.run(self._store(request), "store", "transfers")
+        self._instant_row = self.bridge.own_transfers.new_id()
+        self._instant_upload = self.run(self._store(request, self._instant_row), "store", "transfers")
         key = fmt.clip_middle(fmt.printable(request.plan.name), 40, self.glyphs.ellipsis)
         self.show_message(f"Storing {key} now; z undoes it (':drop ask' asks first)")
 
@@ -183,16 +185,18 @@ class DropHandler(Controller):
         made = instant_plan(scan, folder, self.bridge.keys.entries, *self.app.transfers.free_space(folder))
         return UploadRequest(made, paths[0], folder) if made is not None else None
 
-    async def _store(self, request: UploadRequest) -> None:
+    async def _store(self, request: UploadRequest, row: str) -> None:
         key, bridge = request.plan.name, self.bridge  # the user may switch clusters during the upload
         try:
             made: dict[str, int] = {}
-            # The key is missing from `made` if another client has stored the same content in the meantime.
-            if not await bridge.own_transfers.store(request, made) or key not in made:
-                return
-            self._just_stored.add(key)
-            bridge.steps.record_upload(key, made)
-            if key in self._pending_undo and bridge.steps.next_undo() == (key,):
+            try:
+                await bridge.own_transfers.store(request, made, row)
+            finally:
+                # Even a cancelled upload may have stored the file. A finished one may have found it stored already.
+                if key in made:
+                    self._just_stored.add(key)
+                    bridge.steps.record_upload(key, made)
+            if made and key in self._pending_undo and bridge.steps.next_undo() == (key,):
                 await bridge.steps.undo()
         finally:
             self._just_stored.discard(key)
@@ -207,7 +211,8 @@ class DropHandler(Controller):
             self._pending_undo |= self._instant_keys
             self.show_message("Too late to cancel: the file will be removed as soon as it is stored.")
         else:
-            self._instant_upload.cancel()
+            if not self.bridge.own_transfers.cancel(self._instant_row):  # it has no row yet
+                self._instant_upload.cancel()
             self.show_message("The upload was cancelled before the file was stored.")
         return True
 

@@ -1,8 +1,9 @@
 """Keep the dashboard's unfinished jobs on disk, so that the next start can offer to continue them.
 
 A record is written when its job begins, because the dashboard may be killed, and is deleted when the job is done. It
-has one JSON object per line, and later lines override earlier ones. A dashboard locks the records that it shows, so
-that no other one offers them. Methods do blocking I/O and ignore its errors: a full disk must not prevent an upload.
+has one JSON object per line, and later lines override earlier ones, except that the `versions` of an upload add up. A
+dashboard locks the records that it shows, so that no other one offers them. Methods do blocking I/O and ignore its
+errors: a full disk must not prevent an upload.
 """
 
 from __future__ import annotations
@@ -15,9 +16,12 @@ from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from dfs_core.client.job_progress import Job
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
+from dfs_tui.transfers.upload_history import NOT_OWN, UploadHistory
+from dfs_tui.transfers.upload_plan import Conflict, Plan
 
 Work = UploadRequest | list[DownloadRequest] | None  # None if the user must start the job again
 
@@ -29,6 +33,7 @@ class RecordedJob(NamedTuple):
     work: Work
     advice: str
     done: dict[str, int]
+    history: UploadHistory
 
 
 class JobRecord:
@@ -44,7 +49,10 @@ class JobRecord:
             raise
 
     def write(self, **fields: object) -> None:
-        """Add `job`, `done`, `advice`, `upload`, `downloads`, or `download` with its `index`."""
+        """Add `job`, `done`, `advice`, `request`, `downloads`, or `download` with its `index`.
+
+        An upload also adds its `history`, and then the changes to it: `versions`, `sent` and `settled`.
+        """
         # The standard encoder keeps file names that are not UTF-8. The line before may be incomplete.
         line = f"\n{json.dumps(msgspec.to_builtins(fields))}".encode()
         with suppress(OSError, ValueError):  # ValueError: the record was closed meanwhile
@@ -53,16 +61,25 @@ class JobRecord:
     def read(self) -> RecordedJob:
         """Raises ValueError if the record is damaged."""
         fields: dict[str, Any] = {}
+        history = UploadHistory()
         for line in self._file.read().splitlines():
             with suppress(ValueError, TypeError, LookupError):
-                fields |= json.loads(line)
+                added = dict(json.loads(line))
+                fields |= added
                 if "download" in fields:
                     fields["downloads"][fields["index"]] = fields.pop("download")
-        work: Work = msgspec.convert(fields.get("upload"), UploadRequest | None) or msgspec.convert(
-            fields.get("downloads"), list[DownloadRequest] | None
-        )
+                history = _updated(history, added)
+        job = msgspec.convert(fields.get("job"), Job)
         done = msgspec.convert(fields.get("done") or {}, dict[str, int])
-        return RecordedJob(msgspec.convert(fields.get("job"), Job), work, str(fields.get("advice", "")), done)
+        work: Work = msgspec.convert(fields.get("downloads"), list[DownloadRequest] | None)
+        if "request" in fields:
+            work = msgspec.convert(fields["request"], UploadRequest)
+        elif fields.get("upload"):  # of release 0.11.0
+            request = msgspec.convert(fields["upload"], UploadRequest)
+            work = replace(request, plan=_with_choices(request.plan))
+            begun_ms = int(job.serial / 1000 - job.elapsed_s * 1000)
+            history = UploadHistory(begun_ms, versions=dict.fromkeys(done, NOT_OWN))
+        return RecordedJob(job, work, str(fields.get("advice", "")), done, history)
 
     def close(self) -> None:
         self._file.close()
@@ -71,6 +88,40 @@ class JobRecord:
         with suppress(OSError):
             self._path.unlink()
         self.close()
+
+
+def _updated(history: UploadHistory, line: dict[str, Any]) -> UploadHistory:
+    """Return `history` after the changes in one line of a record."""
+    if "history" in line:
+        return msgspec.convert(line["history"], UploadHistory)
+    history.versions |= msgspec.convert(line.get("versions", {}), dict[str, int])
+    for key in line.get("settled", ()):
+        history.in_flight.pop(key, None)
+    history.in_flight |= msgspec.convert(line.get("sent", {}), dict[str, bytes])
+    return history
+
+
+def _with_choices(plan: Plan) -> Plan:
+    """Return a plan of release 0.11.0, which lists its files but not all the user's choices, with those choices."""
+    paths = [file.path for file in plan.files] + [one.path for one in plan.skipped if one.unread]
+    return replace(
+        plan,
+        roots=tuple(_absolute(root, paths) for root in plan.roots),
+        typed=f"{plan.typed.strip()}/",
+        renamed=plan.files,  # they keep their keys
+        keeps_existing=plan.conflict is Conflict.RENAME,
+        limited_to=frozenset(paths),
+    )
+
+
+def _absolute(root: str, paths: list[str]) -> str:
+    """Return `root`, which may be relative to an earlier working directory, as it occurs in the absolute `paths`."""
+    part = f"/{Path(root)}/"
+    inside = [path for path in paths if part in f"{path}/"]
+    if Path(root).is_absolute() or not inside:
+        return str(Path(root).absolute())
+    working_directory = f"{os.path.commonpath(inside)}/".rpartition(part)[0]
+    return f"{working_directory}/{Path(root)}"
 
 
 class JobRecords:

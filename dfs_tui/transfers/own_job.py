@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import ExitStack
 from dataclasses import dataclass, field
+
+from msgspec.structs import replace
 
 from dfs_core.client.job_progress import Job
 from dfs_core.client.jobs import RunningJob
 from dfs_tui.files.undo import Step
 from dfs_tui.transfers.job_records import JobRecord, Work
 from dfs_tui.transfers.pause_and_priority import PauseGate
+from dfs_tui.transfers.state import UploadRequest
+from dfs_tui.transfers.upload_history import UploadHistory
 
 
 @dataclass
@@ -27,6 +32,9 @@ class OwnJob:
     task: asyncio.Task[object] | None = None
     gate: PauseGate = field(default_factory=PauseGate)
     is_continued: bool = False  # it has taken the place of an unfinished attempt
+    is_cancelled: bool = False  # by the user, and not by the end of the dashboard
+    until_end: ExitStack = field(default_factory=ExitStack)  # closed when the job has ended
+    history: UploadHistory = field(default_factory=UploadHistory)
     undo: Step | None = None  # for the files that its attempts in this dashboard have stored
     priority: int = 0
     text: str = ""  # the outcome as its row shows it
@@ -40,6 +48,14 @@ class OwnJob:
     def save(self, **fields: object) -> None:
         if self.record is not None:
             self.record.write(**fields)
+
+    def save_work(self) -> None:
+        """Record what another dashboard needs to continue the job."""
+        if isinstance(self.work, UploadRequest):
+            request = replace(self.work, plan=self.work.plan.without_files())
+            self.save(request=request, history=self.history, done=self.job.done)
+        else:
+            self.save(downloads=self.work, done=self.job.done)
 
     def take_over(self, before: OwnJob) -> None:
         """Take the place of the unfinished attempt `before`, with its totals and what it has done."""
@@ -56,4 +72,8 @@ class OwnJob:
         """Return whether `other` does all of this job's work, because the user has started the same again."""
         mine, new = self.state, other.state
         is_same = (mine.direction, mine.name, mine.place) == (new.direction, new.name, new.place)
-        return is_same and (mine.direction == "retrieve" or mine.syncs or self.keys <= other.keys)
+        if isinstance(self.work, UploadRequest) and isinstance(other.work, UploadRequest):
+            old_plan = self.work.plan
+            new_plan = other.work.plan
+            return is_same and {*old_plan.roots} <= {*new_plan.roots} and new_plan.left_out <= old_plan.left_out
+        return is_same and mine.syncs == new.syncs

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
@@ -38,9 +38,12 @@ class PauseGate:
         """Let the tasks that `pause` cancelled start again."""
         self._open.set()
 
-    async def run_unpaused(self, operation: Callable[[], Coroutine[Any, Any, R]]) -> R:
+    async def run_unpaused(
+        self, operation: Callable[[], Coroutine[Any, Any, R]], on_pause: Callable[[], Awaitable[None]] | None = None
+    ) -> R:
         """Run `operation` and return its result. If a pause interrupts it, run it again after the resume.
 
+        `on_pause` is awaited after each interruption.
         Exceptions from `operation` propagate, and so does cancellation of the calling task.
         """
         own = asyncio.current_task()
@@ -57,6 +60,8 @@ class PauseGate:
             finally:
                 self._tasks.discard(task)
                 self._interrupted.discard(task)
+            if on_pause is not None:
+                await on_pause()
 
 
 Rank = Callable[[], int]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
@@ -23,22 +23,29 @@ from dfs_core.client import (
     OutcomeUnknown,
     PeerError,
     StoreFull,
+    VersionChanged,
     VersionNotFound,
 )
-from dfs_core.client.confined_disk import is_absent
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.client.upload_scope import track_uploads
 from dfs_tui.cluster.source import with_names
+from dfs_tui.transfers.upload_history import NOT_OWN
+from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, FileStored, Found, KeyEntry, Problem, Retrieved
-    from dfs_core.client.excludes import Excluded
     from dfs_core.client.folders.store import Turn
     from dfs_core.client.jobs import RunningJob
-    from dfs_tui.transfers.state import DownloadRequest
-    from dfs_tui.transfers.upload_plan import PlannedFile
+    from dfs_tui.transfers.own_job import OwnJob
+    from dfs_tui.transfers.state import DownloadRequest, UploadRequest
+    from dfs_tui.transfers.upload_plan import Plan, PlannedFile
 
 SOURCE = "dashboard"  # as other dashboards name this one
 Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]
 ELECTIONS_MAX = 3  # how often an upload continues after an election has interrupted it
+SETTLED_AT_ONCE = 256  # the log commits this many queries in one batch
+CHANGED_BY_OTHERS = "changed in the cluster since the upload began"
 _RETRY_HINT = "R retries and sends only what is missing"
 UPLOAD_ADVICE: Advice = (
     (FileUnusable, "The file was not stored; fix the cause, then press R to retry"),
@@ -71,39 +78,49 @@ def with_hint(text: str, hint: str) -> str:
 class UploadTracker:
     """Runs one upload of a set of files and tracks its progress across pauses and reconnects.
 
-    `folders` are the entries for empty directories and directory permissions. They are uploaded too, but not counted.
+    Every attempt after the first leaves alone the keys that others have changed since the job began. The entries for
+    empty directories and directory permissions are uploaded too, but not counted.
     """
 
-    def __init__(
-        self,
-        files: Sequence[PlannedFile],
-        folders: Sequence[PlannedFile],
-        job: RunningJob,
-        turn: Turn,
-        names: Mapping[str, str],
-        *,
-        compare: bool = True,
-        roots: Sequence[str] = (),
-        excluded: Excluded | None = None,
-    ) -> None:
-        """Prepare the upload of `files`.
-
-        `names` maps node ids to names, for error messages. If `compare` is set, a file is skipped if its key already
-        has the same content. `roots` are the paths that the user chose, and `excluded` the options of their scan.
-        """
-        self._roots = roots
-        self.turn, self.compare, self._names = turn, compare, names
-        self.files = {file.key: file for file in files}
+    def __init__(self, request: UploadRequest, own: OwnJob, turn: Turn, names: Mapping[str, str]) -> None:
+        """`names` maps node ids to names, for error messages."""
+        self.turn = turn
+        self.plan_again: Callable[[], Awaitable[None]] | None = None  # if set, the next attempt begins with it
+        self.files: dict[str, PlannedFile] = {}  # by key
         self.notes: list[str] = []  # for the log
         self.failures: dict[str, str] = {}  # error messages by key
         self.hint = ""  # what the user can do about the first of them
         self.same: set[str] = set()  # keys that were skipped because they already had the same content
+        self.left_alone: set[str] = set()  # keys that were skipped because others have changed them
         self.made: dict[str, int] = {}  # the versions that this upload has created, by key
-        self._folders, self._excluded = folders, excluded
-        self._job = job
+        self.over: dict[str, int] = {}  # the versions that they replace
+        self._names = names
+        self._excluded = request.excluded
+        self._own = own
+        self._job = own.job
+        self._history = own.history
+        self._unsaved: set[str] = set()  # keys whose outcome is not in the job's record yet
         self._stored: set[str] = set()
+        self._is_repeated = False
         self._outcome_unknown = False  # of a file in the current attempt
         self._moved = 0  # bytes of the current attempt that belong to no finished file
+        self.follow(request.plan)
+
+    def follow(self, plan: Plan) -> None:
+        """Make `plan` the work of the next attempt. The files that are done stay in the totals."""
+        self.plan = plan
+        self.files = {file.key: file for file in plan.files} | {key: self.files[key] for key in self._stored}
+        job = self._job
+        job.set_total(sum(file.size_bytes for file in self.files.values()), len(self.files))
+        job.clear_problems()
+        for skipped in plan.skipped:
+            path = fmt.tilde(skipped.path)
+            if skipped.is_folder:
+                job.folder_failed(path, f"{path}: {skipped.why}")
+            elif skipped.unread:
+                job.file_failed(path, skipped.why)
+            else:
+                job.file_skipped(path, skipped.why)
 
     def remaining(self) -> list[PlannedFile]:
         """Return the files that have not been stored yet."""
@@ -112,57 +129,103 @@ class UploadTracker:
     def begin(self) -> list[tuple[str, str]]:
         """Reset the counters for a new attempt, and return the (path, key) pairs that remain to be uploaded."""
         self.failures.clear()
+        self.left_alone.clear()
         self.moved(-self._moved)
-        return [(file.path, file.key) for file in (*self.remaining(), *self._folders)]
+        return [(file.path, file.key) for file in (*self.remaining(), *self.plan.folders)]
 
     async def run(self, client: Client) -> None:
         """Upload the remaining files.
 
-        A file counts as stored once it is durable on enough nodes. If the task is cancelled, the other keys are left
-        unchanged. An error that affects one file is recorded in `failures`; one that affects all remaining files is
-        raised. On a slow machine an election can outlast a commit's timeout, so the upload then continues under the new
-        leader.
+        A file counts as stored once it is durable on enough nodes. If the task is cancelled, call `settle` for the
+        files in flight. An error that affects one file is recorded in `failures`; one that affects all remaining files
+        is raised. On a slow machine an election can outlast a commit's timeout, so the upload then continues under the
+        new leader.
         """
-        from dfs_core.client.folders.file_list_upload import store_named  # imported here for a faster start
-
         client.jobs.add(self._job, SOURCE)
-        compare = self.compare
         for retries_left in reversed(range(ELECTIONS_MAX + 1)):
             self._outcome_unknown = False
             try:
-                await store_named(
-                    client,
-                    self.begin(),
-                    self,
-                    compare=compare,
-                    turn=self.turn,
-                    roots=self._roots,
-                    excluded=self._excluded,
-                )
+                await self._attempt(client)
             except (NoMajority, OutcomeUnknown):
                 if not retries_left or not (await client.status()).leader:
                     raise
             else:
                 if not self._outcome_unknown:
                     break
-            compare = True  # a file whose outcome was unknown may have been stored
-        await self._count_vanished(client)
 
-    async def _count_vanished(self, client: Client) -> None:
-        """Count the files as done that an earlier attempt has stored, and that are now only in the cluster."""
-        earlier = [file for file in self.remaining() if file.key in self._job.carried]
-        if not earlier:
-            return
-        gone = await asyncio.to_thread(lambda: {file.key: file for file in earlier if is_absent(file.path)})
-        prefix, after = os.path.commonprefix([*gone]), ""  # noqa: RUF071 - keys below a prefix are listed
-        while gone:
-            page = await client.page_keys(prefix, after)
-            for file in filter(None, (gone.pop(entry.key, None) for entry in page.entries)):
-                self.failures.pop(file.key, None)
-                self.moved(file.size_bytes)
-                self._count(file.key)
-            if not (after := page.after):
-                break
+    async def _attempt(self, client: Client) -> None:
+        from dfs_core.client.folders.file_list_upload import store_named  # imported here for a faster start
+
+        await self.settle(client)
+        if self.plan_again is not None:
+            await self.plan_again()
+            self.plan_again = None
+            self._is_repeated = True
+        files = self.begin()
+        is_repeated = self._is_repeated
+        if not is_repeated:
+            await self._history.begin(client)
+            self._own.save(history=self._history)
+            self._is_repeated = True
+        elif files:
+            prefix = os.path.commonprefix([key for _, key in files])  # noqa: RUF071 - keys below a prefix are listed
+            with confirmed_reads():
+                await self._history.note_removals(client, prefix)
+        with track_uploads(self._save):
+            await store_named(
+                client,
+                files,
+                self,
+                compare=self.plan.compare or is_repeated,
+                turn=self.turn,
+                roots=self.plan.roots,
+                excluded=self._excluded,
+                may_write=self._may_write if is_repeated else None,
+            )
+
+    def _may_write(self, key: str, current: KeyEntry | None) -> bool:
+        if self._history.is_changed_by_others(key, current):
+            return False
+        if current is None:
+            return True
+        if key not in self.made:
+            self.over[key] = current.version
+        return self._history.is_own(current) or not self.plan.keeps_existing
+
+    async def settle(self, client: Client) -> None:
+        """Count the files in flight that the cluster has stored. It will not store the others any more."""
+        from dfs_core.client.concurrent_work import as_async, run_concurrently  # imported here for a faster start
+
+        async def settle_one(key: str) -> None:
+            outcome = await client.settle(self._history.in_flight[key])
+            self._note_outcome(key)
+            if not outcome.stored:
+                return
+            self._note_version(key, outcome.version)
+            if key in self.files and self._is_repeated:  # a file of an earlier run is compared first
+                self.failures.pop(key, None)
+                self.moved(self.files[key].size_bytes)
+                self._count(key)
+
+        self.moved(-self._moved)
+        await run_concurrently(as_async([*self._history.in_flight]), settle_one, SETTLED_AT_ONCE)
+        self._save({})
+
+    def _note_outcome(self, key: str) -> None:
+        self._history.in_flight.pop(key, None)
+        self._unsaved.add(key)
+
+    def _note_version(self, key: str, version: int) -> None:
+        self.made[key] = self._history.versions[key] = version
+        self._note_outcome(key)
+
+    def _save(self, sent: dict[str, bytes]) -> None:
+        """Add the outcomes so far to the job's record, and the ids of the uploads that are `sent` next."""
+        known = self._history.versions
+        versions = {key: known[key] for key in self._unsaved if key in known}
+        self._own.save(versions=versions, settled=self._unsaved, sent=sent)
+        self._unsaved.clear()
+        self._history.in_flight |= sent
 
     def noted(self, _path: str, text: str) -> None:
         self.notes.append(text)
@@ -177,8 +240,11 @@ class UploadTracker:
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         """Record that a file was stored as a new version of its key."""
-        self.made[found.key] = outcome.version
+        self._note_version(found.key, outcome.version)
         self._count(found.key)
+
+    def stored_folder(self, found: Found, outcome: FileStored) -> None:
+        self._note_version(found.key, outcome.version)
 
     def _count(self, key: str) -> None:
         self._stored.add(key)
@@ -189,19 +255,32 @@ class UploadTracker:
     def unchanged(self, found: Found, _: KeyEntry) -> None:
         """Count a file as done because its key already had the same content."""
         self.same.add(found.key)
+        self._history.versions.setdefault(found.key, NOT_OWN)
+        self._note_outcome(found.key)
         self._count(found.key)
 
     def failed(self, problem: Problem) -> None:
         """Record the error of a file that could not be stored. The upload of the other files continues."""
         self._job.stopped(problem.key)
-        self._outcome_unknown |= isinstance(problem.error, OutcomeUnknown)
+        if isinstance(problem.error, OutcomeUnknown):
+            self._outcome_unknown = True
+        else:
+            self._note_outcome(problem.key)
+        if isinstance(problem.error, VersionChanged):
+            if not is_folder_key(problem.key):
+                self.left_alone.add(problem.key)
+            return
         self.hint = self.hint if self.failures else hint_for(problem.error, UPLOAD_ADVICE)
         self.failures[problem.key or problem.name] = with_names(str(problem.error), self._names)
 
     def end(self, *, is_complete: bool) -> None:
         """Count the failures of the last attempt. If it `is_complete`, a file that was not reported has vanished."""
+        self._save({})
+        for key in sorted(self.left_alone):
+            self._job.file_skipped(key, CHANGED_BY_OTHERS)
+        reported = {*self.failures, *self.left_alone}
         for file in self.remaining() if is_complete else ():
-            if file.key not in self.failures and file.path not in self.failures:
+            if reported.isdisjoint((file.key, file.path)):
                 self.failures[file.key] = f"{file.path} no longer exists"
         for key, why in self.failures.items():
             self._job.file_failed(key, why)

@@ -92,7 +92,8 @@ def _scan(paths: Sequence[str], excluded: Excluded, progress: ScanProgress) -> S
                 raise SourceError("the scan was cancelled")
             if isinstance(found, Problem):
                 why, is_folder = _reason(found.name, str(found.error)), isinstance(found, UnreadFolder)
-                skipped.append(SkippedPath(found.name, why, is_folder or _is_denied(found.name), is_folder))
+                is_unread = is_folder or _is_denied(found.name) or not os.path.lexists(root)
+                skipped.append(SkippedPath(found.name, why, is_unread, is_folder))
                 continue
             if is_folder_key(found.key):
                 if needs_entry(found):

@@ -491,14 +491,14 @@ class UploadRequest(msgspec.Struct, frozen=True):
     """An upload that the user has requested.
 
     `origin` is the local path that was chosen, or "" if there were several. `folder` is the destination as typed. If
-    `slowly` is set, the upload pauses before each file.
+    `is_temporary` is set, its files are deleted when the dashboard exits.
     """
 
     plan: Plan
     origin: str
     folder: str = ""
     excluded: Excluded = NO_EXCLUDES
-    slowly: bool = False
+    is_temporary: bool = False
 
 
 class PendingUpload(msgspec.Struct, frozen=True):

@@ -2,7 +2,7 @@
 
 The number of files in flight is limited across all jobs, and their priorities decide which file starts next. A failed
 file does not stop the others, but an error that affects all of them (no majority, no free space) does. A job that
-continues compares all its files again, and transfers what is missing.
+continues repeats its request: it looks for its files again, and transfers what is missing.
 """
 
 from __future__ import annotations
@@ -11,14 +11,16 @@ import asyncio
 import posixpath
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from dfs_core.client import IfExists, Place
+from dfs_core.client import IfExists, NoMajority, OutcomeUnknown, Place
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.job_progress import RUNNING, job_name
 from dfs_core.client.jobs import RunningJob
 from dfs_core.util.format import shell_line, shell_word
@@ -27,12 +29,13 @@ from dfs_tui.cluster import events, local_fs
 from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
-from dfs_tui.files.undo import upload_step
+from dfs_tui.files.undo import Step, upload_step
 from dfs_tui.transfers import open_with, scan
 from dfs_tui.transfers.job_records import JobRecord, JobRecords, RecordedJob
 from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.pause_and_priority import PrioritySlots
 from dfs_tui.transfers.progress import (
+    CHANGED_BY_OTHERS,
     DOWNLOAD_ADVICE,
     SOURCE,
     UPLOAD_ADVICE,
@@ -42,6 +45,8 @@ from dfs_tui.transfers.progress import (
     with_hint,
 )
 from dfs_tui.transfers.state import PRIORITY_MAX, DownloadRequest, PendingUpload, UploadRequest, failure_text
+from dfs_tui.transfers.upload_history import NOT_OWN, UploadHistory
+from dfs_tui.transfers.upload_plan import Conflict
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import operands
 
@@ -50,11 +55,11 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 R = TypeVar("R")
-SAMPLE_DELAY_S = 0.6  # delay before each sample image, so that the user has time to kill a node during the upload
 LARGE_CONCURRENCY = 4  # concurrent large files across all transfers; more would only slow each one down
 SMALL_CONCURRENCY = 32  # small files are limited by disk and consensus latency, not bandwidth, and overlap well
 SMALL_BYTES = 1 << 20
 FAILURES_LOGGED_MAX = 20  # the most failed files to log per transfer
+SETTLE_S = 60.0  # for the outcome of the files that are in flight when an upload is interrupted
 STOP_S = 2.0  # for cancelled jobs to record their outcome
 
 
@@ -95,10 +100,11 @@ class OwnTransfers:
         return not any(own.job.state == TransferState.FAILED for own in awaited.values())
 
     async def close(self) -> None:
-        """Cancel the running jobs, and leave all records to the next dashboard."""
+        """Stop the running jobs, and leave all records to the next dashboard."""
         tasks = [own.task for own in self.running if own.task is not None]
         for task in tasks:
-            task.cancel()
+            if not task.cancelling():  # a second cancellation would interrupt `_settle`
+                task.cancel()
         if tasks:
             await asyncio.wait(tasks, timeout=STOP_S)
         for own in self.jobs.values():
@@ -136,7 +142,15 @@ class OwnTransfers:
     def cancel(self, name: str) -> bool:
         """Cancel the transfer `name`. Returns False if it has ended or was not started by this dashboard."""
         own = self.jobs.get(name)
-        return own is not None and own.task is not None and own.task.cancel()
+        if own is None or own.task is None:
+            return False
+        if not own.is_cancelled:
+            own.is_cancelled = True
+            # Until the job has pushed its step, z would undo the one before.
+            busy = self.bridge.steps.running(f"{own.job.name} is still being cancelled; press z when that is done.")
+            own.until_end.enter_context(busy)
+            own.task.cancel()
+        return True
 
     def toggle_pause(self, name: str) -> bool | None:
         """Pause the transfer `name`, or resume it if it is paused. Return whether it is now paused.
@@ -150,9 +164,13 @@ class OwnTransfers:
             gate.resume()
         else:
             gate.pause()
-        own.job.state = TransferState.PAUSED if gate.paused else TransferState.ACTIVE
-        self.bridge.receive(events.TransferHeld(name, gate.paused))
+        if not (gate.paused and own.history.in_flight):  # such an upload shows the pause when its count is final
+            self._show_pause(own)
         return gate.paused
+
+    def _show_pause(self, own: OwnJob) -> None:
+        own.job.state = TransferState.PAUSED if own.gate.paused else TransferState.ACTIVE
+        self.bridge.receive(events.TransferHeld(own.row, own.gate.paused))
 
     def prioritise(self, name: str, step: int) -> int | None:
         """Change the priority of the transfer `name` by `step`, and return the new priority.
@@ -193,9 +211,14 @@ class OwnTransfers:
             if self.records is not None and not own.is_temporary:
                 own.record = self.records.create(job.id)
                 own.save(job=own.state, advice=own.advice)
-                work = {"downloads" if isinstance(own.work, list) else "upload": own.work}
-                await asyncio.to_thread(own.save, done=job.done, **work)
+                await asyncio.to_thread(own.save_work)
             yield
+        except asyncio.CancelledError as error:
+            if own.is_cancelled:
+                job.end(error)
+            else:
+                job.stop()
+            raise
         except BaseException as error:
             job.end(error)
             raise
@@ -215,10 +238,13 @@ class OwnTransfers:
     def _end(self, own: OwnJob) -> None:
         own.task, job = None, own.earlier or own.job.snapshot(None)
         self._ended.set()
+        own.until_end.close()
         state = TransferState.STOPPED if job.state in RUNNING else TransferState(job.state)
         if state is TransferState.DONE:
             self._drop(own)
             if job.files == job.files_unchanged == 1 and job.direction == Direction.RETRIEVE and job.name in own.keys:
+                state = TransferState.SKIPPED
+            if job.files_skipped and not job.files:
                 state = TransferState.SKIPPED
         else:
             own.save(job=own.state, **({} if own.earlier else {"done": own.job.done}))
@@ -233,9 +259,10 @@ class OwnTransfers:
     def adopt(self, found: Iterable[tuple[JobRecord, RecordedJob]]) -> list[OwnJob]:
         """List the unfinished jobs of earlier dashboards, and return them."""
         adopted = []
-        for record, (job, work, advice, done) in found:
+        for record, (job, work, advice, done, history) in found:
             own = OwnJob(self.new_id(), RunningJob(), work=work, advice=advice, earlier=job, record=record)
             own.job.done = done
+            own.history = history
             self.jobs[own.row] = own
             self._show(own)
             self._end(own)
@@ -249,6 +276,10 @@ class OwnTransfers:
             self._drop(own)
         if ended:
             self.bridge.receive(events.FinishedCleared(tuple(own.row for own in ended)))
+
+    def forget_undone(self, step: Step) -> None:
+        """Give up the unfinished upload whose files the user has removed by undoing `step`."""
+        self.forget([own.row for own in self.jobs.values() if own.undo and own.undo.changes is step.changes])
 
     def new_id(self) -> str:
         self._serial += 1
@@ -287,82 +318,136 @@ class OwnTransfers:
         """Upload all files of the request's plan, and return whether all of them were stored.
 
         If `made` is given, it is filled with the new version number of each key, and the caller makes them undoable.
-        `name` is the row of the job, if it already has one.
+        `name` is the row of the job, if it already has one. If that job is unfinished, it continues.
         """
-        if name in self.jobs and request.plan.unread:
-            with suppress(SourceError):  # they stay unread
-                found = await scan.scan(request.plan.roots, request.excluded)
-                request = replace(request, plan=request.plan.with_unread(found, self.bridge.keys.entries))
-        plan, alone, many = request.plan, asyncio.Lock(), len(request.plan.files)
+        plan = request.plan
         job = RunningJob("store", plan.name, fmt.tilde(request.origin))
-        job.set_total(plan.size_bytes, many)
-        for skipped in plan.skipped:
-            path = fmt.tilde(skipped.path)
-            if skipped.is_folder:
-                job.folder_failed(path, f"{path}: {skipped.why}")
-            else:
-                (job.file_failed if skipped.unread else job.file_skipped)(path, skipped.why)
-        keys, again = frozenset(file.key for file in plan.files), replace(request, plan=replace(plan, compare=True))
-        own = OwnJob(name, job, keys, again, is_temporary=request.slowly)
+        own = OwnJob(name, job, frozenset(file.key for file in plan.files), request, is_temporary=request.is_temporary)
+        tracker = self._upload_tracker(own, request)
+        if made is not None:
+            tracker.made = made
+        # Without the complete list, an undo could remove a file instead of bringing back its earlier version.
+        undoes = made is None and (name in self.jobs or not self.bridge.keys.loading)
+        with self.bridge.track_action(store_line(request), plan.name, store_again(request)) as action:
+            async with self.track(own):
+                try:
+                    fatal_error = await self._upload(own, tracker)
+                finally:
+                    undo_hint = self._push_undo(own, tracker) if undoes and tracker.made else ""
+                own.hint = own.hint or tracker.hint
+                job.end(fatal_error)
+            self._report_upload(own, tracker, action, undo_hint)
+        return job.state == TransferState.DONE and not tracker.left_alone
+
+    def _upload_tracker(self, own: OwnJob, request: UploadRequest) -> UploadTracker:
+        """Return the tracker for a new upload, or for the continuation of the one in the row of `own`."""
 
         @asynccontextmanager
         async def turn(size_bytes: int) -> AsyncIterator[None]:
             async with self._slot(own, size_bytes):
                 tracker.moved(0)  # marks the transfer as active instead of queued
-                if request.slowly:
-                    async with alone:
-                        await self.bridge.clock.sleep(SAMPLE_DELAY_S)
                 yield
 
-        names, listed = node_names(self.bridge.view), self.bridge.keys
-        tracker = UploadTracker(
-            plan.files,
-            plan.folders,
-            job,
-            turn,
-            names,
-            compare=plan.compare,
-            roots=plan.roots,
-            excluded=request.excluded,
-        )
-        if made is not None:
-            tracker.made = made
-        # Without the complete list, an undo could remove a file instead of bringing back its earlier version.
-        undoes = made is None and not listed.loading
-        over = {key: listed.entries[key].version for key in keys if key in listed.entries}
-        with self.bridge.track_action(store_line(request), plan.name, store_again(request)) as action:
-            async with self.track(own):
-                is_complete, fatal_error, undone = False, None, "it"
-                try:
-                    await own.gate.run_unpaused(lambda: self.bridge.source.call(tracker.run, wait_s=None))
-                    is_complete = True
-                except SourceError as error:
-                    fatal_error, own.hint = str(error), hint_for(error.__cause__, UPLOAD_ADVICE)
-                finally:
-                    tracker.end(is_complete=is_complete)
-                    if undoes and tracker.made:
-                        step = self.bridge.steps.joined(own.undo, upload_step(plan.name, tracker.made, over))
-                        if own.is_continued and len(step.changes) < job.files_done:
-                            what = f"upload of {fmt.plural(len(step.changes), 'file')} of {plan.name}"
-                            step, undone = step._replace(description=what), f"the {what}"
-                        own.undo = step
-                        self.bridge.steps.push(step)
-                own.hint = own.hint or tracker.hint
-                job.end(fatal_error)
-            for text in tracker.notes:
-                self.bridge.note(Level.INFO, text)
-            for key, why in islice(tracker.failures.items(), FAILURES_LOGGED_MAX):
-                self.bridge.note(Level.ERROR, f"{key} was not stored: {with_hint(why, tracker.hint)}")
-            if job.state == TransferState.FAILED:
-                action.outcome, action.failed = with_hint(failure_text(job.snapshot(None)), own.hint), True
-                if fatal_error or job.files_failed > 1 or plan.unread:
-                    self.bridge.note(Level.ERROR, f"{plan.name}: {action.outcome}")
-            else:
-                files = f" ({fmt.plural(many, 'file')})" if many > 1 else ""
-                same = f"; {fmt.count(len(tracker.same))} already had the same content" if tracker.same else ""
-                undo = f"; z undoes {undone}" if undoes and tracker.made else ""
-                action.message, action.outcome = f"Stored {plan.name}{files}{same}{undo}", fmt.plural(many, "file")
-        return job.state == TransferState.DONE
+        before = self.jobs.get(own.row)
+        own.history = before.history if before else UploadHistory(time.time_ns() // 1_000_000)
+        tracker = UploadTracker(request, own, turn, node_names(self.bridge.view))
+        if before is None:
+            listed = self.bridge.keys.entries
+            tracker.over = {key: listed[key].version for key in own.keys if key in listed}
+            own.history.versions = dict.fromkeys(tracker.over, NOT_OWN)
+        else:
+            own.job.set_total(before.state.size, before.state.files)
+            tracker.plan_again = partial(self._plan_again, own, tracker)
+        return tracker
+
+    async def _upload(self, own: OwnJob, tracker: UploadTracker) -> str | None:
+        """Run the attempts of an upload, and return the error that has ended it early, if any."""
+
+        async def on_pause() -> None:
+            await self._settle(own, tracker)
+            tracker.plan_again = partial(self._plan_again, own, tracker)
+            self._show_pause(own)
+
+        is_complete = False
+        try:
+            await own.gate.run_unpaused(lambda: self.bridge.source.call(tracker.run, wait_s=None), on_pause)
+            is_complete = True
+            await self._settle(own, tracker)
+        except asyncio.CancelledError:
+            await self._settle(own, tracker)
+            raise
+        except SourceError as error:
+            own.hint = hint_for(error.__cause__, UPLOAD_ADVICE)
+            if not isinstance(error.__cause__, NoMajority | OutcomeUnknown):  # no node could answer now
+                await self._settle(own, tracker)
+            return str(error)
+        finally:
+            tracker.end(is_complete=is_complete)
+        return None
+
+    async def _settle(self, own: OwnJob, tracker: UploadTracker) -> None:
+        """Wait for the outcome of the files in flight, so that the job's count and its undo include them."""
+        if not own.history.in_flight:
+            return
+        try:
+            await self.bridge.source.call(tracker.settle, wait_s=SETTLE_S)
+        except SourceError as error:
+            files = fmt.plural(len(own.history.in_flight), "more file")
+            self.bridge.note(Level.WARNING, f"Up to {files} of {own.job.name} may have been stored: {error}")
+
+    async def _plan_again(self, own: OwnJob, tracker: UploadTracker) -> None:
+        """Read the directories of an upload again, and let `tracker` follow the result. Raises SourceError."""
+        request = own.work
+        assert isinstance(request, UploadRequest)
+        found = await scan.scan(request.plan.roots, request.excluded)
+        taken: set[str] = set()
+        if request.plan.conflict is Conflict.RENAME:
+            taken = {key for key in self.bridge.keys.entries if key not in own.history.versions}
+        plan = await asyncio.to_thread(request.plan.repeated, found, taken, own.job.done or {})
+        if plan.problem:
+            raise SourceError(plan.problem)
+        if not plan.files:  # as with a memory card that is not mounted
+            raise SourceError(f"no file was found at {fmt.tilde(plan.roots[0])}")
+        own.work = replace(request, plan=plan)
+        own.save_work()
+        tracker.follow(plan)
+        own.keys = frozenset(tracker.files)
+        self._show(own)
+
+    def _push_undo(self, own: OwnJob, tracker: UploadTracker) -> str:
+        """Make the versions that an upload has created undoable, and return the end of a message that says so."""
+        step = self.bridge.steps.joined(own.undo, upload_step(own.job.name, tracker.made, tracker.over))
+        files = sum(not is_folder_key(key) for key in step.keys)
+        what = "it"
+        if own.is_continued and files < own.job.files_done:
+            step = step._replace(description=f"upload of {fmt.plural(files, 'file')} of {own.job.name}")
+            what = f"the {step.description}"
+        own.undo = step
+        self.bridge.steps.push(step)
+        return f"; z undoes {what}"
+
+    def _report_upload(self, own: OwnJob, tracker: UploadTracker, action: RunningAction, undo_hint: str) -> None:
+        job = own.job
+        for text in tracker.notes:
+            self.bridge.note(Level.INFO, text)
+        for key, why in islice(tracker.failures.items(), FAILURES_LOGGED_MAX):
+            self.bridge.note(Level.ERROR, f"{key} was not stored: {with_hint(why, tracker.hint)}")
+        if job.state == TransferState.FAILED:
+            action.failed = True
+            action.outcome = with_hint(failure_text(job.snapshot(None)), own.hint)
+            is_reported = job.files_failed == len(tracker.failures) == 1
+            if job.error or not is_reported:
+                self.bridge.note(Level.ERROR, f"{job.name}: {action.outcome}")
+            return
+        action.outcome = fmt.plural(job.files, "file")
+        if tracker.left_alone:
+            action.level = Level.WARNING
+            skipped = f"{fmt.count(len(tracker.left_alone))} skipped: {CHANGED_BY_OTHERS}"
+            action.message = f"{job.name}: {action.outcome} stored, {skipped}{undo_hint}"
+            return
+        files = f" ({action.outcome})" if job.files > 1 else ""
+        same = f"; {fmt.count(len(tracker.same))} already had the same content" if tracker.same else ""
+        action.message = f"Stored {job.name}{files}{same}{undo_hint}"
 
     # -- downloads
 
@@ -564,8 +649,10 @@ def store_again(request: UploadRequest) -> str:
     """
     if not request.origin:
         return "To repeat this upload of several paths, drop them again or press s."
-    file = request.plan.files[0]
-    folder = file.key.rpartition("/")[0] if file.path == request.origin else request.folder.strip("/")
+    files = request.plan.files
+    folder = request.folder.strip("/")
+    if files and files[0].path == request.origin:
+        folder = files[0].key.rpartition("/")[0]
     options = [word for pattern in request.excluded.patterns for word in ("--exclude", pattern)]
     options += ["--exclude-caches"] * request.excluded.caches + (["as", f"{folder}/"] if folder else [])
     return f":{shell_line(['store', fmt.tilde(request.origin), *options])}"

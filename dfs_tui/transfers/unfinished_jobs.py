@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from dfs_core.client.job_progress import Job, amount_text
+from dfs_core.client.job_progress import RUNNING, Job, amount_text
 from dfs_core.util.format import escaped
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller
@@ -46,7 +46,7 @@ class UnfinishedJobs(Controller):
         rows = [each.row for each in found]
         self.confirm(
             f"Continue {what}?",
-            [*lines, "", "Only what is missing is transferred."],
+            [*lines, "", "Only what is missing is transferred. What others have changed since is kept."],
             ("c", "Continue", lambda: self.app.transfers.continue_jobs(rows)),
             ("f", "Forget", lambda: own.forget(rows)),
             missed=f"{what}: {found[0].state.name}. R in Transfers (5) continues.",
@@ -65,7 +65,7 @@ def describe(job: Job) -> str:
     """Return one sentence about an unfinished job."""
     what = "sync" if job.syncs else "upload" if job.direction == "store" else "download"
     # The record of a dashboard that was killed has only the state at the start.
-    amount = f" at {amount_text(job)}" if job.state in ("failed", "cancelled") and job.size >= 0 else ""
+    amount = f" at {amount_text(job)}" if job.state not in RUNNING and job.size >= 0 else ""
     first = next((f"{one.name}: {one.why}" for one in job.problems if not one.skipped), "")
     if job.files_failed > 1:
         first = f"{fmt.plural(job.files_failed, 'file')} failed, such as {first}"

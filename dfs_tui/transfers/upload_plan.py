@@ -8,15 +8,16 @@ from __future__ import annotations
 
 import posixpath
 from collections import Counter
-from collections.abc import Container, Sequence
+from collections.abc import Collection, Container, Sequence
 from enum import StrEnum
+from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import InvalidInput
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.filename_key_mapping import check_key
+from dfs_core.client.filename_key_mapping import check_key, folders_above, key_part
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell
 from dfs_tui.widgets.path_completion import numbered
@@ -95,6 +96,8 @@ class Plan(msgspec.Struct, frozen=True):
 
     `problem` is the reason why the upload cannot start, or "". `existing` is the number of keys that already exist. If
     `compare` is set, a file is skipped if its key already has the same content.
+
+    `renamed` and the fields from `roots` on are the user's choices, from which `repeated` makes the plan again.
     """
 
     files: tuple[PlannedFile, ...]
@@ -107,36 +110,61 @@ class Plan(msgspec.Struct, frozen=True):
     problem: str = ""
     folders: tuple[PlannedFile, ...] = ()
     compare: bool = True
-    roots: tuple[str, ...] = ()  # those of the `Scan`
-    typed: str = ""  # this and `conflict` are the arguments of `plan`
+    roots: tuple[str, ...] = ()  # those of the `Scan`, as absolute paths
+    typed: str = ""  # the destination; it ends in a slash unless it is the key of a single file
     conflict: Conflict = Conflict.SAME
+    left_out: frozenset[str] = frozenset()  # the paths of the files that the user has deselected
+    keeps_existing: bool = False  # no key of the cluster may be replaced
+    limited_to: frozenset[str] | None = None  # the only files and directories to store, if `left_out` is not known
 
-    @property
-    def unread(self) -> tuple[str, ...]:
-        return tuple(each.path for each in self.skipped if each.unread)
+    def without_files(self) -> Plan:
+        """Return the part of this plan that a record keeps. A single file stays, because it describes the job."""
+        return replace(self, files=self.files if len(self.files) == 1 else (), folders=(), skipped=())
 
-    def with_unread(self, scan: Scan, existing: Container[str]) -> Plan:
-        """Return this plan with what a new `scan` of its roots has found at and below the `unread` paths."""
-        below = tuple(f"{path}/" for path in self.unread)
-        found = Scan(
-            self.roots,
-            tuple(each for each in scan.files if f"{each.path}/".startswith(below)),
-            tuple(each for each in scan.skipped if f"{each.path}/".startswith(below)),
-            tuple(each for each in scan.folders if f"{each.path}/".startswith(below)),
-        )
-        more = plan(found, f"{self.typed.strip()}/", existing, conflict=self.conflict)
+    def repeated(self, scan: Scan, existing: Collection[str], stored: Container[str]) -> Plan:
+        """Return the plan that the same choices give for a new `scan` of the roots.
+
+        `stored` has the keys that the job is done with. A root that is gone is `unread`, unless it is such a file.
+        """
+        keys = {file.path: file.key for file in self.renamed}
+        kept = tuple(PlannedFile(one.path, keys[one.path], one.size_bytes) for one in scan.files if one.path in keys)
+        unwanted = {one.path for one in scan.files if not self._wants(one.path)}
+        taken = {*existing, *keys.values()}
+        new = plan(scan, self.typed, taken, conflict=self.conflict, left_out={*unwanted, *keys})
+        files = kept + new.files
         return replace(
             self,
-            files=self.files + more.files,
-            folders=self.folders + more.folders,
-            skipped=(*(each for each in self.skipped if not each.unread), *more.skipped),
-            size_bytes=self.size_bytes + more.size_bytes,
+            files=files,
+            folders=new.folders,
+            skipped=tuple(one for one in scan.skipped if not self._is_stored_root(one.path, stored)),
+            size_bytes=sum(file.size_bytes for file in files),
+            renamed=self.renamed + new.renamed,
+            problem=_clash(files),
         )
 
-    def only(self, files: Sequence[PlannedFile]) -> Plan:
-        """Return a copy of this plan that is restricted to `files`."""
-        size_bytes = sum(file.size_bytes for file in files)
-        return replace(self, files=tuple(files), skipped=(), size_bytes=size_bytes, name=_name(files))
+    def _wants(self, path: str) -> bool:
+        if self.limited_to is None:
+            return path not in self.left_out
+        return not self.limited_to.isdisjoint((path, *folders_above(path)))
+
+    def _is_stored_root(self, path: str, stored: Container[str]) -> bool:
+        if path not in self.roots:
+            return False
+        file = ScannedFile(path, key_part(Path(path).name), 0)
+        usual_key = key_of(file, Scan((path,), (file,)), self.typed)
+        return next((one.key for one in self.renamed if one.path == path), usual_key) in stored
+
+    def without_existing(self, existing: Container[str]) -> Plan:
+        """Return a copy of this plan that leaves the `existing` keys as they are."""
+        files = tuple(file for file in self.files if file.key not in existing)
+        return replace(
+            self,
+            files=files,
+            size_bytes=sum(file.size_bytes for file in files),
+            name=_name(files),
+            left_out=self.left_out | {file.path for file in self.files if file.key in existing},
+            keeps_existing=True,
+        )
 
 
 def suggestion(scan: Scan) -> str:
@@ -150,7 +178,7 @@ def plan(
     existing: Container[str],
     *,
     conflict: Conflict = Conflict.SAME,
-    left_out: Container[str] = (),
+    left_out: Collection[str] = (),
 ) -> Plan:
     """Plan the upload of all scanned files except the paths in `left_out`, assigning a key to each.
 
@@ -179,9 +207,11 @@ def plan(
         problem=problem or _clash(files),
         folders=tuple(PlannedFile(found.path, key_of(found, scan, typed), 0) for found in scan.folders),
         compare=conflict is Conflict.SAME,
-        roots=scan.roots,
-        typed=typed,
+        roots=tuple(str(Path(root).absolute()) for root in scan.roots),
+        typed=typed if scan.single else f"{typed.strip()}/",
         conflict=conflict,
+        left_out=frozenset(left_out),
+        keeps_existing=conflict is Conflict.RENAME,
     )
 
 

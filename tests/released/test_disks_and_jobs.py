@@ -143,6 +143,19 @@ async def test_the_dashboard_continues_an_upload_and_a_download(old_home, client
     assert not list(old_home.glob("dashboard-jobs/*/*"))
 
 
+async def test_a_continued_upload_keeps_later_changes_and_adds_no_file_that_may_have_been_deselected(old_home, client):
+    transfers = await dashboard_transfers(client, old_home)
+    (upload,) = (job for job in transfers.jobs.values() if job.state.direction == "store")
+    edited, purged = upload.job.done
+    await client.store(edited, b"newer")
+    await client.remove(purged, purge=True)
+    (old_home / "card/private").touch()
+    await transfers.store(upload.work, name=upload.row)
+    await transfers.close()
+    stored = {entry.key: await client.retrieve(entry.key) async for entry in client.keys("card/")}
+    assert stored == {edited: b"newer", "card/failed": b"card/failed"}
+
+
 def change(directory: Path, hashes: dict[str, str]) -> dict[str, str]:
     """Edit a file, delete a branch, and rename the directory of an excluded file. Return the hashes to expect."""
     (directory / "Documents/edited").write_bytes(b"another text")

@@ -17,7 +17,6 @@ from contextlib import aclosing, asynccontextmanager, suppress
 import pytest
 
 from dfs_core.client import Client, EventsDropped, KeyChanged
-from dfs_core.client.jobs import RunningJob
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.limits import EVENTS_PENDING_MAX, INLINE_BYTES_MAX, SMALL_FILES_MAX
 from dfs_core.local import LocalCluster
@@ -29,7 +28,6 @@ from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files import copy_counter, key_backlog, state
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.repair.render import SHOWN_MAX
-from dfs_tui.transfers.progress import UploadTracker
 from dfs_tui.transfers.upload_plan import PlannedFile
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
@@ -39,6 +37,7 @@ from tests.support.fork_server import forked_clusters
 from tests.support.virtual_time import advance_until
 from tests.tui.app_driver import dashboard, screen_lines
 from tests.tui.cluster.watched import hearing
+from tests.tui.worlds import tracker_of
 
 FIRST, _, LAST = os.environ.get("DFS_DASHBOARD_SEEDS", "1-1").partition("-")
 LIMITS = (state.TOMBSTONES_MAX, state.LOCATIONS_MAX, key_backlog.KEYS_MIN, key_feed.PAGE_KEYS, copy_counter.BATCH_KEYS)
@@ -351,7 +350,7 @@ async def test_transfers_survive_the_death_of_the_leader_that_they_go_through(tm
             async with hearing(source.watch) as heard:
                 await advance_until(lambda: len({one.link for one in heard.of(NodeReported) if one.report.leader}) == 3)
                 assert (await source.call(lambda client: client.status(), wait_s=None)).name == "n1"
-                tracker = UploadTracker(files, (), RunningJob(), kill_first, {})
+                tracker = tracker_of(files, turn=kill_first)
                 await source.call(tracker.run, wait_s=None)
                 assert tracker.remaining() == []
                 assert await source.call(lambda client: client.retrieve("practice/3"), wait_s=None) == content

@@ -1,13 +1,13 @@
 """Small test data for the dashboard: status reports and views of a three-node cluster, and clocks."""
 
 import asyncio
-import contextlib
 import heapq
 import time
 from dataclasses import dataclass, field
 from typing import TypeVar
 
 from dfs_core.client import DfsError
+from dfs_core.client.folders.store import no_turn
 from dfs_core.client.jobs import RunningJob
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster import events
@@ -16,8 +16,10 @@ from dfs_tui.cluster.source import Source, SystemClock, to_source_error
 from dfs_tui.cluster.state import ClusterView, reduce
 from dfs_tui.files.state import KeyIndex
 from dfs_tui.logs.state import EventLog
+from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.progress import UploadTracker
-from dfs_tui.transfers.state import apply_event
+from dfs_tui.transfers.state import UploadRequest, apply_event
+from dfs_tui.transfers.upload_plan import Plan
 from dfs_tui.widgets.cells import ASCII
 from tests.tui.values import peer_of, status_of
 
@@ -189,8 +191,14 @@ def hang_until(answers):
         time.sleep(0.1)
 
 
+def tracker_of(files, folders=(), *, compare=True, turn=no_turn, job=None):
+    """Return the `UploadTracker` of a job that stores these `PlannedFile`s."""
+    plan = Plan(tuple(files), (), 0, "", folders=tuple(folders), compare=compare)
+    return UploadTracker(UploadRequest(plan, ""), OwnJob("", job or RunningJob()), turn, {})
+
+
 async def store(source, *files, folders=(), compare=True):
     """Upload `files` through `source` without a limit on concurrency, and return the `UploadTracker`."""
-    tracker = UploadTracker(files, folders, RunningJob(), lambda _: contextlib.nullcontext(), {}, compare=compare)
+    tracker = tracker_of(files, folders, compare=compare)
     await source.call(tracker.run, wait_s=None)
     return tracker

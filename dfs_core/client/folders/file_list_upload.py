@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from itertools import groupby
 from pathlib import Path
 
 from dfs_core.client.client import Client
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.excludes import Excluded, is_ignore_file
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
+from dfs_core.client.folders.batch_listing_and_hashing import has_stored_content
+from dfs_core.client.folders.change_detection import ContentMatch
 from dfs_core.client.folders.comparison_policy import STORE
 from dfs_core.client.folders.store import (
     ChangeScanner,
@@ -24,10 +27,13 @@ from dfs_core.client.folders.store import (
     unit_uploads,
 )
 from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.read_scope import confirmed_if
 from dfs_core.client.tree import Found, Problem, Root, Walked, confined_to_roots, folders_in, is_folder, stat_path
-from dfs_core.errors import FileUnusable
+from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.errors import FileUnusable, VersionChanged
 
 SINGLE_LOOKUPS_MAX = 100  # up to this many top-level files are looked up one by one; more share one listing
+MayWrite = Callable[[str, KeyEntry | None], bool]
 
 
 async def store_named(
@@ -39,6 +45,7 @@ async def store_named(
     turn: Turn = no_turn,
     roots: Sequence[str] = (),
     excluded: Excluded | None = None,
+    may_write: MayWrite | None = None,
 ) -> None:
     """Upload files and directory entries, given as (path, key) pairs, in the same way as `store_roots`.
 
@@ -46,6 +53,9 @@ async def store_named(
     `files` were found; a directory that has become a symlink since then is not followed. Each directory gets a
     sync base. `excluded` are the options with which it was searched. A file in it that is excluded by now, or must stay
     so (`kept_rules`), is reported as failed.
+
+    `may_write`, which needs `compare`, is called with each key and its current version. If it refuses, or the key
+    changes afterwards, a file that differs fails with VersionChanged.
     """
     found_in = await asyncio.to_thread(lambda: [Root(path, "", is_folder(Path(path))) for path in roots])
     directories = [root.path for root in found_in if root.folder]
@@ -60,9 +70,35 @@ async def store_named(
         units = unit_uploads(client, recorder, found_in)
         scanner = ChangeScanner(client, units, stat_cache)
         candidates = _compare_files(scanner, files) if compare else scanner.without_comparing(map(_stat_file, files))
-        with confined_to_roots(found_in):
-            uploader = FolderUploader(client, units, STORE, turn=turn, stat_cache=stat_cache)
+        policy = STORE
+        if may_write is not None:
+            candidates = _writable(client, candidates, may_write, units)
+            policy = STORE._replace(conditional_writes=True)
+        with confined_to_roots(found_in), confirmed_if(policy.conditional_writes):
+            uploader = FolderUploader(client, units, policy, turn=turn, stat_cache=stat_cache)
             await units.run(candidates, uploader.run, scanner.databases)
+
+
+async def _writable(
+    client: Client, candidates: AsyncIterator[UploadCandidate], may_write: MayWrite, watcher: StoreWatcher
+) -> AsyncIterator[UploadCandidate]:
+    """Yield the `candidates` that are unchanged or may be written, and report the others to `watcher`."""
+    async for candidate in candidates:
+        found, entry, same = candidate[:3]
+        if same is ContentMatch.SURE or may_write(found.key, entry):
+            yield candidate
+            continue
+        try:
+            is_same = (
+                entry is not None and same is ContentMatch.LIKELY and await has_stored_content(client, found, entry)
+            )
+        except PER_FILE_ERRORS as error:
+            watcher.failed(Problem(found.path, error, found.key))
+            continue
+        if is_same:
+            yield candidate._replace(same=ContentMatch.SURE)
+        else:
+            watcher.failed(Problem(found.path, VersionChanged(f"{found.key!r} has changed in the cluster"), found.key))
 
 
 def _by_directory(files: Sequence[tuple[str, str]], roots: Sequence[Root]) -> dict[Root, list[tuple[str, str]]]:

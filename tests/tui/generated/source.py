@@ -102,7 +102,7 @@ class GeneratedSource(Source):
 
         async def one(file):
             found = api.Found(file.path, file.key, None)
-            known = self.cluster.keys.get(file.key) if tracker.compare else None
+            known = self.cluster.keys.get(file.key) if tracker.plan.compare or tracker.plan_again else None
             if known is not None and known.entry.size == file.size_bytes:
                 tracker.moved(file.size_bytes)
                 tracker.unchanged(found, known.entry)

@@ -4,6 +4,8 @@ import asyncio
 import os
 import shutil
 
+import pytest
+
 from dfs_core.client import IfExists
 from dfs_core.encoding.control_messages import RetrieveFile, StoreFiles
 from dfs_tui.app.event_bridge import Bridge
@@ -13,7 +15,7 @@ from dfs_tui.transfers.job_records import JobRecords
 from dfs_tui.transfers.render import transfer_lines
 from dfs_tui.transfers.scan import scan
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
-from dfs_tui.transfers.upload_plan import plan
+from dfs_tui.transfers.upload_plan import Conflict, plan
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.support.damaged_files import unlistable
 from tests.support.virtual_time import advance_until
@@ -74,17 +76,108 @@ async def test_the_job_of_a_killed_dashboard_is_offered_and_can_be_forgotten(wor
     storing.cancel()
     await asyncio.wait([storing])
     again = started(world, tmp_path / "killed")
-    assert (row_of(again).state, again.own_transfers.jobs[row_of(again).id].work) == (TransferState.STOPPED, request)
+    assert row_of(again).state is TransferState.STOPPED
     again.own_transfers.forget([row_of(again).id])
     again.pump()
     assert not again.transfers and not list((tmp_path / "killed/jobs").iterdir())
 
 
 async def test_a_dropped_folder_can_be_undone(world, tmp_path):
+    (tmp_path / "card/empty").mkdir(parents=True)
     bridge = started(world, tmp_path)
     await bridge.own_transfers.store(await upload_of(world, tmp_path / "card", "1", "2"))
     await bridge.steps.undo()
+    assert not (await world.client.page_keys(world.key(), folders=True)).entries
+
+
+async def in_flight(world, bridge, request, monkeypatch):
+    """Start an upload, and return its task once the node has stored a batch whose reply never arrives."""
+    store_files = world.client.store_files
+    stored = asyncio.Event()
+
+    async def without_reply(files):
+        await store_files(files)
+        stored.set()
+        await asyncio.Event().wait()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(world.client, "store_files", without_reply)
+        task = asyncio.create_task(bridge.own_transfers.store(request))
+        await stored.wait()
+    return task
+
+
+async def test_the_count_and_the_undo_of_a_cancelled_upload_include_the_batch_in_flight(world, tmp_path, monkeypatch):
+    bridge = started(world, tmp_path)
+    task = await in_flight(world, bridge, await upload_of(world, tmp_path / "card", "1", "2"), monkeypatch)
+    bridge.own_transfers.cancel(row_of(bridge).id)
+    await asyncio.wait([task])
+    assert (row_of(bridge).state, row_of(bridge).files_done) == (TransferState.CANCELLED, 2)
+    await bridge.steps.undo()
     assert await world.names() == []
+    assert not list((tmp_path / "jobs").iterdir()), "an upload that was undone is not offered again"
+
+
+@pytest.mark.parametrize("interruption", ["pause", "cancel", "quit", "kill"])
+async def test_a_continued_upload_repeats_the_request_and_keeps_the_changes_of_others(
+    world, tmp_path, monkeypatch, interruption
+):
+    card = tmp_path / "card"
+    await world.put("card/older", "card/deleted before")
+    await world.client.remove(world.key("card/deleted before"))
+    bridge = started(world, tmp_path)
+    request = await upload_of(world, card, "edited", "renamed", "deleted", "purged", "same")
+    task = await in_flight(world, bridge, request, monkeypatch)
+    shutil.copytree(tmp_path / "jobs", tmp_path / "killed/jobs")
+    if interruption == "pause":
+        bridge.own_transfers.toggle_pause(row_of(bridge).id)
+        await advance_until(lambda: row_of(bridge).state is TransferState.PAUSED)
+        assert row_of(bridge).files_done == 5
+    elif interruption == "cancel":
+        bridge.own_transfers.cancel(row_of(bridge).id)
+        await asyncio.wait([task])
+    else:
+        await bridge.own_transfers.close()
+        bridge = started(world, tmp_path / "killed" if interruption == "kill" else tmp_path)
+        assert row_of(bridge).state is TransferState.STOPPED
+
+    await world.put("card/edited", "card/created", "card/came and went", data=b"theirs")
+    await world.client.move(world.key("card/renamed"), world.key("card/new name"))
+    await world.client.remove([world.key("card/deleted"), world.key("card/came and went")])
+    await world.client.remove(world.key("card/purged"), purge=True)
+    await upload_of(world, card, "added", "older", "deleted before", "created", "came and went")
+    if interruption == "pause":
+        bridge.own_transfers.toggle_pause(row_of(bridge).id)
+        await task
+    else:
+        await continued(bridge)
+
+    expected = {name: name.encode() for name in ("added", "older", "deleted before", "same")}
+    expected |= {"edited": b"theirs", "created": b"theirs", "new name": b"renamed"}
+    assert await contents(world) == expected
+    job = row_of(bridge).job
+    assert (job.state, job.files_done + job.files_skipped) == ("done", 10)
+    assert "skipped: changed in the cluster" in bridge.log.text
+
+
+async def contents(world):
+    return {name.removeprefix("card/"): await world.client.retrieve(world.key(name)) for name in await world.names()}
+
+
+async def test_a_continued_upload_keeps_the_choices_of_the_dialog(world, tmp_path, monkeypatch):
+    card = tmp_path / "card"
+    await world.put("card/taken")
+    await upload_of(world, card, "taken", "private", "plain")
+    monkeypatch.chdir(tmp_path)
+    found = await scan(["card"])
+    private = [file.path for file in found.files if file.name == "card/private"]
+    chosen = plan(found, world.key(), [world.key("card/taken")], conflict=Conflict.RENAME, left_out=private)
+    first = started(world, tmp_path)
+    await in_flight(world, first, UploadRequest(chosen, "card"), monkeypatch)
+    await first.own_transfers.close()
+    monkeypatch.chdir("/")
+    assert await continued(started(world, tmp_path))
+    assert await contents(world) == {"taken": b"x", "taken-2": b"taken", "plain": b"plain"}
 
 
 async def interrupted(world, download, is_ready=lambda: True):

@@ -25,19 +25,18 @@ from dfs_core.client import (
 )
 from dfs_core.client import Found as FoundFile
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.folders.store import no_turn
 from dfs_core.client.jobs import RunningJob
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock, with_names
 from dfs_tui.transfers.pause_and_priority import PauseGate, PrioritySlots
-from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, UploadTracker, hint_for, with_hint
+from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, hint_for, with_hint
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_line, store_line
 from dfs_tui.transfers.upload_plan import PlannedFile, Scan, ScannedFile, plan
 from tests.support.virtual_time import advance_until, settle
 from tests.tui.values import entry_of
-from tests.tui.worlds import RealSource
+from tests.tui.worlds import RealSource, tracker_of
 
 
 def test_a_transfer_is_described_as_its_command():
@@ -132,7 +131,7 @@ FILES = [PlannedFile(f"/d/{name}", name, 10) for name in "abcd"]
 def test_upload_progress_counts_files_and_never_decreases():
     told, job = [], RunningJob()
     job.on_progress = lambda: told.append((job.bytes_done, job.files_done, job.bytes_complete, job.current))
-    tally = UploadTracker(FILES, [PlannedFile("/d", "folder", 0)], job, no_turn, {})
+    tally = tracker_of(FILES, [PlannedFile("/d", "folder", 0)], job=job)
     assert len(tally.begin()) == 5
     tally.moved(10)
     tally.stored(FoundFile("/d/a", "a", Path("/").stat()), entry_of("a", 1, 10, 0.0))

@@ -1,0 +1,56 @@
+"""What an upload job has stored, so that it can tell its own versions from those of others when it continues.
+
+The cluster's version number at the start reveals later edits, renames and deletions. A purge leaves no trace, so the
+job also remembers which of its keys have existed.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dfs_core.client import Refused
+from dfs_core.client.paged_listing import pages
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client, KeyEntry
+
+NOT_OWN = 0  # in place of the version of a key that has existed, but is not known to be the job's
+_CHECKPOINT_ID = b"dashboard upload"  # the node keeps a checkpoint for each id, so all jobs share one
+
+
+class UploadHistory(msgspec.Struct):
+    """The start of a job, and the effects of all its attempts."""
+
+    begun_ms: int = 0
+    begun_version: int | None = None  # None if no node has named it; the clocks decide then
+    versions: dict[str, int] = {}  # by key: the version that the job has stored, or NOT_OWN
+    in_flight: dict[str, bytes] = {}  # by key: the id of an upload whose outcome is not known
+
+    async def begin(self, client: Client) -> None:
+        """Note the cluster's newest version number."""
+        await client.page_keys(limit=1)  # makes the node catch up
+        with suppress(Refused):  # a node older than release 0.9.0
+            self.begun_version = await client.sync_checkpoint(_CHECKPOINT_ID, advance=True)
+
+    async def note_removals(self, client: Client, prefix: str) -> None:
+        """Note the keys below `prefix` that were deleted or renamed after the start."""
+        async for page in pages(client, prefix, removed=True):
+            for tombstone in filter(self._is_after_start, page.entries):
+                self.versions.setdefault(tombstone.key, NOT_OWN)
+
+    def is_changed_by_others(self, key: str, current: KeyEntry | None) -> bool:
+        """Return whether somebody else has changed `key` since the start. Call `note_removals` first."""
+        if current is None:
+            return key in self.versions
+        return self._is_after_start(current) and not self.is_own(current)
+
+    def is_own(self, entry: KeyEntry) -> bool:
+        return entry.version == self.versions.get(entry.key)
+
+    def _is_after_start(self, entry: KeyEntry) -> bool:
+        if self.begun_version is None:
+            return entry.stored_ms >= self.begun_ms
+        return entry.version > self.begun_version
