@@ -175,13 +175,6 @@ class TransferHeld(msgspec.Struct, frozen=True):
     paused: bool
 
 
-class TransferPrioritised(msgspec.Struct, frozen=True):
-    """The priority of a transfer changed. Higher ones go first; 0 is the default."""
-
-    id: str
-    priority: int
-
-
 class FinishedCleared(msgspec.Struct, frozen=True):
     """The user cleared finished transfers from the list: those in `rows`, or by default all."""
 
@@ -205,14 +198,7 @@ ClusterEvent = (
     | CopiesChosen
 )
 TransferEvent = (
-    TransferReported
-    | JobReported
-    | TransferQueued
-    | TransferAdvanced
-    | TransferEnded
-    | TransferHeld
-    | TransferPrioritised
-    | FinishedCleared
+    TransferReported | JobReported | TransferQueued | TransferAdvanced | TransferEnded | TransferHeld | FinishedCleared
 )
 
 

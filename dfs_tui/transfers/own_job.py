@@ -36,7 +36,6 @@ class OwnJob:
     until_end: ExitStack = field(default_factory=ExitStack)  # closed when the job has ended
     history: UploadHistory = field(default_factory=UploadHistory)
     undo: Step | None = None  # for the files that its attempts in this dashboard have stored
-    priority: int = 0
     text: str = ""  # the outcome as its row shows it
     hint: str = ""  # what the user can do here about its failure; other dashboards and the exit do not show it
     path: str = ""  # what a download of one file or folder has written
@@ -60,7 +59,8 @@ class OwnJob:
     def take_over(self, before: OwnJob) -> None:
         """Take the place of the unfinished attempt `before`, with its totals and what it has done."""
         job, earlier = self.job, before.state
-        self.row, self.priority, job.id = before.row, before.priority, earlier.id
+        self.row = before.row
+        job.id = earlier.id
         self.is_continued, self.undo = True, before.undo
         if job.syncs:  # the totals of a sync are only of what is left
             return

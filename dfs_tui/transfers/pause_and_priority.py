@@ -1,10 +1,9 @@
-"""Pause the dashboard's transfers, and decide by their priorities which file starts next."""
+"""Pause the dashboard's transfers."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 R = TypeVar("R")
@@ -62,43 +61,3 @@ class PauseGate:
                 self._interrupted.discard(task)
             if on_pause is not None:
                 await on_pause()
-
-
-Rank = Callable[[], int]
-
-
-class PrioritySlots:
-    """A semaphore that gives each free slot to the waiter with the highest priority. Ties go to the oldest waiter.
-
-    Priorities are compared when a slot becomes free, so raising the priority of a waiting transfer takes effect for the
-    next slot. Running files keep their slots.
-    """
-
-    def __init__(self, concurrency: int) -> None:
-        self._free = concurrency
-        self._waiting: dict[asyncio.Event, Rank] = {}  # in order of arrival
-
-    @asynccontextmanager
-    async def slot(self, rank: Rank) -> AsyncIterator[None]:
-        """Wait for a slot and hold it for the duration of the block. A cancelled waiter consumes no slot.
-
-        `rank` returns the caller's current priority.
-        """
-        mine = asyncio.Event()
-        self._waiting[mine] = rank
-        self._grant_next()
-        try:
-            await mine.wait()
-            yield
-        finally:
-            if self._waiting.pop(mine, None) is None:  # no longer waiting, so it was granted a slot
-                self._free += 1
-                self._grant_next()
-
-    def _grant_next(self) -> None:
-        if self._free and self._waiting:
-            # `max` picks the oldest among equals
-            first = max(self._waiting, key=lambda waiting: self._waiting[waiting]())
-            del self._waiting[first]
-            self._free -= 1
-            first.set()

@@ -68,7 +68,6 @@ class UploadProgress(msgspec.Struct, frozen=True):
 
 E = TypeVar("E", bound=StrEnum)
 REPORTED_S = 5.0  # a node's first report of an own transfer may arrive this long after the transfer has stopped
-PRIORITY_MAX = 9  # priorities range from -PRIORITY_MAX to PRIORITY_MAX
 ENDED_MAX = 500  # finished transfers to keep; the oldest are removed first
 
 

@@ -1,8 +1,8 @@
 """Run the dashboard's jobs. Every job ends with an event, and is remembered unless it is done.
 
-The number of files in flight is limited across all jobs, and their priorities decide which file starts next. A failed
-file does not stop the others, but an error that affects all of them (no majority, no free space) does. A job that
-continues repeats its request: it looks for its files again, and transfers what is missing.
+The number of files in flight is limited across all jobs. A failed file does not stop the others, but an error that
+affects all of them (no majority, no free space) does. A job that continues repeats its request: it looks for its files
+again, and transfers what is missing.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import asyncio
 import posixpath
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -33,7 +33,6 @@ from dfs_tui.files.undo import Step, upload_step
 from dfs_tui.transfers import open_with, scan
 from dfs_tui.transfers.job_records import JobRecord, JobRecords, RecordedJob
 from dfs_tui.transfers.own_job import OwnJob
-from dfs_tui.transfers.pause_and_priority import PrioritySlots
 from dfs_tui.transfers.progress import (
     CHANGED_BY_OTHERS,
     DOWNLOAD_ADVICE,
@@ -44,7 +43,7 @@ from dfs_tui.transfers.progress import (
     hint_for,
     with_hint,
 )
-from dfs_tui.transfers.state import PRIORITY_MAX, DownloadRequest, PendingUpload, UploadRequest, failure_text
+from dfs_tui.transfers.state import DownloadRequest, PendingUpload, UploadRequest, failure_text
 from dfs_tui.transfers.upload_history import NOT_OWN, UploadHistory
 from dfs_tui.transfers.upload_plan import Conflict
 from dfs_tui.widgets import format as fmt
@@ -77,8 +76,8 @@ class OwnTransfers:
         self._serial = 0
         self._ended = asyncio.Event()
         self.in_browser = False  # downloads are sent on to a browser, so their local paths are not shown
-        self._large = PrioritySlots(LARGE_CONCURRENCY)
-        self._small = PrioritySlots(SMALL_CONCURRENCY)
+        self._large = asyncio.Semaphore(LARGE_CONCURRENCY)
+        self._small = asyncio.Semaphore(SMALL_CONCURRENCY)
         self.jobs: dict[str, OwnJob] = {}  # those that are not done, by row
         self.records: JobRecords | None = None
 
@@ -131,9 +130,8 @@ class OwnTransfers:
 
     # -- controlling running transfers
 
-    def _slot(self, own: OwnJob, size_bytes: int) -> AbstractAsyncContextManager[None]:
-        """Return a context manager that holds a slot for a file of this size, at the priority of the job."""
-        return (self._small if size_bytes < SMALL_BYTES else self._large).slot(lambda: own.priority)
+    def _slot(self, size_bytes: int) -> asyncio.Semaphore:
+        return self._small if size_bytes < SMALL_BYTES else self._large
 
     def _running_in(self, row: str) -> OwnJob | None:
         own = self.jobs.get(row)
@@ -171,18 +169,6 @@ class OwnTransfers:
     def _show_pause(self, own: OwnJob) -> None:
         own.job.state = TransferState.PAUSED if own.gate.paused else TransferState.ACTIVE
         self.bridge.receive(events.TransferHeld(own.row, own.gate.paused))
-
-    def prioritise(self, name: str, step: int) -> int | None:
-        """Change the priority of the transfer `name` by `step`, and return the new priority.
-
-        The priority decides which file starts next; running files continue. Returns None if the transfer has ended or
-        was not started by this dashboard.
-        """
-        if (own := self._running_in(name)) is None:
-            return None
-        own.priority = min(max(own.priority + step, -PRIORITY_MAX), PRIORITY_MAX)
-        self.bridge.receive(events.TransferPrioritised(name, own.priority))
-        return own.priority
 
     # -- the life of a job
 
@@ -344,7 +330,7 @@ class OwnTransfers:
 
         @asynccontextmanager
         async def turn(size_bytes: int) -> AsyncIterator[None]:
-            async with self._slot(own, size_bytes):
+            async with self._slot(size_bytes):
                 tracker.moved(0)  # marks the transfer as active instead of queued
                 yield
 
@@ -569,7 +555,7 @@ class OwnTransfers:
 
     async def _in_turn(self, own: OwnJob, size_bytes: int, use: Callable[[Client], Awaitable[R]]) -> R:
         async def attempt() -> R:
-            async with self._slot(own, size_bytes):
+            async with self._slot(size_bytes):
                 own.job.moved(0)  # marks the transfer as active instead of queued
                 return await self.bridge.source.call(use, wait_s=None)
 

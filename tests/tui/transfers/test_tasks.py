@@ -1,4 +1,4 @@
-"""Running uploads and downloads: slots, priorities, pauses and failures."""
+"""Running uploads and downloads: slots, pauses and failures."""
 
 import asyncio
 import stat
@@ -29,7 +29,7 @@ from dfs_core.client.jobs import RunningJob
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock, with_names
-from dfs_tui.transfers.pause_and_priority import PauseGate, PrioritySlots
+from dfs_tui.transfers.pause_and_priority import PauseGate
 from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, hint_for, with_hint
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_line, store_line
@@ -154,17 +154,17 @@ def test_upload_progress_counts_files_and_never_decreases():
 
 
 async def test_a_paused_transfer_lets_others_run():
-    turns, gate, end, begun = PrioritySlots(1), PauseGate(), asyncio.Event(), asyncio.Event()
+    turns, gate, end, begun = asyncio.Semaphore(1), PauseGate(), asyncio.Event(), asyncio.Event()
 
     async def move() -> None:
-        async with turns.slot(lambda: 0):
+        async with turns:
             begun.set()
             await end.wait()
 
     running = asyncio.create_task(gate.run_unpaused(move))
     await begun.wait()
     gate.pause()
-    async with asyncio.timeout(5), turns.slot(lambda: 0):
+    async with asyncio.timeout(5), turns:
         assert not running.done()
     gate.resume()
     end.set()
@@ -200,61 +200,6 @@ async def test_a_transfer_resumed_before_its_pause_took_effect_is_restarted():
     end.set()
     await running
     assert len(begun) == 2
-
-
-class Waiters:
-    """Things that wait for a turn, and each keep theirs until they are told to end."""
-
-    def __init__(self, at_once: int) -> None:
-        self.turns = PrioritySlots(at_once)
-        self.ranks: dict[str, int] = {}
-        self.had: list[str] = []
-        self.ends: dict[str, asyncio.Event] = {}
-        self.tasks: dict[str, asyncio.Task[None]] = {}
-
-    async def come(self, *names: str) -> None:
-        for name in names:
-            self.ends[name] = asyncio.Event()
-            self.tasks[name] = asyncio.create_task(self._wait(name))
-        await settle()
-
-    async def _wait(self, name: str) -> None:
-        async with self.turns.slot(lambda: self.ranks.get(name, 0)):
-            self.had.append(name)
-            await self.ends[name].wait()
-
-    async def end(self, name: str) -> None:
-        self.ends[name].set()
-        before = len(self.had)
-        await settle()
-        assert self.tasks[name].done() and len(self.had) > before
-
-
-async def test_a_priority_given_while_waiting_decides_the_next_transfer_and_else_their_order():
-    waiters = Waiters(1)
-    await waiters.come("a", "b", "c", "d", "e")
-    waiters.ranks |= {"d": 1, "b": -1}
-    assert waiters.had == ["a"], "what has its turn keeps it"
-    for name in "adce":
-        await waiters.end(name)
-    assert waiters.had == ["a", "d", "c", "e", "b"]
-
-
-async def test_a_cancelled_waiting_transfer_takes_no_slot():
-    waiters = Waiters(1)
-    await waiters.come("a", "b", "c")
-    waiters.tasks["b"].cancel()
-    await waiters.end("a")
-    assert waiters.had == ["a", "c"]
-
-
-async def test_the_slot_of_a_transfer_cancelled_as_it_is_granted_goes_to_the_next():
-    waiters = Waiters(1)
-    async with waiters.turns.slot(lambda: 0):
-        await waiters.come("b", "c")
-    waiters.tasks["b"].cancel()  # it was given the turn just now, and does not know yet
-    await advance_until(lambda: waiters.had == ["c"])
-    assert waiters.tasks["b"].cancelled()
 
 
 ID, CHUNK = "ab" * 32, "cd" * 32
