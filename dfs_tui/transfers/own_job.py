@@ -12,7 +12,7 @@ from dfs_core.client.job_progress import Job
 from dfs_core.client.jobs import RunningJob
 from dfs_tui.files.undo import Step
 from dfs_tui.transfers.job_records import JobRecord, Work
-from dfs_tui.transfers.pause_and_priority import PauseGate
+from dfs_tui.transfers.pause_gate import PauseGate
 from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.upload_history import UploadHistory
 
