@@ -153,7 +153,7 @@ async def test_a_continued_upload_keeps_later_changes_and_adds_no_file_that_may_
     await transfers.store(upload.work, name=upload.row)
     await transfers.close()
     stored = {entry.key: await client.retrieve(entry.key) async for entry in client.keys("card/")}
-    assert stored == {edited: b"newer", "card/failed": b"card/failed"}
+    assert stored == {edited: b"newer", "card/failed/3": b"card/failed/3"}
 
 
 def change(directory: Path, hashes: dict[str, str]) -> dict[str, str]:

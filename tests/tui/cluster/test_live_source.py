@@ -17,6 +17,7 @@ from dfs_core.encoding.control_messages import (
     SmallFile,
     StoreFile,
     StoreFiles,
+    StoreFileWith,
 )
 from dfs_core.limits import MIB
 from dfs_tui.app.event_bridge import Bridge
@@ -152,7 +153,7 @@ async def test_errors_of_the_cluster_end_an_upload_and_those_of_a_file_do_not(tm
     (tmp_path / "in").write_bytes(b"x")
     there, gone = (PlannedFile(str(tmp_path / name), world.key(name), 1) for name in ("in", "gone"))
     async with watched(world) as (source, _, _):
-        for kind in (StoreFile, StoreFiles):
+        for kind in (StoreFile, StoreFileWith, StoreFiles):
             world.refuse(kind, NoMajority(["ab" * 32]))
         with pytest.raises(SourceError, match="no majority"):
             await store(source, there)
