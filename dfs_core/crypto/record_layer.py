@@ -4,7 +4,8 @@ See docs/internals/protocol.md, "Lanes".
 
     secret   32 random bytes, exchanged under TLS, used for one connection
     key      BLAKE3 derive_key(secret), with a different context for each direction
-    record   length u32 | ciphertext | tag 16, AES-256-GCM; the length covers the rest, and is the associated data
+    cipher   AES-256-GCM, or ChaCha20-Poly1305 (`chacha`), agreed together with the secret
+    record   length u32 | ciphertext | tag 16; the length covers the rest, and is the associated data
     nonce    number of the record u96, from 0
 
 No nonce is used twice with a key. A record that is modified, replayed, dropped, reordered or reflected fails to
@@ -17,7 +18,7 @@ import struct
 
 from blake3 import blake3
 from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 
 from dfs_core.errors import SealBroken
 from dfs_core.limits import RECORD_BYTES_MAX, SEAL_OVERHEAD_BYTES
@@ -32,9 +33,10 @@ _FROM_LISTENER = "dfs v1 lane, from the listener"
 class RecordWriter:
     """Encrypts the outgoing records of a lane, which is a connection between nodes that carries only chunk data."""
 
-    def __init__(self, secret: bytes, *, dialled: bool) -> None:
+    def __init__(self, secret: bytes, *, dialled: bool, chacha: bool = False) -> None:
         """Derive the sending key. `dialled` is true if this side opened the connection."""
-        self._cipher, self._count = _cipher(secret, dialled), 0
+        self._cipher = _cipher(secret, dialled, chacha)
+        self._count = 0
 
     def seal(self, data: bytes | memoryview, buffer: memoryview) -> memoryview:
         """Encrypt `data` (at most RECORD_BYTES_MAX bytes) into the start of `buffer`, and return the record."""
@@ -48,9 +50,10 @@ class RecordWriter:
 class RecordReader:
     """Decrypts the incoming records of a lane, which is a connection between nodes that carries only chunk data."""
 
-    def __init__(self, secret: bytes, *, dialled: bool) -> None:
+    def __init__(self, secret: bytes, *, dialled: bool, chacha: bool = False) -> None:
         """Derive the receiving key. `dialled` is true if this side opened the connection."""
-        self._cipher, self._count = _cipher(secret, not dialled), 0
+        self._cipher = _cipher(secret, not dialled, chacha)
+        self._count = 0
 
     def open(self, record: memoryview, target: memoryview) -> None:
         """Decrypt a complete record into `target`.
@@ -77,9 +80,10 @@ def length_of(header: bytes | memoryview) -> int:
     return int(length) - SEAL_OVERHEAD_BYTES
 
 
-def _cipher(secret: bytes, from_dialler: bool) -> AESGCM:
+def _cipher(secret: bytes, from_dialler: bool, chacha: bool) -> AESGCM | ChaCha20Poly1305:
     context = _FROM_DIALLER if from_dialler else _FROM_LISTENER
-    return AESGCM(blake3(secret, derive_key_context=context).digest())
+    key = blake3(secret, derive_key_context=context).digest()
+    return ChaCha20Poly1305(key) if chacha else AESGCM(key)
 
 
 def _nonce(count: int) -> bytes:

@@ -217,11 +217,12 @@ class LaneOffered(Message, frozen=True, tag="lane_offered"):
     """The response to AskLane: the credentials for opening a lane, an extra connection for chunk data.
 
     The requester sends `token` first, and everything after it is encrypted with `secret`. Both are valid for one
-    connection and a few seconds.
+    connection and a few seconds. The cipher is ChaCha20-Poly1305 if `chacha` is set, and otherwise AES-256-GCM.
     """
 
     token: bytes
     secret: bytes
+    chacha: bool = False
     protocol = 2
 
     def __repr__(self) -> str:
@@ -231,9 +232,12 @@ class LaneOffered(Message, frozen=True, tag="lane_offered"):
 class AskLane(Message, frozen=True, tag="ask_lane"):
     """A request for a lane, an extra connection for chunk data.
 
-    The response is Failed(not_allowed) if the limit of lanes is reached or the receiver offers none.
+    The response is Failed(not_allowed) if the limit of lanes is reached or the receiver offers none. The fields say
+    whether the sender can use ChaCha20-Poly1305, and whether that is faster for it than AES.
     """
 
+    has_chacha: bool = False
+    prefers_chacha: bool = False
     reply = LaneOffered
     senders = NODES
     protocol = 2

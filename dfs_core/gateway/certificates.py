@@ -25,6 +25,7 @@ from dfs_core.gateway.endpoint import Endpoint
 from dfs_core.util.format import shell_word
 from dfs_core.util.host_names import certified_host, is_address
 from dfs_core.util.machine_addresses import machine_addresses
+from dfs_core.util.tls_ciphers import prefer_fast_cipher
 
 CERTIFICATE_POLL_S = 3600.0  # hourly is enough: a certificate is renewed weeks before it expires
 ADDRESS_POLL_S = 30.0
@@ -38,6 +39,7 @@ def tls_context(certificate: Path, key: Path | None) -> ssl.SSLContext:
     """Return a TLS server context. Raises ConfigError if the certificate or its private key cannot be loaded."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
+    prefer_fast_cipher(context)
     try:
         context.load_cert_chain(certificate, key, password=lambda: _refuse_password(key or certificate))
     except (OSError, ssl.SSLError) as error:

@@ -55,6 +55,7 @@ from dfs_core.transport.exchange import BaseExchange, Buffer, Exchange, Handler,
 from dfs_core.transport.link import Link
 from dfs_core.transport.sender_authorization import refusal
 from dfs_core.transport.sockets import mark_as_bulk, readable
+from dfs_core.util import cipher_speed
 from dfs_core.util.shield import shield
 
 P = ParamSpec("P")
@@ -74,11 +75,18 @@ class Lane:
     """
 
     def __init__(
-        self, connection: socket.socket, link: Link, threads: Executor, secret: bytes, token: bytes = b""
+        self,
+        connection: socket.socket,
+        link: Link,
+        threads: Executor,
+        secret: bytes,
+        token: bytes = b"",
+        *,
+        chacha: bool = False,
     ) -> None:
         """Take ownership of the connected socket `connection`. The caller must call `open` next.
 
-        `secret` encrypts the traffic. `token` is given only on the side that dialled.
+        `secret` and `chacha` are those of `LaneOffered`. `token` is given only on the side that dialled.
         """
         self.link = link
         link.lanes.add(self)
@@ -89,8 +97,8 @@ class Lane:
         self._connection, self._threads = connection, threads
         self._running: asyncio.Future[Any] | None = None
         self._token = token
-        self._writer = RecordWriter(secret, dialled=bool(token))
-        self._reader = RecordReader(secret, dialled=bool(token))
+        self._writer = RecordWriter(secret, dialled=bool(token), chacha=chacha)
+        self._reader = RecordReader(secret, dialled=bool(token), chacha=chacha)
         self._record = memoryview(bytearray(RECORD_BYTES_MAX + OVERHEAD_BYTES))  # the current record
         _configure_socket(connection)
 
@@ -455,10 +463,11 @@ class LanePool:
     async def _dial(self, link: Link, lanes: _Lanes) -> None:
         lane = None
         try:
-            offered = await link.call(AskLane(), timeout_s=HELLO_TIMEOUT_S)
+            request = AskLane(cipher_speed.has_chacha(), cipher_speed.prefers_chacha())
+            offered = await link.call(request, timeout_s=HELLO_TIMEOUT_S)
             assert isinstance(offered, LaneOffered)
             connection = await self._connect(link)
-            lane = Lane(connection, link, self._threads, offered.secret, offered.token)
+            lane = Lane(connection, link, self._threads, offered.secret, offered.token, chacha=offered.chacha)
             await lane.open()
         except (DfsError, LaneLost) as error:
             _log.info("%s: cannot open a data connection: %s", link.name, error)
@@ -584,7 +593,15 @@ class _Offer(NamedTuple):
 
     link: Link
     secret: bytes
+    chacha: bool
     due: float
+
+
+def _chooses_chacha(request: AskLane) -> bool:
+    """Return whether both sides have ChaCha20-Poly1305, and at least one of them prefers it."""
+    if not (request.has_chacha and cipher_speed.has_chacha()):
+        return False
+    return request.prefers_chacha or cipher_speed.prefers_chacha()
 
 
 class LaneServer:
@@ -600,11 +617,11 @@ class LaneServer:
     async def handle(self, exchange: Exchange) -> None:
         """Handle a request from a link: reply to AskLane with an offer, and pass all others to the handler."""
         if isinstance(exchange.request, AskLane):
-            await exchange.respond(self.offer(exchange.link))
+            await exchange.respond(self.offer(exchange.link, chacha=_chooses_chacha(exchange.request)))
         else:
             await self._handler(exchange)
 
-    def offer(self, link: Link) -> LaneOffered:
+    def offer(self, link: Link, *, chacha: bool = False) -> LaneOffered:
         """Issue a token and secret with which the link's peer can open one lane within a few seconds.
 
         Raises NotAllowed if too many lanes are already open or offered.
@@ -618,8 +635,8 @@ class LaneServer:
             raise NotAllowed("too many data connections are open")
         token = bytes([_NOT_TLS | secrets.randbits(7)]) + secrets.token_bytes(TOKEN_BYTES - 1)
         secret = secrets.token_bytes(SECRET_BYTES)
-        self._offers[token] = _Offer(link, secret, now + HELLO_TIMEOUT_S)
-        return LaneOffered(token, secret)
+        self._offers[token] = _Offer(link, secret, chacha, now + HELLO_TIMEOUT_S)
+        return LaneOffered(token, secret, chacha)
 
     async def serve_if_lane(self, accepted: socket.socket) -> bool:
         """If the accepted connection starts with a valid lane token, serve it until it ends, close it and return True.
@@ -639,7 +656,7 @@ class LaneServer:
         if offer is None or offer.link.ended or asyncio.get_running_loop().time() > offer.due:
             return False
         accepted.recv(TOKEN_BYTES)
-        lane = Lane(accepted, offer.link, self._threads, offer.secret)
+        lane = Lane(accepted, offer.link, self._threads, offer.secret, chacha=offer.chacha)
         self._lanes.add(lane)
         try:
             await lane.open()

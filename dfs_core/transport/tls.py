@@ -24,6 +24,7 @@ from cryptography.hazmat.primitives import serialization
 from dfs_core.crypto.identity import Identity, node_id_of_certificate
 from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import NodeId
+from dfs_core.util.tls_ciphers import prefer_fast_cipher
 
 
 def server_context(identity: Identity, members: Sequence[bytes]) -> ssl.SSLContext:
@@ -80,6 +81,7 @@ def _context(protocol: int) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.options |= ssl.OP_NO_TICKET | ssl.OP_NO_COMPRESSION
+    prefer_fast_cipher(context)
     return context
 
 

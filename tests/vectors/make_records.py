@@ -11,8 +11,9 @@ SAID = [b"", b"a", b"a", bytes(range(256))]
 
 def main() -> None:
     records = {}
-    for side, dialled in (("dialler", True), ("listener", False)):
-        writer, buffer = RecordWriter(SECRET, dialled=dialled), memoryview(bytearray(1000))
+    for side in ("dialler", "listener", "dialler_chacha", "listener_chacha"):
+        writer = RecordWriter(SECRET, dialled="dialler" in side, chacha="chacha" in side)
+        buffer = memoryview(bytearray(1000))
         records[side] = [{"says": data.hex(), "record": writer.seal(data, buffer).hex()} for data in SAID]
     content = {"secret": SECRET.hex(), **records}
     Path(__file__).with_name("records.json").write_text(json.dumps(content, indent=1) + "\n")

@@ -11,10 +11,10 @@ VECTORS = json.loads(Path(__file__).with_name("records.json").read_text())
 SECRET = bytes.fromhex(VECTORS["secret"])
 
 
-@pytest.mark.parametrize("side", ["dialler", "listener"])
+@pytest.mark.parametrize("side", ["dialler", "listener", "dialler_chacha", "listener_chacha"])
 def test_records_are_written_and_read_as_recorded(side):
-    dialled = side == "dialler"
-    writer, reader = RecordWriter(SECRET, dialled=dialled), RecordReader(SECRET, dialled=not dialled)
+    writer = RecordWriter(SECRET, dialled="dialler" in side, chacha="chacha" in side)
+    reader = RecordReader(SECRET, dialled="listener" in side, chacha="chacha" in side)
     for case in VECTORS[side]:
         record, says = bytes.fromhex(case["record"]), bytes.fromhex(case["says"])
         assert writer.seal(says, memoryview(bytearray(1000))) == record

@@ -10,6 +10,7 @@ from dfs_core.encoding.peer_messages import AskLane, ChunkFollows, FetchChunk, S
 from dfs_core.errors import ChunkNotFound, NotAllowed, NotEnoughCopies, PeerTooOld, PeerUnreachable
 from dfs_core.limits import LANES_PER_LINK, MIB
 from dfs_core.transport.data_lanes import TOKEN_BYTES, Lane, LaneLost, LanePool, _set_timeout
+from dfs_core.util import cipher_speed
 from tests.support.virtual_time import advance_until
 
 from .nodes import ANN, BEN, content
@@ -175,6 +176,31 @@ async def test_a_lane_token_is_valid_once_and_for_one_node():
                 await dial(offered.secret)  # for whom it was, but it is spent
         assert StoreChunk(b"a", 4) not in ben.answers.started
         await store(ann, ben.id)
+
+
+@pytest.mark.parametrize(
+    ("asked", "listener_prefers", "chacha"),
+    [
+        (AskLane(has_chacha=True), False, False),
+        (AskLane(has_chacha=True), True, True),
+        (AskLane(has_chacha=True, prefers_chacha=True), False, True),
+        pytest.param(AskLane(), True, False, id="an older release"),
+    ],
+)
+async def test_a_lane_uses_chacha_if_either_side_lacks_aes_instructions(monkeypatch, asked, listener_prefers, chacha):
+    monkeypatch.setattr(cipher_speed, "prefers_chacha", lambda: listener_prefers)
+    async with meshed(ANN, BEN) as (ann, ben):
+        link = await laned(ann, ben)
+        offered = await link.call(asked, timeout_s=60)
+        assert offered.chacha == chacha
+        with ThreadPoolExecutor() as threads:
+            connection = socket.create_connection(("127.0.0.1", ben.port))
+            lane = Lane(connection, link, threads, offered.secret, offered.token, chacha=chacha)
+            try:
+                await lane.open()
+                assert (await lane.send_request(StoreChunk(b"a", 4), content(4), timeout_s=60)).durable
+            finally:
+                await lane.close()
 
 
 async def test_the_number_of_lanes_is_limited():

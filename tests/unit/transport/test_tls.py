@@ -3,6 +3,7 @@
 import contextlib
 import os
 import ssl
+import sys
 import tempfile
 from pathlib import Path
 from types import SimpleNamespace
@@ -11,6 +12,7 @@ import pytest
 
 from dfs_core.crypto.identity import Identity
 from dfs_core.transport.tls import Contexts, client_context, joiner_context, node_of, server_context
+from dfs_core.util import cipher_speed
 
 from .nodes import ANN, BEN, CAT, CERTIFICATES
 
@@ -47,6 +49,18 @@ def test_a_joining_node_identifies_the_listener_without_a_certificate_of_its_own
     here, there = shake(joiner_context(), server_context(ANN, CERTIFICATES))
     assert who(here) == ANN.node_id
     assert who(there) is None
+
+
+@pytest.mark.skipif("_ssl" in sys.builtin_module_names, reason="this Python hides its OpenSSL")
+@pytest.mark.parametrize("without_aes", ["client", "server", "neither"])
+def test_chacha_is_used_if_either_side_lacks_aes_instructions(monkeypatch, without_aes):
+    monkeypatch.setattr(cipher_speed, "prefers_chacha", lambda: without_aes == "client")
+    client = client_context(BEN, CERTIFICATES)
+    monkeypatch.setattr(cipher_speed, "prefers_chacha", lambda: without_aes == "server")
+    server = server_context(ANN, CERTIFICATES)
+    here, _ = shake(client, server)
+    assert ("AES" if without_aes == "neither" else "CHACHA20") in here.cipher()[0]
+    assert {suite["name"] for suite in client.get_ciphers()} == {suite["name"] for suite in server.get_ciphers()}
 
 
 def test_older_tls_is_refused():
