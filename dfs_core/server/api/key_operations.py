@@ -80,6 +80,7 @@ from dfs_core.server.api.bucket_renames import BucketRenames
 from dfs_core.server.api.bucket_settings import BucketSettings
 from dfs_core.server.api.catching_up import LogProgress, catch_up_or_fail, catch_up_with_retries
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.prepared_pages import PreparedPages, next_request
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.batcher import Batcher
@@ -354,7 +355,6 @@ ENTRY_BYTES = 512  # the size of an entry in a message, without its key
 # Versions never change, and reading and decrypting heads is most of the work of a listing.
 HeadCache = dict[bytes, ListedHead]
 CACHED_HEADS_MAX, CACHED_HEAD_BYTES_MAX = 8192, 512  # the cache's approximate limit, and the largest head in it: 8 MiB
-READ_AHEAD_LIMIT_MIN = 500  # a client that asks for pages of this size usually wants the next page too
 
 
 class KeyListings:
@@ -364,7 +364,7 @@ class KeyListings:
         self._log, self._catalog, self._lookup, self._describer = log, catalog, lookup, describer
         self._inline = InlineRunner()
         self._heads: HeadCache = {}
-        self._reading_ahead: dict[str, asyncio.Event] = {}  # by prefix; set when the heads are in the cache
+        self._prepared = PreparedPages(catalog, self._list_with_delimiter)
 
     @answers(ListKeys)
     async def _list_keys(self, exchange: Exchange, request: ListKeys) -> None:
@@ -399,48 +399,22 @@ class KeyListings:
         # Listings of removed keys or of the past also scan versions that they do not return.
         few = request.limit <= _INLINE_LIMIT and not (request.removed or request.at_ms)
         run = self._inline.run if few else asyncio.to_thread
-        if request.after and (is_read := self._reading_ahead.get(request.prefix)):
-            await is_read.wait()
-        page = await run(self._list_with_delimiter, request, stale)
-        await exchange.respond(page)
-        if page.after and request.hashes and not request.removed and request.limit >= READ_AHEAD_LIMIT_MIN:
+        page = await self._prepared.take(request) or await run(self._list_with_delimiter, request)
+        await exchange.respond(msgspec.structs.replace(page, stale=stale))
+        if following := next_request(request, page):
             await exchange.finish()
-            await self._read_ahead(msgspec.structs.replace(request, after=page.after))
+            await self._prepared.prepare(following)
 
-    async def _read_ahead(self, request: ListLevel) -> None:
-        """Decrypt the heads of the next page while the client is busy with this one.
-
-        Only the heads are kept, which never change. The request for that page still reads the catalog.
-        """
-        if request.prefix in self._reading_ahead:
-            return
-
-        def read() -> None:
-            heads = self._head_cache()
-            for one in self._level_query(request, heads)(request.prefix, request.after, request.limit):
-                if not isinstance(one, str):
-                    self._listed_head(one, heads)
-
-        self._reading_ahead[request.prefix] = asyncio.Event()
-        try:
-            with contextlib.suppress(DfsError):  # the next request reports it
-                await asyncio.to_thread(read)
-        finally:
-            self._reading_ahead.pop(request.prefix).set()
-
-    def _level_query(self, request: ListLevel, heads: HeadCache) -> Callable[[str, str, int], Sequence[Version | str]]:
-        return partial(
+    def _list_with_delimiter(self, request: ListLevel) -> LevelPage:
+        hashes, heads = request.hashes and not request.removed, self._head_cache()
+        query = partial(
             self._catalog.list_with_delimiter,
             delimiter=request.delimiter,
-            heads=request.hashes and not request.removed,
+            heads=hashes,
             known=heads,
             removed=request.removed,
             at_ms=request.at_ms,
         )
-
-    def _list_with_delimiter(self, request: ListLevel, stale: bool) -> LevelPage:
-        hashes, heads = request.hashes and not request.removed, self._head_cache()
-        query = self._level_query(request, heads)
         prefix = known_normal_form(request.prefix, lambda one: query(one, "", 1))
         found = _visible_page(partial(query, prefix), request.after, request.limit, prefix)
         entries: list[KeyEntry] = []
@@ -464,7 +438,7 @@ class KeyListings:
         else:
             last = last if len(found) == request.limit else ""
         above = self._entries_above(last, prefix) if request.above and not (request.removed or request.at_ms) else None
-        return LevelPage(entries, folders, last, stale, above)
+        return LevelPage(entries, folders, last, stale=False, above=above)
 
     def _entries_above(self, key: str, prefix: str) -> list[KeyEntry]:
         """Return the entries that hold the metadata of the folders above `key`, limited to those under `prefix`."""

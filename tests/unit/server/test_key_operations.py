@@ -26,6 +26,7 @@ from dfs_core.limits import (
 from dfs_core.replication.log.consensus import LEADER_WAIT_S
 from dfs_core.server.api import file_transfers as files_api
 from dfs_core.server.api import key_operations as keys_api
+from dfs_core.server.api import prepared_pages
 from dfs_core.server.api.key_operations import CHUNKS_LISTED_MAX, HISTORY_MAX, UNKNOWN
 from dfs_core.transport.hello import PROTOCOL_MAX
 from tests.support.virtual_time import advance_until
@@ -131,7 +132,7 @@ async def test_keys_are_listed_once_in_order_on_all_pages(world, monkeypatch):
 
 
 async def test_the_next_page_is_decrypted_in_advance_and_still_shows_later_changes(world, monkeypatch):
-    monkeypatch.setattr(keys_api, "READ_AHEAD_LIMIT_MIN", 3)
+    monkeypatch.setattr(prepared_pages, "READ_AHEAD_LIMIT_MIN", 3)
     await world.put(*"abcde")
     head_of, decrypted = keys_api.Lookup.head_of, []
 
@@ -146,6 +147,29 @@ async def test_the_next_page_is_decrypted_in_advance_and_still_shows_later_chang
     second = await world.client.list_level(world.key(), after=first.after, limit=3, hashes=True)
     assert [entry.hash for entry in second.entries] == [blake3(b"x").hexdigest(), blake3(b"new").hexdigest()]
     assert decrypted == [*"abcdee"]
+
+
+@pytest.mark.parametrize(
+    ("above", "after", "listed", "queried"),
+    [(False, "c", "d", "c"), (True, "b", "cd", "b"), (False, "b", "cd", "cb")],
+    ids=["a client", "the gateway", "an unexpected position"],
+)
+async def test_the_next_page_is_queried_once(world, monkeypatch, above, after, listed, queried):
+    monkeypatch.setattr(prepared_pages, "READ_AHEAD_LIMIT_MIN", 3)
+    await world.put(*"abcd")
+    query = keys_api.CatalogReader.list_with_delimiter
+    positions = []
+
+    def noting(catalog, prefix, start, limit, **options):
+        positions.extend(start[-1:])
+        return query(catalog, prefix, start, limit, **options)
+
+    monkeypatch.setattr(keys_api.CatalogReader, "list_with_delimiter", noting)
+    await world.client.list_level(world.key(), limit=3, hashes=True, above=above)
+    await advance_until(lambda: positions)
+    second = await world.client.list_level(world.key(), after=world.key(after), limit=3, hashes=True, above=above)
+    assert [entry.key[-1] for entry in second.entries] == [*listed]
+    assert positions == [*queried]
 
 
 @pytest.mark.parametrize("kept", [0, 8192])
