@@ -35,6 +35,7 @@ from dfs_core.catalog import (
     apply_rollback,
     content_token_index,
     folder_target_copies,
+    head_migration,
     size_index,
 )
 from dfs_core.catalog import apply_cluster as apply_objects
@@ -109,7 +110,7 @@ from dfs_core.encoding.commands import (
 from dfs_core.errors import CatalogHalted, ChunksCondemned, Refused, RemoteProtocolError, StoreError, StoreFull
 from dfs_core.limits import MIB
 from dfs_core.model.ids import PARTITION_COUNT
-from dfs_core.model.layout import LEVEL_INDEXES
+from dfs_core.model.layout import LEVEL_HEAD_ROWID, LEVEL_INDEXES
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry, SnapshotPlace
 
 __all__ = ["Applier", "ApplyResult"]
@@ -204,6 +205,7 @@ class Applier:
             self._references = References(self._rows, self.reference_journal)
             self._outcomes = Outcomes(self._rows)
             self._unindexed = content_token_index.UnindexedVersions(self._rows)
+        self._has_migrated = False  # not checked yet
         self._cluster_exists = False  # not checked yet; once true, it stays true
         self._publish_state()
 
@@ -291,6 +293,24 @@ class Applier:
     def _checkpoint(self) -> None:
         checkpoint(self._connection, self._path)
         self._wal_pages = 0  # if a reader blocked the checkpoint, the next commit reports the real size
+
+    @property
+    def is_migrating(self) -> bool:
+        """Whether `migrate_some` may have work to do. Does no I/O."""
+        return not self._has_migrated and self._rows.counter("level") >= LEVEL_HEAD_ROWID
+
+    def migrate_some(self) -> None:
+        """Take the next step of `head_migration`. Raises StoreError, and changes nothing, if it cannot be written."""
+        with self._applying, translate_errors(self._path):
+            if not self.is_migrating:  # the caller may have seen the level of a transaction that was rolled back
+                return
+            if not head_migration.is_running(self._connection):
+                self._has_migrated = True
+                return
+            if self._is_checkpoint_due:
+                self._checkpoint()
+            with transaction(self._connection):
+                head_migration.step(self._connection)
 
     def page_usage(self) -> PageUsage:
         """Return how the catalog uses its pages."""

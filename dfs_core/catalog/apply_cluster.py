@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from dfs_core.catalog import head_migration
 from dfs_core.catalog.apply_context import (
     INTEGER_MAX,
     ApplyContext,
@@ -87,6 +88,7 @@ from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
 from dfs_core.model.layout import (
     FEATURE_LEVEL,
     LEVEL_ACCESS_RULES,
+    LEVEL_HEAD_ROWID,
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
     LEVEL_PERMISSIONS,
@@ -312,6 +314,8 @@ def set_level(context: ApplyContext, level: int) -> None:
             for table in tables:
                 for statement in (table.create, *table.indexes):
                     context.rows.execute(statement)
+    if before < LEVEL_HEAD_ROWID <= level:
+        head_migration.begin(context.rows)
     context.rows.execute(f"PRAGMA user_version = {SCHEMA_VERSION + level}")
 
 

@@ -7,13 +7,12 @@ from typing import Any, NamedTuple
 
 from dfs_core.catalog import size_index
 from dfs_core.catalog.listing import key_range, select_versions
-from dfs_core.catalog.schema import IS_FOLDER, VERSION
+from dfs_core.catalog.schema import IS_FOLDER, SELECT_WITH_HEAD
 from dfs_core.db.connection import Connection
 from dfs_core.model.ids import UPLOADS
 
 BLOCK_KEYS = 20_000  # keys grouped per query; more would take longer to sort
-_COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
-_NEWEST = f"SELECT {_COLUMNS}, head.sealed FROM version LEFT JOIN head USING (number) WHERE key = ?"
+_NEWEST = f"{SELECT_WITH_HEAD} WHERE key = ?"
 
 Row = tuple[Any, ...]
 

@@ -39,6 +39,7 @@ from dfs_core.catalog.schema import (
     LIFTED,
     LOST_BEFORE,
     PAUSED_AGAIN,
+    SELECT_WITH_HEAD,
     SNAPSHOT_SKIP_LIMIT,
     VERSION,
     check_rows,
@@ -70,12 +71,12 @@ from dfs_core.model.receipt import Receipt
 from dfs_core.model.snapshot_note import SnapshotNote
 
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
-_WITH_HEAD = f"SELECT {_COLUMNS}, head.sealed FROM version LEFT JOIN head USING (number)"
 _NUMBER, _ID, _REMOVED = (VERSION.names.index(name) for name in ("number", "version_id", "removed"))
 _NUMBER_MAX = 2**63 - 1  # the largest version number that a column can hold
 _LOST = re.compile(f"({LOST_BEFORE}|{GIVEN_UP_BEFORE})([0-9]{{1,18}})")
 _AHEAD = 10**6  # no node lags this many versions behind the others
 VERSION_MAX = 2**53 - 1  # the largest integer that all JSON parsers read exactly
+HEAD_ROWID_VERSIONS_MIN = 1000  # a smaller cluster would gain little, and keeps the option of a downgrade
 INDEXED_ROWS_MIN = 20_000  # fewer versions and chunks are read in a fraction of a second
 _PARTS_PER_READ = 1024
 _PAGES_PER_READ = 16  # manifest pages per read: at most 3 MB
@@ -369,22 +370,22 @@ class CatalogReader:
 
     def current(self, key: str) -> Version | None:
         """Return the current version of a key with its head (encrypted metadata), or None if the key does not exist."""
-        return self._version(f"{_WITH_HEAD} JOIN current USING (key, number) WHERE key = ?", key)
+        return self._version(f"{SELECT_WITH_HEAD} JOIN current USING (key, number) WHERE key = ?", key)
 
     def currents(self, keys: Sequence[str]) -> list[Version | None]:
         """Return the current version of each key, including its head, or None for a key that does not exist."""
-        query = f"{_WITH_HEAD} JOIN current USING (key, number) WHERE key = ?"
+        query = f"{SELECT_WITH_HEAD} JOIN current USING (key, number) WHERE key = ?"
         with self._borrowed() as connection:
             rows = [connection.execute(query, (key,)).fetchone() for key in keys]
         return [_as_version(row) if row else None for row in rows]
 
     def version(self, key: str, number: int) -> Version | None:
         """Return a version or tombstone of a key, including its head, or None if it never existed or was deleted."""
-        return self._version(f"{_WITH_HEAD} WHERE key = ? AND number = ?", key, number)
+        return self._version(f"{SELECT_WITH_HEAD} WHERE key = ? AND number = ?", key, number)
 
     def versions(self, wanted: Iterable[tuple[str, int]]) -> list[Version | None]:
         """Return the version or tombstone for each (key, number) pair, or None where it does not exist."""
-        query = f"{_WITH_HEAD} WHERE key = ? AND number = ?"
+        query = f"{SELECT_WITH_HEAD} WHERE key = ? AND number = ?"
         with self._borrowed() as connection:
             rows = [connection.execute(query, one).fetchone() for one in wanted]
         return [_as_version(row) if row else None for row in rows]
@@ -399,17 +400,17 @@ class CatalogReader:
                 number,
                 key=lambda index: (connection.execute(first, (index,)).fetchone() or (_NUMBER_MAX,))[0],
             )
-            query = f"{_WITH_HEAD} WHERE log_index >= ? AND number > ? ORDER BY log_index, number LIMIT ?"
+            query = f"{SELECT_WITH_HEAD} WHERE log_index >= ? AND number > ? ORDER BY log_index, number LIMIT ?"
             rows = connection.execute(query, (begins - 1, number, limit)).fetchall()
         return [_as_version(row) for row in rows]
 
     def newest(self, key: str) -> Version | None:
         """Return a key's newest version with its head, a tombstone if it was removed, or None if it has no history."""
-        return self._version(f"{_WITH_HEAD} WHERE key = ? ORDER BY number DESC LIMIT 1", key)
+        return self._version(f"{SELECT_WITH_HEAD} WHERE key = ? ORDER BY number DESC LIMIT 1", key)
 
     def newest_two(self, keys: Sequence[str]) -> list[list[Version]]:
         """Return the two newest versions or tombstones of each key with their heads, newest first."""
-        query = f"{_WITH_HEAD} WHERE key = ? ORDER BY number DESC LIMIT 2"
+        query = f"{SELECT_WITH_HEAD} WHERE key = ? ORDER BY number DESC LIMIT 2"
         with self._borrowed() as connection:
             known: set[str] = set()  # most keys of an upload are new, and one query rules out many
             for among, batch in batched_in_clauses(keys):
@@ -421,8 +422,8 @@ class CatalogReader:
     def by_content(self, token: bytes) -> Version | None:
         """Return the newest version with this content token, including its head, or None. Prefers current versions."""
         query = (
-            f"{_WITH_HEAD} JOIN ({content_token_index.FIND}) USING (key, number) LEFT JOIN current USING (key, number)"
-            " ORDER BY current.number IS NULL, version.number DESC LIMIT 1"
+            f"{SELECT_WITH_HEAD} JOIN ({content_token_index.FIND}) USING (key, number)"
+            " LEFT JOIN current USING (key, number) ORDER BY current.number IS NULL, version.number DESC LIMIT 1"
         )
         # The lock comes first, so that each search sees a state at least as new as the one before it.
         with self._searching, self._borrowed() as connection:
@@ -456,7 +457,7 @@ class CatalogReader:
 
         If `before` is given, only those with smaller numbers are returned. Heads are included only if `heads` is set.
         """
-        rows = _WITH_HEAD if heads else f"SELECT {_COLUMNS} FROM version"
+        rows = SELECT_WITH_HEAD if heads else f"SELECT {_COLUMNS} FROM version"
         query = f"{rows} WHERE key = ? AND number < ? ORDER BY number DESC LIMIT ?"
         with self._borrowed() as connection:
             return [_as_version(row) for row in connection.execute(query, (key, before or _NUMBER_MAX, limit))]
@@ -709,6 +710,11 @@ class CatalogReader:
             hidden_bytes=hidden_bytes,
             lost=_lost_versions(known),
         )
+
+    def has_many_heads(self) -> bool:
+        """Return whether the catalog is large enough to gain from a rowid in the table `head`."""
+        with self._borrowed() as connection:
+            return counter(connection, "versions") >= HEAD_ROWID_VERSIONS_MIN
 
     def lacks_indexes(self) -> bool:
         """Return whether the catalog is large enough to need the derived tables, and they are not complete yet."""
@@ -1054,7 +1060,7 @@ def _heads(connection: Connection, rows: Iterable[tuple[Any, ...]], known: Conta
 
 
 def _read_version(connection: Connection, key: str, number: int, *, heads: bool = True) -> Version | None:
-    rows = _WITH_HEAD if heads else f"SELECT {_COLUMNS} FROM version"
+    rows = SELECT_WITH_HEAD if heads else f"SELECT {_COLUMNS} FROM version"
     row = connection.execute(f"{rows} WHERE key = ? AND number = ?", (key, number)).fetchone()
     return _as_version(row) if row else None
 

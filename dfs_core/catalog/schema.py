@@ -4,7 +4,8 @@ These classes also maintain the *digest*, a hash of all rows that nodes compare 
 
 All logical tables are STRICT (values have the column's type) and WITHOUT ROWID (there is no hidden row number, and text
 and blobs sort by their bytes), and no column is NULL. Two catalogs with the same content are therefore equal row by
-row. Secondary indexes are not part of the content. docs/internals/catalog.md describes each table.
+row. Only `head` later gets a rowid, which is its primary key (`head_migration.py`). Secondary indexes are not part of
+the content. docs/internals/catalog.md describes each table.
 """
 
 from __future__ import annotations
@@ -253,6 +254,12 @@ SCHEMA = (
 # new value.
 IS_FOLDER = f"substr('/' || key, -{len(FOLDER_PART) + 1}) = '/{FOLDER_PART}'"
 FOLDER_INDEX = f"CREATE INDEX IF NOT EXISTS current_folder ON current (key) WHERE {IS_FOLDER}"
+
+# Selects the columns of `version` and the head, which is NULL for a tombstone. See `head_migration.py` before joining.
+SELECT_WITH_HEAD = (
+    f"SELECT {', '.join(f'version.{name}' for name in VERSION.names)},"
+    " (SELECT sealed FROM head WHERE head.number = version.number) FROM version"
+)
 
 
 # The names in the table `counter`. The second group holds totals of other tables, which would be slow to compute.
@@ -588,7 +595,9 @@ def to_bytes(digest: int) -> bytes:
 
 def logical_rows(connection: Connection) -> Iterator[tuple[Table, tuple[Any, ...]]]:
     """Yield (table, row) for all logical rows of the catalog, ordered by table and primary key."""
-    existing = {name for (name,) in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
+    existing = {
+        name for (name,) in connection.execute("SELECT name FROM sqlite_master WHERE type IN ('table', 'view')")
+    }
     for table in EVERY_TABLE:
         if table.name not in existing:  # it belongs to a higher feature level
             continue

@@ -1,7 +1,7 @@
 """Validate and inspect catalog snapshots that an attacker may have written.
 
 A SQLite file can contain triggers, views and expressions that run when it is queried, and page links that form cycles.
-`check_untrusted` therefore accepts only the exact table and index definitions that dfs creates, and a valid page
+`check_untrusted` therefore accepts only the exact definitions that dfs creates, and a valid page
 structure. An attacker may still have falsified the rows, but that only changes which files the catalog lists.
 """
 
@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import apsw
 
-from dfs_core.catalog import content_token_index, size_index
+from dfs_core.catalog import content_token_index, head_migration, size_index
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.schema import ADDED_TABLES, FOLDER_INDEX, GIVEN_UP_BEFORE, IS_FOLDER, SCHEMA, open_catalog
 from dfs_core.db import page_checksums
@@ -80,7 +80,7 @@ def _check_statements(path: Path) -> None:
 
 @cache
 def _known_statements() -> frozenset[str]:
-    """Return the SQL text, as stored in `sqlite_schema`, of every table and index that any release of dfs creates."""
+    """Return the SQL text, as stored in `sqlite_schema`, of everything that any release of dfs creates."""
     with closing(apsw.Connection(":memory:")) as connection:
         added = (table for tables in ADDED_TABLES.values() for table in tables)
         for statement in (*SCHEMA, *(each for table in added for each in (table.create, *table.indexes))):
@@ -90,9 +90,8 @@ def _known_statements() -> frozenset[str]:
         connection.execute(FOLDER_INDEX)
         content_token_index.prepare(connection)
         size_index.prepare(connection)
-        return frozenset(
-            older | {sql for (sql,) in connection.execute("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL")}
-        )
+        newer = {sql for (sql,) in connection.execute("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL")}
+        return head_migration.STATEMENTS | older | newer
 
 
 def totals(path: Path) -> Totals:

@@ -153,7 +153,8 @@ LEVEL_RECEIPTS = 10  # the log records the vaults' receipts; raised, if possible
 LEVEL_LOG_SEGMENTS = 10  # snapshots made of a base and log entries; raised, if possible, by the first one
 LEVEL_INDEXES = 10  # derived tables, which older releases refuse in a snapshot; raised, if possible, by a large catalog
 LEVEL_PLANNED_PURGES = 10  # `PurgePlanned`; below this level, only the node that proposes a purge checks its plan
-FEATURE_LEVEL = LEVEL_RECEIPTS
+LEVEL_HEAD_ROWID = 11  # the table `head` gets a rowid; raised, if possible, by a catalog with many versions
+FEATURE_LEVEL = LEVEL_HEAD_ROWID
 
 
 def needed_level(layout: Layout) -> int:

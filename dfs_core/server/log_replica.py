@@ -31,6 +31,7 @@ from dfs_core.replication.log.space_admission import LogAdmission
 from dfs_core.replication.log.waiting_voters import why_voters_wait
 from dfs_core.replication.log.witness import EntrySealer
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.catalog_migration import migrate_catalog
 from dfs_core.server.db_repair import open_log_and_catalog
 from dfs_core.server.log_space import LogSpace
 from dfs_core.server.node_dependencies import Environment
@@ -131,8 +132,13 @@ class LogReplica:
         self._observers.append(observer)
 
     def snapshot_tasks(self) -> list[Coroutine[Any, Any, None]]:
-        """Return the tasks that fetch snapshots, compact the log and shrink the files. They run until cancelled."""
-        return [self.fetcher.run(self.consensus.offer_snapshot), self._compactor.run(), self.space.run()]
+        """Return the tasks that fetch snapshots, compact the log and maintain the files. They run until cancelled."""
+        return [
+            self.fetcher.run(self.consensus.offer_snapshot),
+            self._compactor.run(),
+            self.space.run(),
+            migrate_catalog(self.applier, self.context.clock),
+        ]
 
     @answers(FetchSnapshot)
     async def _fetch_snapshot(self, exchange: Exchange, request: FetchSnapshot) -> None:

@@ -15,6 +15,7 @@ from dfs_core.encoding.commands import PlaceOnVaults, RaiseLevel, Recount, Tick
 from dfs_core.model.capacity import capacities, estimate_capacity
 from dfs_core.model.layout import (
     LEVEL_FOLDER_COPIES,
+    LEVEL_HEAD_ROWID,
     LEVEL_INDEXES,
     LEVEL_VAULT_COPIES,
     Layout,
@@ -59,7 +60,8 @@ class FeatureLevelWorker:
             return False
         layout, level = await self._levels.read()
         command = self._raise(layout, level) or await self._place(layout, level) or await self._recount(level)
-        if (proposed := command or await self._index(layout, level)) is None:
+        proposed = command or await self._raise_for_heads(layout, level) or await self._index(layout, level)
+        if proposed is None:
             return False
         outcome = await self._consensus.propose(proposed)
         self.stats.done += not outcome.reason
@@ -92,6 +94,13 @@ class FeatureLevelWorker:
         if level < LEVEL_FOLDER_COPIES or not await asyncio.to_thread(self._context.catalog.is_recounting):
             return None
         return Recount(self._context.token(16))
+
+    async def _raise_for_heads(self, layout: Layout, level: int) -> RaiseLevel | None:
+        if level >= LEVEL_HEAD_ROWID or self._levels.why_blocked(layout, LEVEL_HEAD_ROWID):
+            return None
+        if not await asyncio.to_thread(self._context.catalog.has_many_heads):
+            return None
+        return self._levels.raise_command(layout, LEVEL_HEAD_ROWID)
 
     async def _index(self, layout: Layout, level: int) -> RaiseLevel | Tick | None:
         """Return the next step towards the derived tables of a large catalog. Each log entry fills a part of them."""

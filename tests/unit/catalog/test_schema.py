@@ -69,7 +69,7 @@ def test_a_table_in_the_file_is_the_declared_one(connection, table):
     assert all(not_null for _, _, _, not_null, _, _ in found)
     assert [name for *_, name in sorted((row[5], row[1]) for row in found if row[5])] == list(table.names[: table.key])
     kind = connection.execute("SELECT wr, strict FROM pragma_table_list WHERE name = ?", (table.name,))
-    assert kind.fetchall() == [(1, 1)], "without hidden columns, and strict"
+    assert kind.fetchall() == [(table.name != "head", 1)], "without hidden columns, and strict"
 
 
 @pytest.mark.parametrize(
@@ -138,6 +138,8 @@ def full(ledger, drafts):
     assert not any(each.outcome.reason for each in ledger.results(*recorded))
     ledger.entries.append(LogEntry(len(ledger.entries) + 1, 1, CONFIGURATION, Configuration.of([bytes(32)]).encode()))
     ledger.applier.apply(ledger.entries[-1:])
+    while ledger.applier.is_migrating:
+        ledger.applier.migrate_some()
     return ledger
 
 

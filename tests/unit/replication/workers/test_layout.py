@@ -227,6 +227,7 @@ class LevelBench:
         return False
 
     lacks_indexes = is_recounting
+    has_many_heads = is_recounting
 
     async def propose(self, command):
         self.proposed.append(command)

@@ -1,0 +1,29 @@
+"""Drive the migration of a full node's catalog (`catalog/head_migration.py`) between the node's other writes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from dfs_core.catalog.apply import Applier
+from dfs_core.clock import Clock
+from dfs_core.errors import StoreError
+
+CHECK_INTERVAL_S = 1.0
+STEP_PAUSE_S = 0.05  # leaves most of the time for applying the log
+RETRY_S = 60.0
+
+_log = logging.getLogger(__name__)
+
+
+async def migrate_catalog(applier: Applier, clock: Clock) -> None:
+    """Migrate whenever the log or a snapshot has made it necessary. Runs until cancelled."""
+    while True:
+        await clock.sleep(CHECK_INTERVAL_S)
+        try:
+            while applier.is_migrating and not applier.keeps_wal_short:  # the last free space is for deletions
+                await asyncio.to_thread(applier.migrate_some)
+                await clock.sleep(STEP_PAUSE_S)
+        except StoreError as error:
+            _log.warning("cannot convert the catalog to its faster format now; will try again: %s", error)
+            await clock.sleep(RETRY_S)

@@ -1,0 +1,115 @@
+"""The table `head` gets its rowid while the catalog is in use, and is complete at every moment."""
+
+from contextlib import closing
+
+import pytest
+
+from dfs_core.catalog import head_migration, query
+from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.schema import SELECT_WITH_HEAD, open_catalog
+from dfs_core.catalog.snapshot import check_snapshot, write_snapshot
+from dfs_core.catalog.untrusted_snapshot import check_untrusted
+from dfs_core.encoding.commands import RaiseLevel
+from dfs_core.errors import StoreFull
+from dfs_core.model.layout import LEVEL_HEAD_ROWID
+from tests.support.crash_disk import on_disk, power_cuts, recorded_sqlite
+from tests.support.virtual_time import advance, advance_until
+from tests.world import own_world  # noqa: F401
+
+from .conftest import rows_of
+
+HEAD_BYTES = 4300
+
+
+def has_rowid(path):
+    with closing(open_catalog(path)) as connection:
+        return connection.execute("SELECT type, wr FROM pragma_table_list('head')").fetchall() == [("table", 0)]
+
+
+def finish(applier):
+    while applier.is_migrating:
+        applier.migrate_some()
+
+
+@pytest.fixture
+def begun(ledger, drafts, monkeypatch):
+    """A catalog with the keys a to f, of which each step moves two."""
+    monkeypatch.setattr(head_migration, "STEP_BYTES", 2 * HEAD_BYTES)
+    ledger.results(*(drafts.commit(key, head=key.encode() * HEAD_BYTES) for key in "abcdef"))
+    ledger.apply(RaiseLevel(drafts.bytes(), LEVEL_HEAD_ROWID, ledger.reader.layout().revision))
+    return ledger
+
+
+def test_heads_are_read_added_and_deleted_in_both_tables(begun, drafts):
+    begun.applier.migrate_some()
+    begun.results(drafts.commit("g", head=b"g" * HEAD_BYTES), *(drafts.remove(key, purge=True) for key in "af"))
+    expected = [key.encode() * HEAD_BYTES for key in "bcdeg"]
+    while not has_rowid(begun.path):
+        begun.applier.migrate_some()
+        assert [begun.reader.current(key).head for key in "bcdeg"] == expected
+        assert [version.head for version in begun.reader.list("", "", 9, heads=True)] == expected
+        begun.reader.check()
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        f"{SELECT_WITH_HEAD} WHERE key = 'a'",
+        "SELECT * FROM head WHERE number IN (1, 2)",
+        "DELETE FROM head WHERE number = 1",
+    ],
+)
+def test_no_lookup_reads_a_whole_table_meanwhile(begun, statement):
+    plan = " ".join(detail for *_, detail in begun.execute(f"EXPLAIN QUERY PLAN {statement}"))
+    assert "SEARCH old_head" in plan and "SEARCH new_head" in plan, plan
+
+
+@pytest.mark.parametrize("steps", [1, 4])
+def test_a_snapshot_of_any_stage_is_accepted_and_its_receiver_finishes(begun, tmp_path, steps):
+    for _ in range(steps):
+        begun.applier.migrate_some()
+    snapshot = tmp_path / "snapshot"
+    write_snapshot(begun.path, snapshot)
+    check_snapshot(snapshot)
+    check_untrusted(snapshot)
+    with closing(Applier(tmp_path / "receiver")) as receiver:
+        receiver.install(snapshot)
+        finish(receiver)
+    assert has_rowid(tmp_path / "receiver")
+    assert rows_of(tmp_path / "receiver") == rows_of(begun.path)
+
+
+def test_a_full_disk_only_delays_it(opened, begun):
+    expected = rows_of(begun.path)
+    writer = opened[0]
+    writer.execute("PRAGMA max_page_count = 1").fetchall()  # the file cannot grow
+    with pytest.raises(StoreFull):
+        finish(begun.applier)
+    assert rows_of(begun.path) == expected
+    writer.execute("PRAGMA max_page_count = 1000000").fetchall()
+    finish(begun.applier)
+    assert has_rowid(begun.path) and rows_of(begun.path) == expected
+
+
+def test_it_continues_after_a_kill_or_a_power_cut(begun, tmp_path, tmp_path_factory):
+    expected = rows_of(begun.path)
+    begun.close()
+    start = on_disk(tmp_path)
+    steps = []
+    with recorded_sqlite(steps), closing(Applier(begun.path)) as applier:
+        finish(applier)
+    for end in range(1, len(steps), len(steps) // 8):
+        for folder in power_cuts(tmp_path, start, steps[:end], tmp_path_factory.mktemp("cut")):
+            path = folder / begun.path.name
+            with closing(Applier(path)) as applier:
+                finish(applier)
+            assert has_rowid(path) and rows_of(path) == expected
+
+
+async def test_a_node_migrates_by_itself_once_it_has_many_versions(monkeypatch, own_world):  # noqa: F811
+    path = own_world.node.full.catalog._path
+    await own_world.put(*"abc")
+    await advance(3)
+    assert not has_rowid(path), "a small cluster can still be downgraded"
+    monkeypatch.setattr(query, "HEAD_ROWID_VERSIONS_MIN", 3)
+    await advance_until(lambda: has_rowid(path))
