@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from ipaddress import ip_address
 from pathlib import Path
 from typing import NoReturn
 
@@ -31,6 +32,7 @@ CERTIFICATE_POLL_S = 3600.0  # hourly is enough: a certificate is renewed weeks 
 ADDRESS_POLL_S = 30.0
 _ATTEMPTS = 4
 _LOOPBACK = ("localhost", "127.0.0.1")
+_OTHER = ""  # stands for every host without an authority of its own
 
 log = logging.getLogger("dfs.s3")
 
@@ -78,19 +80,21 @@ def _mtimes(*files: Path) -> list[int]:
 class GeneratedCertificates:
     """The generated certificates of one port, which are kept in `directory`.
 
-    `context` is the port's TLS context, and `host` the name or address that clients should use. `domains` are the S3
-    gateway's domains for buckets. The constructor does blocking I/O, and raises ConfigError if `directory` is unusable.
+    `host` is the name or address that clients should use. `domains` are the S3 gateway's domains for buckets. The
+    constructor does blocking I/O, and raises ConfigError if `directory` is unusable.
     """
 
     def __init__(
         self, directory: Path, endpoint: Endpoint, domains: Sequence[str] = (), wall: Callable[[], float] = time.time
     ) -> None:
         self._directory, self._endpoint, self._domains, self._wall = directory, endpoint, domains, wall
-        self._contexts: list[tuple[Authority, ssl.SSLContext]] = []  # oldest first
+        self._by_host: dict[str, tuple[Authority, ssl.SSLContext]] = {}
         self._addresses: list[str] = []
         self._refresh()
-        self.context = tls_context(self._for_addresses[0].server_file(self._now()), None)
-        self.context.sni_callback = self._choose_context
+
+    def context_at(self, address: str) -> ssl.SSLContext:
+        """Return the context for a connection to the local `address`. It changes if the client names a host."""
+        return self._serving(address)[1]
 
     def authority_for(self, host: str | None) -> Authority:
         """Return the authority that vouches for the gateway to a client that connects to `host`."""
@@ -114,19 +118,20 @@ class GeneratedCertificates:
         return datetime.fromtimestamp(self._wall(), UTC)
 
     def _choose_context(self, connection: ssl.SSLObject, name: str | None, _: ssl.SSLContext) -> None:
-        connection.context = self._serving(name)[1]
+        if name is not None:  # a client that connects to an address sends none
+            connection.context = self._serving(name)[1]
 
     def _serving(self, host: str | None) -> tuple[Authority, ssl.SSLContext]:
-        """Return the authority and the context for `host`. A client that connects to an address sends no host."""
-        if host is None or is_address(host):
-            return self._for_addresses
-        return next((each for each in self._contexts if each[0].covers(host.lower())), self._for_addresses)
+        name = (host or _OTHER).lower()
+        wildcard = f"*.{name.partition('.')[2]}"
+        return self._by_host.get(name) or self._by_host.get(wildcard) or self._by_host[_OTHER]
 
     def _detect_addresses(self) -> list[str]:
-        """Return the machine's addresses if the port has all of them. Those of IPv6 change too often to be used."""
-        return (
-            machine_addresses(socket.AF_INET) if self._endpoint.host == "0.0.0.0" and not self._endpoint.names else []
-        )
+        """Return the machine's addresses that clients may use, if the port has all. Those of IPv6 change too often."""
+        if self._endpoint.host != "0.0.0.0":
+            return []
+        names = self._endpoint.names
+        return [each for each in machine_addresses(socket.AF_INET) if not names or each in names]
 
     def _fixed_hosts(self) -> list[str]:
         """Return the hosts that the certificate needs besides the detected addresses, the best one first."""
@@ -138,37 +143,48 @@ class GeneratedCertificates:
     def _refresh(self) -> None:
         """Create the authority and the certificates that are missing or due, and use them for new connections."""
         addresses, fixed, now = self._detect_addresses(), self._fixed_hosts(), self._now()
+        hosts = fixed if self._endpoint.names else [*addresses, *fixed]
         try:
             for _ in range(_ATTEMPTS):  # the other port may create an authority at the same moment
-                if used := _select(authorities_in(self._directory, now), addresses, fixed):
+                authorities = authorities_in(self._directory, now)
+                if used := _select(authorities, addresses, fixed):
                     break
-                create_authority(self._directory, [*addresses, *fixed], now)
+                create_authority(self._directory, hosts, now)
             else:
                 raise ConfigError(f"could not create a certificate authority in {self._directory}; see the log")
-            contexts = [(each, tls_context(each.server_file(now), None)) for each in used[0]]
+            contexts = {each.directory: self._new_context(each) for each in authorities if each in used.values()}
         except OSError as error:
             raise ConfigError(f"cannot keep the certificates in {self._directory}: {error.strerror or error}") from None
-        self._contexts, self._addresses = contexts, addresses
-        self._for_addresses = next(each for each in contexts if each[0] is used[1])
-        hosts = [*filter(used[1].covers, addresses), *fixed]
+        self._by_host = {host: (each, contexts[each.directory]) for host, each in used.items()}
+        self._addresses = addresses
+        if not self._endpoint.names:  # the address that was shown before stays, also if a VPN takes the default route
+            hosts = [each.hosts[0] for each in authorities if each.hosts[0] in addresses] + hosts
         self.host = next(host for host in hosts if not host.startswith("*"))
 
+    def _new_context(self, authority: Authority) -> ssl.SSLContext:
+        context = tls_context(authority.server_file(self._now()), None)
+        context.sni_callback = self._choose_context
+        return context
 
-def _select(
-    authorities: list[Authority], addresses: list[str], fixed: list[str]
-) -> tuple[list[Authority], Authority] | None:
-    """Return the authorities that are needed and, among them, the one for addresses. Returns None if one is missing.
 
-    An authority serves the addresses for as long as the machine has its first one. Other addresses, such as that of a
-    VPN, come and go, and must not make devices install another authority.
+def _select(authorities: list[Authority], addresses: list[str], fixed: list[str]) -> dict[str, Authority] | None:
+    """Return the oldest suitable authority for each host, or None if one is missing.
+
+    A forwarded connection does not show which of the fixed addresses the client has used. It arrives at an address that
+    clients do not use, as in a container, or from a router's public address at any.
     """
-    suitable = (each for each in authorities if all(map(each.covers, filter(is_address, fixed))))
-    for_addresses = next((each for each in suitable if not addresses or each.hosts[0] in addresses), None)
-    names = [host for host in fixed if not is_address(host)]
-    for_names = [next((each for each in authorities if each.covers(name)), None) for name in names]
-    if for_addresses is None or None in for_names:
-        return None
-    return [each for each in authorities if each is for_addresses or each in for_names], for_addresses
+    given = [host for host in fixed if is_address(host)]
+    of_router = [host for host in given if ip_address(host).is_global and host not in addresses]
+    needs = {_OTHER: given}
+    needs |= {address: [address, *of_router] for address in addresses}
+    needs |= {name: [name] for name in fixed if not is_address(name)}
+    selected = {}
+    for host, needed in needs.items():
+        suitable = [each for each in authorities if all(map(each.covers, needed))]
+        if not suitable:
+            return None
+        selected[host] = suitable[0]
+    return selected
 
 
 def _certifiable(hosts: Iterable[str]) -> list[str]:

@@ -19,6 +19,7 @@ from dfs_core.gateway.certificates import GeneratedCertificates, tls_context, wa
 from dfs_core.gateway.client_url import url_for_clients
 from dfs_core.gateway.endpoint import AUTHORITY_PATH, Endpoint
 from dfs_core.gateway.share_links import with_host
+from dfs_core.gateway.tls_by_address import TlsByAddress
 from dfs_core.paths import home, local_cluster_of
 
 Handler = Callable[[BaseRequest], Awaitable[web.StreamResponse]]
@@ -71,14 +72,16 @@ async def listening(
     elif endpoint.is_generated:
         directory = await asyncio.to_thread(_certificates_directory, Path((await client.status()).data_dir))
         generated = await asyncio.to_thread(GeneratedCertificates, directory, endpoint, domains)
-        tls, handle = generated.context, partial(_offer_authority, generated, handle)
+        handle = partial(_offer_authority, generated, handle)
     server = web.Server(handle)
+    serve = partial(connection_to, server)
+    by_address = TlsByAddress(generated.context_at, serve) if generated else None
     sockets = await asyncio.get_running_loop().create_server(
-        lambda: connection_to(server), endpoint.host, endpoint.port, ssl=tls, backlog=128
+        lambda: by_address or serve(), endpoint.host, endpoint.port, ssl=tls, backlog=128
     )
     try:
         host, port = sockets.sockets[0].getsockname()[:2]
-        url = with_host(f"{'https' if tls else 'http'}://host:{port}", host)
+        url = with_host(f"{'https' if tls or generated else 'http'}://host:{port}", host)
         listener = Listener(url, await asyncio.to_thread(url_for_clients, url, endpoint.certificate), generated)
         upkeep = [generated.keep_current(listener.refreshed.set)] if generated else []
         if tls is not None and endpoint.certificate is not None:
@@ -87,6 +90,8 @@ async def listening(
             yield listener
     finally:
         sockets.close()
+        if by_address:
+            by_address.close()
         server.pre_shutdown()
         await server.shutdown(_CLOSE_TIMEOUT_S)
 
