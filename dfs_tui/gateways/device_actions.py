@@ -1,4 +1,4 @@
-"""The action that shares folders with a device: start the drive if necessary, and create the device's access key."""
+"""The action that shares folders with a device: start the drive if necessary, and create or find its access key."""
 
 from __future__ import annotations
 
@@ -6,14 +6,23 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dfs_core.client import InvalidInput, RunningDrive
+from dfs_core.client import AccessEntry, InvalidInput, RunningDrive
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.gateways.actions import create_access
-from dfs_tui.gateways.state import DeviceLogin, DriveAudience, DriveRoute, Gateway, NewAccessKey, drives, link_to_node
+from dfs_tui.gateways.state import (
+    CreatedKey,
+    DeviceLogin,
+    DriveAudience,
+    DriveRoute,
+    Gateway,
+    NewAccessKey,
+    drives,
+    link_to_node,
+)
 from dfs_tui.gateways.view import GatewaysPane
 
 if TYPE_CHECKING:
@@ -25,12 +34,19 @@ if TYPE_CHECKING:
 class DeviceActions(Controller):
     """The controller that gives a browser or a phone access to folders."""
 
+    _address = ""  # the last one that was typed, which the next device probably uses too
+
     def do_share_folders(self) -> None:
         from dfs_tui.gateways.device_dialog import DeviceDialog  # imported on first use, for a faster start
 
         bridge = self.bridge
         route_to, add = partial(self._route, bridge), partial(self._add, bridge)
-        self.show_dialog(DeviceDialog(route_to, partial(missing_folders, bridge), add, bridge.wall, self.glyphs))
+        row = self.app.main_widget(GatewaysPane, "#gateways").selected()
+        dialog = DeviceDialog(
+            partial(_listed_key, bridge), route_to, partial(missing_folders, bridge), add, bridge.wall, self.glyphs
+        )
+        dialog.suggest(row.name if isinstance(row, AccessEntry) and not row.public else "", self._address)
+        self.show_dialog(dialog)
 
     def ask_to_stop(self, row: Gateway) -> None:
         """Stop the drive that a node runs, after a confirmation."""
@@ -48,9 +64,15 @@ class DeviceActions(Controller):
     async def _add(self, bridge: Bridge, new: NewAccessKey, route: DriveRoute) -> DeviceLogin | str:
         login = await add_device(bridge, new, route)
         if isinstance(login, DeviceLogin):
+            self._address = route.address
             self.app.main_widget(GatewaysPane, "#gateways").select_key(login.created.key.access_key_id)
             self.app.access.poll_now()
         return login
+
+
+def _listed_key(bridge: Bridge, name: str) -> AccessEntry | None:
+    keys = bridge.view.access if isinstance(bridge.view.access, tuple) else ()
+    return next((key for key in keys if key.name == name), None)
 
 
 def route_to_drive(view: ClusterView, audience: DriveAudience) -> DriveRoute:
@@ -92,23 +114,44 @@ async def _is_folder(client: Client, path: str) -> bool:
 
 
 async def add_device(bridge: Bridge, new: NewAccessKey, route: DriveRoute) -> DeviceLogin | str:
-    """Create the folders, the drive and the access key, as far as they are missing. Returns a message on failure."""
-    problem = await bridge.result_or_error(bridge.source.call(partial(_prepare, new)))
-    if isinstance(problem, str):
-        return problem
+    """Create the folders, the drive and the access key, as far as they are missing. Returns a message on failure.
+
+    Without folders, `new` names an existing key.
+    """
+    existing = await bridge.result_or_error(bridge.source.call(partial(_prepare, new)))
+    if isinstance(existing, str):
+        return existing
     drive = route.running or await set_drive(bridge, route.link, f"{route.host}:{route.port}")
     if isinstance(drive, str):
         return drive
-    created = await create_access(bridge, new)
-    return created if isinstance(created, str) else DeviceLogin(created, drive)
+    if route.address not in ("", drive.url):
+        drive = RunningDrive(route.address)  # the fingerprint holds only for the drive's own address
+    created = existing or await create_access(bridge, new)
+    return created if isinstance(created, str) else DeviceLogin(created, drive, is_new=existing is None)
 
 
-async def _prepare(new: NewAccessKey, client: Client) -> None:
-    """Check the key's name, and create its top-level folders, which nobody can do through the drive."""
+async def _prepare(new: NewAccessKey, client: Client) -> CreatedKey | None:
+    """Return the existing key that `new` names, or prepare for a new one. Raises InvalidInput if neither fits."""
+    from dfs_core.gateway.drive.login_token import can_sign_in  # imported here for a faster start
+
+    listed = next((key for key in await client.list_access() if key.name == new.name), None)
+    if listed is None:
+        if not new.buckets:
+            raise InvalidInput(f"There is no access key called {new.name}. Type the folders for a new one.")
+        await _create_top_folders(new, client)
+        return None
+    if new.buckets:
+        advice = "Leave the folders empty to get a new code for it, or type another name."
+        raise InvalidInput(f"There is already an access key called {new.name}. {advice}")
+    if listed.public or not can_sign_in(key := await client.find_access(listed.access_key_id)):
+        raise InvalidInput(f"The access key {new.name} cannot sign in to the drive. Type another name.")
+    return CreatedKey(key, ())
+
+
+async def _create_top_folders(new: NewAccessKey, client: Client) -> None:
+    """Create the key's top-level folders, which nobody can do through the drive."""
     from dfs_core.client.tree import FOLDER_MODE  # imported here for a faster start
 
-    if any(key.name == new.name for key in await client.list_access()):
-        raise InvalidInput(f"There is already an access key called {new.name}. Give each device a name of its own.")
     for bucket in dict.fromkeys(folder.partition("/")[0] for folder in new.buckets):
         if not await _is_folder(client, bucket):
             if [entry.key for entry in (await client.page_keys(bucket, limit=1)).entries] == [bucket]:

@@ -1,19 +1,22 @@
-"""The dialog that shares folders with a device, and then shows its login once, as text and as a QR code."""
+"""The dialog that shares folders with a device, and then shows its login, as text and as a QR code."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from typing import Any
+from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 from textual import events
 from textual.app import ComposeResult
 from textual.containers import Horizontal
 
+from dfs_core.client import AccessEntry, InvalidInput
+from dfs_core.client.change_preview_text import describe_access
 from dfs_core.gateway.drive.login_token import LINK_S, login_link
 from dfs_core.gateway.endpoint import AUTHORITY_PATH
 from dfs_core.gateway.key_mapping import SIGNER
-from dfs_core.gateway.share_links import Reach, reach_of
+from dfs_core.gateway.share_links import Reach, normalise_url, reach_of
 from dfs_tui.gateways.form_dialog import FormDialog
 from dfs_tui.gateways.render import unbroken
 from dfs_tui.gateways.state import DeviceLogin, DriveAudience, DriveRoute, NewAccessKey, Permission
@@ -31,14 +34,15 @@ _FINGERPRINT_WIDTH = 24  # eight bytes on a line
 class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     """A dialog that asks for a device's name and folders, and who may connect to the drive.
 
-    `route_to(audience)` returns the drive that would be used, `missing` the folders that do not exist, and `add` does
-    the work. The last two return a message if they fail.
+    `key_named` returns an existing access key, which gets a new code. `route_to(audience)` returns the drive that would
+    be used, `missing` the folders that do not exist, and `add` does the work. The last two return a message on failure.
     """
 
     heading = "Share folders with a device"
 
     def __init__(
         self,
+        key_named: Callable[[str], AccessEntry | None],
         route_to: Callable[[DriveAudience], DriveRoute],
         missing: Callable[[NewAccessKey], Coroutine[Any, Any, list[str] | str]],
         add: Callable[[NewAccessKey, DriveRoute], Coroutine[Any, Any, DeviceLogin | str]],
@@ -49,6 +53,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         choices = (DriveAudience.NETWORK,) if is_open else tuple(DriveAudience)
         super().__init__(choices, choices[0], glyphs)
         self._route_to, self._missing, self._add, self._now_s = route_to, missing, add, now_s
+        self._key_named = key_named
         self._named_missing: list[str] = []
         self._shown_route = DriveRoute()
         self._key_name = Field(id="name", compact=True, placeholder="of the device, such as annas-phone")
@@ -56,16 +61,25 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         self._port = Field(id="port", compact=True)
         self._rows = self.field("name", self._key_name), self.field("folders", self._folders)
         self._port_row = self.field("port", self._port)
+        self._address = Field(
+            id="address", compact=True, placeholder="only of a proxy or VPN: https://files.example.org"
+        )
+        self._address_row = self.field("URL", self._address)
         self._code, self._text = QrCode(), Lines("device-text")
         self._link, self._expires_s = "", 0.0
         self._shows_authority, self._hidden, self._copied = False, False, ""
+
+    def suggest(self, name: str, address: str) -> None:
+        """Fill in the form before it is shown. Typing replaces these texts."""
+        self._key_name.value = "" if name == SIGNER else name
+        self._address.value = address
 
     def compose(self) -> ComposeResult:
         beside = Horizontal(self._code, self._text)
         beside.styles.height = "auto"
         self._code.display, self._code.styles.margin = False, (0, _GAP, 0, 0)
         self._text.styles.width = "1fr"
-        self._frame = self.frame(self.heading, *self._rows, self._port_row, beside)
+        self._frame = self.frame(self.heading, *self._rows, self._port_row, self._address_row, beside)
         yield self._frame
 
     def on_unmount(self) -> None:
@@ -76,7 +90,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         self.draw()
 
     def draw(self) -> None:
-        for row in (*self._rows, self._port_row):
+        for row in (*self._rows, self._port_row, self._address_row):
             row.display = self.outcome is None
         if self.outcome is None:
             self._draw_form()
@@ -91,14 +105,17 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         folders = ",".join(f"{each}/" for each in typed if each)  # without the slash, home/an would cover home/anna
         if not name or name == SIGNER:
             self.error = f"The name {SIGNER} is reserved." if name else "Type a name."
-        elif not folders:
+        elif not folders and not self._key_named(name):
             self.error = "Type the folders that the device may use."
             self.set_focus(self._folders)
         elif port and not (port.isascii() and port.isdigit() and 0 < int(port[:6]) < 65536):
             self.error = "The port must be a number from 1 to 65535."
+        elif (address := _drive_address(self._address.value.strip())) is None:
+            self.error = "The URL must be like https://files.example.org, without a path."
+            self.set_focus(self._address)
         elif not route.problem:
             new = NewAccessKey(name, Permission.OBJECTS, folders)
-            return self._share(new, replace(route, port=int(port or route.port)))
+            return self._share(new, replace(route, port=int(port or route.port), address=address))
         return None
 
     async def _share(self, new: NewAccessKey, route: DriveRoute) -> DeviceLogin | str:
@@ -117,7 +134,8 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         route = self._shown_route
         self._port_row.display, self._port.placeholder = bool(route.host), str(route.port)
         keys = [("tab", "Next field"), *[("up down", "Who")] * (len(self._choices) > 1), ("esc", "Cancel")]
-        effect = self.paragraphs(_effect(route), self.line_width)
+        existing = self._key_named(self._key_name.value.strip())
+        effect = self.paragraphs(_effect(route, existing), self.line_width)
         buttons = self.buttons([("enter", "Share"), *keys])
         self._text.set_lines([*self.choice_lines("who"), (), *effect, *self.status_lines(route.problem), (), buttons])
 
@@ -133,7 +151,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
             self._hidden = False
         elif event.key == "tab":
             self._shows_authority = not self._shows_authority and bool(self.outcome.drive.fingerprint)
-        else:
+        elif event.key == "l" or self.outcome.is_new:
             self.app.copy_to_clipboard(self._link if event.key == "l" else self.outcome.created.key.secret_access_key)
             self._copied = "Copied, if the terminal allows it."
         self.draw()
@@ -165,7 +183,6 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
             notes.append(cell("A new device first needs the certificate: press tab.", "warn"))
         if reach_of(login.drive.url) is Reach.THIS_MACHINE:
             notes.append(cell("This works only on the node's machine.", "warn"))
-        hidden = [cell("hidden for a screenshot: press s", "dim")]
         until = fmt.when(self._expires_s).rpartition(" ")[2]
         return [
             *self.paragraphs([f"The code and the link sign in until {until}.", *notes], width),
@@ -174,13 +191,20 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
             *unbroken(fmt.printable(login.drive.url), width),
             cell("name", "dim"),
             *unbroken(fmt.printable(key.name), width),
-            cell("secret, shown only now", "dim"),
-            *(hidden if self._hidden else unbroken(key.secret_access_key, width)),
+            *self._secret_lines(login, width),
             cell(self._copied, "dim"),
             self.buttons([("l", "Copy the link")]),
-            self.buttons([("c", "Copy the secret")]),
+            *[self.buttons([("c", "Copy the secret")])] * login.is_new,
             self.buttons([*[("tab", "Certificate")] * bool(login.drive.fingerprint), ("esc", "Close")]),
         ]
+
+    def _secret_lines(self, login: DeviceLogin, width: int) -> list[Cell]:
+        if not login.is_new:
+            return []
+        label = cell("secret, shown only now", "dim")
+        if self._hidden:
+            return [label, cell("hidden for a screenshot: press s", "dim")]
+        return [label, *unbroken(login.created.key.secret_access_key, width)]
 
     def _authority_lines(self, login: DeviceLogin, width: int) -> list[Cell]:
         steps = [
@@ -200,11 +224,26 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         ]
 
 
-def _effect(route: DriveRoute) -> list[str | Cell]:
+def _drive_address(typed: str) -> str | None:
+    """Return a typed address as a URL, "" for none, or None if no drive can be there."""
+    if not typed:
+        return ""
+    try:
+        url = normalise_url(typed if "://" in typed else f"https://{typed}")
+    except InvalidInput:
+        return None
+    is_safe = url.startswith("https:") or reach_of(url) is Reach.THIS_MACHINE
+    return url if is_safe and not urlsplit(url).path else None
+
+
+def _effect(route: DriveRoute, existing: AccessEntry | None) -> list[str | Cell]:
     """Return the paragraphs that say what Enter will do."""
     if route.problem:
         return []
     key = "The device gets an access key that reads, writes and deletes in these folders."
+    if existing:
+        rights, scope = describe_access(existing)
+        key = f"Enter shows a new code for this key ({rights}: {scope}). For a new device, type another name."
     if route.running:
         return [key, f"It uses the drive at {route.running.url}."]
     starts = f"Enter starts the drive on {route.name}, where it keeps running with the node."

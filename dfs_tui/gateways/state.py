@@ -117,7 +117,7 @@ class DriveAudience(StrEnum):
 class DriveRoute(msgspec.Struct, frozen=True):
     """The drive for a device, on the node called `name`: a `running` one, or one to start at `host` and `port` through
     the connection `link`. `problem` is the reason why neither is possible, or "". `replaces` is the URL of a
-    drive that ends when this one starts.
+    drive that ends when this one starts. `address` is the URL that the device uses instead of the drive's own, or "".
     """
 
     name: str = ""
@@ -127,6 +127,7 @@ class DriveRoute(msgspec.Struct, frozen=True):
     running: RunningDrive | None = None
     problem: str = ""
     replaces: str = ""
+    address: str = ""
 
 
 class DeviceLogin(msgspec.Struct, frozen=True):
@@ -134,3 +135,4 @@ class DeviceLogin(msgspec.Struct, frozen=True):
 
     created: CreatedKey
     drive: RunningDrive
+    is_new: bool  # the secret of an existing key is not shown again

@@ -12,14 +12,21 @@ import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from typing import TYPE_CHECKING
 
+from dfs_core.gateway.key_mapping import SIGNER
+
 if TYPE_CHECKING:
     from dfs_core.client import AccessKey
 
 LINK, COOKIE = "link", "cookie"
 LINK_S = 600
 COOKIE_S = 30 * 86400
+SECRET_CHARS_MIN = 20  # there is no lockout, so an imported password must be too long to guess
 _TOKEN = re.compile(r"([\w-]+)\.([0-9]{1,12})\.[\w-]+", re.ASCII)
 _MARK_BYTES = 18  # short, for a small QR code
+
+
+def can_sign_in(key: AccessKey) -> bool:
+    return key.name != SIGNER and len(key.secret_access_key) >= SECRET_CHARS_MIN
 
 
 def login_link(url: str, key: AccessKey) -> str:
@@ -41,6 +48,11 @@ def name_in(token: str) -> str:
         return urlsafe_b64decode(f"{found[1]}==").decode() if found else ""
     except ValueError:
         return ""
+
+
+def seconds_left(token: str) -> float:
+    """Return for how long a token that `is_valid` stays so."""
+    return int(token.split(".")[1]) - time.time()
 
 
 def is_valid(token: str, key: AccessKey, purpose: str) -> bool:

@@ -9,6 +9,7 @@ import pytest
 from yarl import URL
 
 from dfs_core.client import RunningDrive
+from dfs_core.gateway.drive.login_token import LINK, is_valid
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.source_settings import POLICY
 from dfs_tui.cluster.connect import attached
@@ -122,6 +123,31 @@ async def test_sharing_folders_names_missing_ones_and_an_address_that_ends_and_o
         await drive.sees("Please wait.")
         may_start.set()
         await drive.sees("secret, shown only now")
+
+
+async def test_an_existing_key_gets_a_new_code_for_the_address_of_a_proxy(own_world, monkeypatch):
+    async def start(*_):
+        return RunningDrive("http://127.0.0.1:7443")
+
+    monkeypatch.setattr(device_actions, "set_drive", start)
+    key = await own_world.client.create_access("annas", bucket="family")
+    async with on(own_world, (80, 24)) as (drive, _):
+        await drive.press("7")
+        await drive.sees("annas")
+        await drive.press("L", "b")
+        await drive.sees("The device gets an access key")
+        assert drive.app.focused.value == "b"
+        await drive.press("escape", "L", "down")
+        await drive.sees("Enter shows a new code")
+        await drive.press("shift+tab")
+        await drive.enter("a.org/x")
+        await drive.sees("without a path")
+        assert "Cancel" in drive.text
+        await drive.press("backspace", "enter")
+        await drive.sees("The code and the link")
+        await drive.press("l", "c")
+        assert is_valid(drive.app.clipboard.removeprefix("https://a.org/#login="), key, LINK)
+        assert key.secret_access_key[:20] not in drive.text
 
 
 async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_the_dialog(own_world):
