@@ -90,9 +90,9 @@ async def tour(page: FilePage, size: tuple[int, int], *, dark: bool = False) -> 
     await page.shows(" left")
     pictures["upload"] = await take(page)
     await page.network(offline=True)
-    await page.shows("4 files not uploaded")
+    await page.shows("will continue by itself")
     pictures["error"] = await take(page)
-    await page.click("Close")
+    await page.click("Stop uploading", "Stop")
     await page.network()
     return pictures
 

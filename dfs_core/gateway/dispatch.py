@@ -42,8 +42,8 @@ class S3Dispatcher:
         self._listings = Listings(scoped, buckets)
         self._public_access = PublicAccess(client, buckets)
         self.objects = Objects(scoped, buckets, self._listings, self._public_access, NullMarkers(client))
-        self._uploads = MultipartUploads(scoped, buckets, self.objects)
-        self._authorizer = Authorizer(buckets, self._public_access, self.objects.find, self._uploads.initial_headers)
+        self.uploads = MultipartUploads(scoped, buckets, self.objects)
+        self._authorizer = Authorizer(buckets, self._public_access, self.objects.find, self.uploads.initial_headers)
         self.operations = {  # each requires the policy action listed in `ACTIONS`
             **{(BUCKET, *each): operation for each, operation in self._bucket_operations().items()},
             **{(OBJECT, *each): operation for each, operation in self._object_operations().items()},
@@ -57,7 +57,7 @@ class S3Dispatcher:
             ("DELETE", ""): self._delete_bucket,
             ("GET", ""): self._listings.objects,
             ("GET", "versions"): self._listings.versions,
-            ("GET", "uploads"): self._uploads.list_all,
+            ("GET", "uploads"): self.uploads.list_all,
             ("POST", "delete"): self.objects.delete_many,
             ("GET", "acl"): public.get_acl,
             ("PUT", "acl"): self._set_acl,
@@ -85,7 +85,7 @@ class S3Dispatcher:
         }
 
     def _object_operations(self) -> dict[tuple[str, str], Operation]:
-        objects, uploads = self.objects, self._uploads
+        objects, uploads = self.objects, self.uploads
         return {
             ("GET", ""): objects.get,
             ("HEAD", ""): objects.get,
@@ -140,12 +140,12 @@ class S3Dispatcher:
         return await operation(await self._authorizer.authorize(request, subresource))
 
     async def authorize(self, request: S3Request) -> S3Request:
-        """Authorize a plain request for an object or a listing, and limit `objects` to its keys in the current task.
+        """Authorize a request of the drive, and limit `objects` and `uploads` to its keys in the current task.
 
         Returns the request with the permissions under which it must be executed. Raises S3Error if it is denied.
         """
         set_scope(scope_of(request))
-        return await self._authorizer.authorize(request, "")
+        return await self._authorizer.authorize(request, request.subresource)
 
     def visible_buckets(self, request: S3Request) -> Callable[[str], Awaitable[bool]]:
         """Return the test for the buckets that ListBuckets shows. Raises S3Error if the access key may not list any."""
@@ -202,7 +202,7 @@ class S3Dispatcher:
         """Handle CreateMultipartUpload (POST /bucket/key?uploads)."""
         if _is_public(request):
             request = await self._public_access.allow_object(request)
-        return await self._uploads.create(request)
+        return await self.uploads.create(request)
 
     async def _set_acl(self, request: S3Request) -> S3Response:
         """Handle PutBucketAcl (PUT /bucket?acl) and PutObjectAcl (PUT /bucket/key?acl)."""

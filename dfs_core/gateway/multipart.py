@@ -153,7 +153,7 @@ class MultipartUploads:
         try:
             known = (await self._find_cached(request))[1].attributes
         except S3Error:
-            done = await self._created_version(request)
+            done = await self.created_version(request)
             if done is None:
                 raise
             known = done.attributes
@@ -189,6 +189,15 @@ class MultipartUploads:
         return S3Response(
             headers=headers | {"etag": f'"{attributes.get("etag") or metadata.opaque_etag(stored.hash)}"'}
         )
+
+    async def discard_late_part(self, request: S3Request) -> None:
+        """After `put_part`, remove the part and raise S3Error if its upload has ended while it arrived."""
+        try:
+            await self._find(request)
+        except S3Error as error:
+            if error.code == "NoSuchUpload":
+                await self._clean_up(Upload(_folder(request.bucket, request.query["uploadId"]), {}))
+            raise
 
     async def _copy_part(self, request: S3Request, upload: Upload, key: str) -> S3Response:
         entry, source_bucket = await self._objects.source(request)
@@ -284,15 +293,15 @@ class MultipartUploads:
                 found.pop(0, None)
                 return found
 
-    async def complete(self, request: S3Request) -> S3Response:
-        """Handle CompleteMultipartUpload (POST /bucket/key?uploadId).
+    async def complete(self, request: S3Request, more: Mapping[str, str] | None = None) -> S3Response:
+        """Handle CompleteMultipartUpload (POST /bucket/key?uploadId). `more` are attributes for which S3 has no header.
 
         It is idempotent: a retry after a lost response, or a concurrent duplicate, gets the same response.
         """
         document = await request.document("CompleteMultipartUpload")
         try:
             bucket, upload = await self._find(request)
-            created = await self._created_version(request)
+            created = await self.created_version(request)
             if created is not None:
                 return await self._resume_completion(request, bucket, upload, created)
             parts = _select_parts(document.all("Part"), await self._parts(upload), upload)
@@ -308,6 +317,7 @@ class MultipartUploads:
         lock = requested_lock(saved, bucket)
         own = {*_UPLOAD_ATTRIBUTES, *lock_attributes(saved)}
         attributes = {name: value for name, value in upload.attributes.items() if name not in own}
+        attributes.update(more or {})
         for part in parts:  # a copied part has the ACL of its source
             attributes = inherited_acl(part.attributes) | attributes
         attributes |= {"etag": _etag(parts), metadata.UPLOAD: request.query["uploadId"]} | _checksum(parts, upload)
@@ -358,12 +368,12 @@ class MultipartUploads:
 
     async def _completed(self, request: S3Request) -> S3Response | None:
         """Return the success response for an upload that is already completed, or None if it is not."""
-        created = await self._created_version(request)
+        created = await self.created_version(request)
         if created is None:
             return None
         return _completion(request, await self._buckets.get(request.bucket), created.version, created.attributes)
 
-    async def _created_version(self, request: S3Request) -> KeyEntry | None:
+    async def created_version(self, request: S3Request) -> KeyEntry | None:
         """Return the object version that this request's upload created, or None if none is found.
 
         The object's history is searched, because the object may have been overwritten or deleted since.

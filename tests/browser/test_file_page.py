@@ -3,6 +3,7 @@
 import asyncio
 import io
 import json
+import os
 import struct
 from urllib.parse import quote
 
@@ -79,6 +80,7 @@ async def downloaded(path) -> bytes:
 def local_file(path, data: bytes):
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(data)
+    os.utime(path, (1e9, 1e9))  # a file of the same size that was stored in the same second would count as equal
     return path
 
 

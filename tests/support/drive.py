@@ -15,6 +15,8 @@ from yarl import URL
 from dfs_core.client import AccessKey, Client
 from dfs_core.gateway.checksums import encoded
 from dfs_core.gateway.drive.server import Drive, connection_to
+from dfs_core.gateway.key_mapping import uploads_prefix
+from dfs_core.gateway.request import page_of
 
 LOCK = (
     b'<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype>'
@@ -88,6 +90,21 @@ class Visitor:
 
     async def status(self, *request, **more) -> int:
         return (await self(*request, **more)).status
+
+
+async def begun(visitor: Visitor, path: str, content: bytes, **headers):
+    """Begin an upload and send its only part. Return a function for further steps, and the body of the completion."""
+    upload = (await visitor("POST", path, query="begin", **headers)).json
+
+    async def step(name: str, body=None, *, by: Visitor = visitor, at: str = upload["path"], **more) -> Answer:
+        return await by("POST", at, body, query=f"{name}&upload={upload['id']}", **more)
+
+    part = b"<Part><PartNumber>1</PartNumber><ETag>%s</ETag></Part>" % (await step("part=1", content)).body
+    return step, b"<CompleteMultipartUpload>%s</CompleteMultipartUpload>" % part
+
+
+async def stored_parts(client: Client, bucket: str) -> list[str]:
+    return [entry.key for entry in (await page_of(client, uploads_prefix(bucket))).entries]
 
 
 @asynccontextmanager

@@ -41,5 +41,7 @@ def drive_error(error: DriveError | S3Error | DfsError) -> DriveError:
     if isinstance(error, Refused) and known.status == 500:
         return DriveError(409, known.text)
     if known.code in ("IncompleteBody", "RequestTimeout"):
-        return DriveError(400, _INTERRUPTED)
+        return DriveError(400, _INTERRUPTED, {"retry-after": "1"})
+    if known.code in ("NoSuchUpload", "InvalidPart"):
+        return DriveError(410, "The parts of this upload are no longer here. Send the file again.")
     return DriveError(known.status, _TEXTS.get(known.status, known.text), known.headers)

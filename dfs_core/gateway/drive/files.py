@@ -43,10 +43,17 @@ def is_file(entry: KeyEntry) -> bool:
     return not (entry.removed or is_folder_key(entry.key) or stat.S_ISLNK(entry.mode))
 
 
+def properties_of(replaced: Item | None) -> dict[str, str]:
+    """Return the attributes that an upload takes over from the file that it replaces."""
+    attributes = replaced.entry.attributes if replaced and replaced.entry else {}
+    return {PROPERTIES: attributes[PROPERTIES]} if PROPERTIES in attributes else {}
+
+
 class Files:
     def __init__(self, client: Client, dispatcher: S3Dispatcher, permissions: Permissions) -> None:
         self.client, self.permissions = client, permissions
         self.buckets, self.objects = dispatcher.buckets, dispatcher.objects
+        self.uploads = dispatcher.uploads
 
     # -- finding
 
@@ -155,10 +162,8 @@ class Files:
         self, key: str, headers: Mapping[str, str], body: Body | None = None, replaced: Item | None = None
     ) -> str:
         """Store a file or a folder entry, with the properties of the file `replaced`, and return its ETag."""
-        attributes = replaced.entry.attributes if replaced and replaced.entry else {}
         request = await self.permissions.require("PUT", key, headers, body=body or Body(EmptyContent(), {}))
-        kept = {PROPERTIES: attributes[PROPERTIES]} if PROPERTIES in attributes else {}
-        return (await self.objects.put(request, kept)).headers["etag"]
+        return (await self.objects.put(request, properties_of(replaced))).headers["etag"]
 
     async def change(self, entry: KeyEntry, attributes: Mapping[str, str]) -> None:
         """Change attributes of the current version `entry`. An empty value removes one."""

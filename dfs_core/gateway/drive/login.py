@@ -13,12 +13,11 @@ from dfs_core.client import AccessKey, Client, KeyNotFound
 from dfs_core.gateway.drive import login_token
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.login_token import COOKIE, COOKIE_S, LINK
-from dfs_core.gateway.key_mapping import SIGNER
 from dfs_core.gateway.request import Peer, with_failover
 from dfs_core.gateway.server import AccessCache
 
 PAGE_HEADER = "x-dfs-page"  # a form or a link on another site cannot send it
-SECRET_CHARS_MIN = 20  # there is no lockout, so an imported password must be too long to guess
+_RENEWAL_S = 3600
 _CHALLENGE = {"www-authenticate": 'Basic realm="dfs", charset="UTF-8"'}
 
 
@@ -29,7 +28,9 @@ def check_connection(request: web.BaseRequest) -> None:
         is_safe = headers["x-forwarded-proto"] == "https" and (request.secure or _is_local(request))
     else:
         is_forwarded = "x-forwarded-for" in headers or "forwarded" in headers
-        is_safe = request.secure or (_is_local(request) and not is_forwarded)
+        if is_forwarded and not request.secure:
+            raise DriveError(403, "The proxy in front of the drive must use HTTPS, and send X-Forwarded-Proto: https.")
+        is_safe = request.secure or _is_local(request)
     if not is_safe:
         raise DriveError(403, "The drive accepts no login over plain HTTP from another machine. Use https://.")
 
@@ -40,12 +41,12 @@ def check_site(request: web.BaseRequest) -> None:
     That includes other ports of this host, which get the same cookies: the S3 port serves uploaded HTML unchanged.
     """
     headers = request.headers
-    hosts = (headers.get("host"), headers.get("x-forwarded-host"))
-    if (
-        headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
-        or ("origin" in headers and headers["origin"].partition("://")[2] not in filter(None, hosts))
-        or (request.method == "POST" and PAGE_HEADER not in headers)
-    ):
+    if "sec-fetch-site" in headers:  # the browser's own verdict, which holds even if a proxy changes Host
+        is_foreign = headers["sec-fetch-site"] not in ("none", "same-origin")
+    else:
+        hosts = filter(None, (headers.get("host"), headers.get("x-forwarded-host")))
+        is_foreign = "origin" in headers and headers["origin"].partition("://")[2] not in hosts
+    if is_foreign or (request.method == "POST" and PAGE_HEADER not in headers):
         raise DriveError(403, "Another site has sent this request. Open the drive's own page.")
 
 
@@ -72,6 +73,18 @@ def set_cookie(request: web.BaseRequest, response: web.StreamResponse, key: Acce
     response.set_cookie(name, value, max_age=age_s, secure=_is_https(request), httponly=True, samesite="Strict")
 
 
+def renew_cookie(request: web.BaseRequest, response: web.StreamResponse, key: AccessKey) -> None:
+    """Extend the login of a browser that is in use.
+
+    A response that arrives after signing out must not sign in again. So this happens rarely, and only for a GET.
+    """
+    token = request.cookies.get(_cookie_name(request), "")
+    if request.method != "GET" or not login_token.is_valid(token, key, COOKIE):
+        return
+    if login_token.seconds_left(token) < COOKIE_S - _RENEWAL_S:
+        set_cookie(request, response, key)
+
+
 def basic_credentials(encoded: str) -> tuple[str, bytes]:
     """Return the user name and the password of Basic authentication, which are empty if it is malformed."""
     try:
@@ -89,7 +102,7 @@ class Logins:
     async def authenticate(self, request: web.BaseRequest, *, signs_in: bool) -> AccessKey:
         """Return the request's access key. Raises DriveError if it has no valid login.
 
-        If the request `signs_in` a browser, a link's token counts and a cookie does not, so no cookie renews itself.
+        If the request `signs_in` a browser, a link's token counts and a cookie does not.
         """
         scheme, _, given = request.headers.get("authorization", "").partition(" ")
         if scheme.lower() == "basic":
@@ -114,7 +127,7 @@ class Logins:
             }
             self._ids = {id_: id_ for id_ in ids.values()} | ids
             key = await self._known(name)
-        return key if key and key.name != SIGNER and len(key.secret_access_key) >= SECRET_CHARS_MIN else None
+        return key if key and login_token.can_sign_in(key) else None
 
     async def _known(self, name: str) -> AccessKey | None:
         with suppress(KeyNotFound):

@@ -10,6 +10,7 @@ from importlib import resources
 
 from aiohttp import web
 
+from dfs_core.gateway.drive import part_uploads
 from dfs_core.gateway.drive.drive_request import READ_HEADERS, DriveRequest, unchanged
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Item
@@ -143,6 +144,10 @@ def _json(value: object) -> web.Response:
 
 
 ROUTES: dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamResponse]]] = {  # by method and parameter
+    ("POST", "begin"): part_uploads.begin,
+    ("POST", "part"): part_uploads.store_part,
+    ("POST", "complete"): part_uploads.complete,
+    ("POST", "cancel"): part_uploads.cancel,
     ("GET", "session"): _session,
     ("GET", "list"): _list,
     ("GET", "picture"): picture,

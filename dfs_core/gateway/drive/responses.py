@@ -30,6 +30,7 @@ PROTECTION = {
     "cache-control": "private, no-cache",
     "server": "dfs",
 }
+ALLOW = {"allow": "OPTIONS, GET, HEAD, PUT, DELETE, MKCOL, COPY, MOVE, PROPFIND, PROPPATCH, LOCK, UNLOCK"}
 XML, JSON, TEXT = "application/xml; charset=utf-8", "application/json", "text/plain; charset=utf-8"
 _PDF, _UNKNOWN = "application/pdf", "application/octet-stream"
 _INLINE = {  # by extension; a table of its own, because that of `mimetypes` differs between versions of Python

@@ -24,7 +24,7 @@ from dfs_core.gateway.drive.failed_uploads import FailedUploads
 from dfs_core.gateway.drive.files import Files
 from dfs_core.gateway.drive.locks import Locks
 from dfs_core.gateway.drive.permissions import Permissions
-from dfs_core.gateway.drive.responses import reply
+from dfs_core.gateway.drive.responses import ALLOW, reply
 from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import Peer
@@ -113,7 +113,7 @@ class Drive:
         login.check_connection(request)
         method, query = request.method, request.query
         if method == "OPTIONS":  # Explorer sends it without a login
-            return reply(200, headers={"dav": "1, 2", "ms-author-via": "DAV", **webdav.ALLOW})
+            return reply(200, headers={"dav": "1, 2", "ms-author-via": "DAV", **ALLOW})
         if (static := self._static.response(request)) is not None:
             return static
         login.check_site(request)
@@ -129,6 +129,8 @@ class Drive:
             return response
         routes = (page_routes.ROUTES.get((method, name)) for name in query)
         if (handler := next(filter(None, routes), self._methods.get(method))) is None:
-            raise DriveError(405, "The drive does not support this method.", webdav.ALLOW)
+            raise DriveError(405, "The drive does not support this method.", ALLOW)
         files = Files(self._client, self._dispatcher, permissions)
-        return await handler(DriveRequest(request, files, self._locks, self._thumbnails))
+        answer = await handler(DriveRequest(request, files, self._locks, self._thumbnails))
+        login.renew_cookie(request, answer, key)
+        return answer

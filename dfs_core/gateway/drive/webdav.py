@@ -14,11 +14,8 @@ from dfs_core.gateway.drive.failed_uploads import FailedUploads
 from dfs_core.gateway.drive.file_changes import FileChanges
 from dfs_core.gateway.drive.locks import Lock
 from dfs_core.gateway.drive.paths import is_within, path_of, url_of
-from dfs_core.gateway.drive.responses import XML, media_type, reply, send_file
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.metadata import META
-
-ALLOW = {"allow": "OPTIONS, GET, HEAD, PUT, DELETE, MKCOL, COPY, MOVE, PROPFIND, PROPPATCH, LOCK, UNLOCK"}
+from dfs_core.gateway.drive.responses import ALLOW, XML, media_type, reply, send_file
+from dfs_core.gateway.drive.upload_target import committing, upload_target
 
 
 async def get(request: DriveRequest) -> web.StreamResponse:
@@ -34,24 +31,13 @@ async def get(request: DriveRequest) -> web.StreamResponse:
 async def put(request: DriveRequest) -> web.StreamResponse:
     if "content-range" in request.headers:  # the part would replace the whole file
         raise DriveError(400, "A file can only be uploaded as a whole.")
-    files, headers = request.files, {"content-type": media_type(request.path)}
-    await request.permissions.require("PUT", request.path, headers | (unchanged(None) if request.tests_etag else {}))
-    item = await files.find(request.path)
-    if item and not item.entry:
-        raise DriveError(405, "A folder has this name.", ALLOW)
-    path = item.path if item else await files.new_path(request.path)
-    await request.check(item, path)
-    headers |= unchanged(item) if request.tests_etag else {}
-    if mtime := request.headers.get("x-oc-mtime"):
-        headers[f"{META}mtime"] = mtime
-    body = request.body(at_end=partial(request.locks.check, path, request.user, request.tokens))
-    try:
-        etag = await files.write(path, headers, body, item)
-    except S3Error as error:
-        if error.code == "NoSuchKey":  # it was deleted since the check
-            raise DriveError(412) from None
-        raise
-    return reply(204 if item else 201, headers={"etag": etag} | ({"x-oc-mtime": "accepted"} if mtime else {}))
+    target = await upload_target(request)
+    body = request.body(at_end=partial(request.locks.check, target.path, request.user, request.tokens))
+    with committing():
+        headers = {"etag": await request.files.write(target.path, target.headers, body, target.replaced)}
+    if request.headers.get("x-oc-mtime"):
+        headers["x-oc-mtime"] = "accepted"
+    return reply(204 if target.replaced else 201, headers=headers)
 
 
 async def mkcol(request: DriveRequest) -> web.StreamResponse:

@@ -1,5 +1,6 @@
 """Who can sign in to the drive, for how long, and what a browser may do with that login."""
 
+import time
 from unittest.mock import Mock, patch
 
 import pytest
@@ -40,7 +41,7 @@ async def test_every_login_ends_within_a_second_of_the_revocation(world, visitor
     assert await successor.status("GET", path) == 200
 
 
-async def test_a_link_only_signs_in_and_a_cookie_does_not_renew_itself(visitor, dav, box):
+async def test_a_link_only_signs_in_and_a_cookie_does_not(visitor, dav, box):
     stranger, link = visitor(), bearer(dav.key)
     cookie = await cookie_for(stranger, authorization=link)
     assert (await stranger("GET", "", query="session", cookie=cookie)).json["folders"] == [f"{box}/"]
@@ -51,6 +52,15 @@ async def test_a_link_only_signs_in_and_a_cookie_does_not_renew_itself(visitor, 
     assert await stranger.status("POST", "", query="login", authorization=f"Bearer {token}") == 401
     with patch.object(login_token, "LINK_S", 0):
         assert await stranger.status("POST", "", query="login", authorization=bearer(dav.key)) == 401
+
+
+async def test_a_browser_stays_signed_in_while_it_is_used(visitor, dav, box):
+    unused = cookie = await cookie_for(dav)
+    for day, query in ((29, "session"), (58, "list"), (87, "list")):
+        with patch.object(login_token, "time", Mock(time=Mock(return_value=time.time() + day * 86400))):
+            answer = await visitor()("GET", box, query=query, cookie=cookie)
+            cookie = answer.headers["set-cookie"].partition(";")[0]
+            assert await visitor().status("GET", f"{box}/first", cookie=unused) == (200 if day < 30 else 401)
 
 
 async def test_the_cookie_of_https_is_bound_to_the_host_and_hidden_from_scripts(dav):
@@ -97,7 +107,8 @@ async def test_other_sites_and_ports_cannot_use_the_login(dav, box):
     ):
         assert await dav.status("GET", f"{box}/first", **headers) == 403
     assert await dav.status("POST", "", query="logout", x_dfs_page=None) == 403
-    assert await dav.status("PUT", f"{box}/first", b"1", origin=dav.url, sec_fetch_site="same-origin") == 204
+    assert await dav.status("PUT", f"{box}/first", b"1", origin=dav.url) == 204
+    assert await dav.status("PUT", f"{box}/first", b"1", origin="https://proxy", sec_fetch_site="same-origin") == 204
     preflight = await dav("OPTIONS", box, origin="https://example.org", access_control_request_method="PUT")
     assert not [name for name in preflight.headers if name.lower().startswith("access-control")]
 

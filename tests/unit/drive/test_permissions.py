@@ -18,6 +18,13 @@ from tests.unit.gateway.conftest import policy
 pytestmark = pytest.mark.integration
 
 FOLDERS = ("own", "own/denied", "own-old")
+UPLOAD_STEPS = (  # in the drive, and in S3
+    ("begin", "POST", "uploads="),
+    ("part=1", "PUT", "partNumber=1&uploadId=1"),
+    ("complete", "POST", "uploadId=1"),
+    ("cancel", "DELETE", "uploadId=1"),
+)
+NO_PARTS = b"<CompleteMultipartUpload/>"
 TAGGED = {"x-amz-tagging": "secret=yes"}
 
 
@@ -71,7 +78,7 @@ async def s3(world_of_file, visitor):
             headers = {"host": "localhost", **(headers or {})}
             sent = signed(method, f"/{target}", body, headers, key.access_key_id, key.secret_access_key)
             async with http.request(method, gateway.make_url(f"/{target}"), data=body, headers=sent) as got:
-                assert got.status in (200, 204, 403, 412), await got.read()
+                assert got.status in (200, 204, 403, 404, 412), await got.read()
                 return got.status != 403
 
         yield allows
@@ -113,6 +120,10 @@ async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, 
         assert await dav.status("GET", picture.key, query="picture=320") in ((200,) if reads else (403, 404)), folder
         earlier = await dav.status("GET", picture.key, query=f"picture=320&version={picture.version}")
         assert earlier == await dav.status("GET", picture.key, query=f"version={picture.version}"), folder
+        for step, method, query in UPLOAD_STEPS:
+            allowed = await s3(key, method, f"{path}?{query}", NO_PARTS * (step == "complete"))
+            status = await dav.status("POST", path, NO_PARTS, query=f"{step}&upload=1")
+            assert status in ((200, 410) if allowed else (403,)), (folder, step)
         assert (await dav.status("LOCK", f"{path}5", LOCK) == 201) == tests, folder
         assert await dav.status("GET", path, query=f"version={version}") != 200 or (reads and deletes), folder
         assert await dav.status("DELETE", path) != 204 or deletes, folder

@@ -3,7 +3,7 @@
 import pytest
 import pytest_asyncio
 
-from tests.support.drive import LOCK, proppatch
+from tests.support.drive import LOCK, begun, proppatch
 from tests.support.pictures import photo
 from tests.support.waiting import eventually
 
@@ -32,6 +32,7 @@ async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(peo
             found += [await one("LOCK", path, LOCK), await one("PROPPATCH", path, proppatch("<a/>"))]
             found += [await one("POST", path, query="restore=1"), await one("COPY", mine, to=path, overwrite="F")]
             found += [await one("PUT", mine, b"mine", If=f"</{path}> ([*])")]
+            found += [await one("POST", path, query=step) for step in ("begin", "part=1", "complete", "cancel")]
         return [(each.status, each.body) for each in found]
 
     before = await answers()
@@ -64,6 +65,15 @@ async def test_a_cached_thumbnail_is_refused_to_another_key_after_a_purge_and_af
     assert await statuses(two, purged) == {404}
     await world.client.revoke_access(two.key.name)
     await eventually(is_signed_out)
+
+
+async def test_the_id_of_a_private_upload_is_of_no_use_to_another_key(people, box):
+    one, two = people
+    step, parts = await begun(two, f"{box}/home/two/a", b"secret")
+    for name in ("part=1", "complete", "cancel"):
+        assert (await step(name, parts, by=one)).status == 403
+        assert (await step(name, parts, by=one, at=f"{box}/home/one/a")).status == 410
+    assert (await step("complete", parts)).status == 204
 
 
 async def test_a_file_that_moves_to_a_shared_folder_leaves_its_drafts_private(world, people, box):

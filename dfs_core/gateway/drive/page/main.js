@@ -5,8 +5,10 @@ import { byId, icon, make } from "./elements.js";
 import { showKeys } from "./keyboard.js";
 import * as listing from "./listing.js";
 import * as server from "./server.js";
+import { forgetParts } from "./upload_parts.js";
+import { retryNow } from "./upload_retries.js";
 import { chosenSources, droppedSources } from "./upload_sources.js";
-import { queue, resumeUploads, startUploads, stopUploads } from "./uploads.js";
+import { endUploads, queue, startUploads, stopUploads } from "./uploads.js";
 import { printable, quoted } from "./wording.js";
 
 const REFRESH_MS = 1000;
@@ -23,7 +25,7 @@ function showLogin(problem = "") {
 }
 
 function showFiles({ name, folders }) {
-  if (name !== user) queue.remove(queue.jobs);
+  if (name !== user) endUploads();
   user = name;
   form.reset();
   form.secret.type = "password";
@@ -32,7 +34,7 @@ function showFiles({ name, folders }) {
   byId("login").hidden = true;
   byId("files").hidden = false;
   listing.reset(folders);
-  resumeUploads();
+  retryNow();
 }
 
 async function start() {
@@ -66,6 +68,7 @@ async function signIn(event) {
 async function signOut() {
   if (!(await stopUploads())) return;
   await server.signOut();
+  forgetParts();
   history.replaceState(null, "", "/");
   showLogin();
 }

@@ -1,9 +1,9 @@
-// All requests to the drive. Each change is conditional, so it fails rather than replace something that the user has not seen.
+// The requests to the drive. Each change is conditional, so it fails rather than replace something that the user has not seen.
 
 import { make } from "./elements.js";
 import { isAddressable, isFolder, nameOf, parentOf, urlOf } from "./paths.js";
 
-const PAGE_HEADER = { "X-Dfs-Page": "1" };
+export const PAGE_HEADER = { "X-Dfs-Page": "1" };
 const CHANGED = "Somebody has changed this file meanwhile. Look at it again first.";
 const TAKEN = "Something here already has this name.";
 const REASONS = {
@@ -13,6 +13,7 @@ const REASONS = {
   409: "The folder is no longer here. Somebody may have moved or deleted it.",
   412: CHANGED,
   423: "Somebody has this open in a program. Try again when it is closed.",
+  502: "The drive does not answer.",
   503: "The storage is not available at the moment. Try again in a minute.",
   507: "The storage is full. Deleting files here does not help until the person who runs dfs frees their space. Ask them to make room.",
 };
@@ -21,11 +22,11 @@ const REASONS = {
 export const events = new EventTarget();
 
 /** A failed request, with a message for the user. The status is 0 if no answer came. */
-class RequestError extends Error {
+export class RequestError extends Error {
   constructor(status, text = "", reasons = {}) {
     super(reasons[status] ?? REASONS[status] ?? (text.trim().slice(0, 300) || `The drive refused this (status ${status}).`));
     this.status = status;
-    this.isTemporary = [0, 401, 502, 503, 504].includes(status);
+    this.isTemporary = [0, 401, 408, 429].includes(status) || (status >= 500 && ![501, 507].includes(status));
     this.isConflict = status === 412;
     this.isNameTaken = this.message === TAKEN;
     if (status === 401) events.dispatchEvent(new Event("signedout"));
@@ -33,7 +34,7 @@ class RequestError extends Error {
 }
 
 // A proxy in front of the drive sends its errors as HTML, which is no sentence to show.
-const sentenceOf = (type, text) => (type?.startsWith("text/plain") ? text : "");
+export const sentenceOf = (type, text) => (type?.startsWith("text/plain") ? text : "");
 
 async function send(method, url, { headers, reasons, read = "text" } = {}) {
   const lost = () => Promise.reject(new RequestError(0));
@@ -43,7 +44,7 @@ async function send(method, url, { headers, reasons, read = "text" } = {}) {
 }
 
 const json = (url, reasons) => send("GET", url, { reasons, read: "json" });
-const expecting = (etag) => (etag ? { "If-Match": etag } : { "If-None-Match": "*" });
+export const expecting = (etag) => (etag ? { "If-Match": etag } : { "If-None-Match": "*" });
 
 /** Return {name, folders} of the login. */
 export const session = () => json("/?session");
@@ -100,27 +101,3 @@ export const download = (file) => make("a", { href: contentUrl(file), download: 
 
 export const firstBytes = async (file, count) =>
   new Uint8Array(await send("GET", contentUrl(file), { headers: { Range: `bytes=0-${count - 1}` }, read: "arrayBuffer" }));
-
-/** Store a file. This uses XMLHttpRequest, because fetch reports no progress. */
-export async function upload({ path, file, etag }, signal, onProgress) {
-  // The browser would report a file that has changed since it was chosen as a lost connection.
-  await file.slice(0, 1).arrayBuffer().catch(() => {
-    throw new Error("This file has changed or gone since you chose it. Choose it again.");
-  });
-  signal.throwIfAborted();
-  const request = new XMLHttpRequest();
-  request.open("PUT", urlOf(path));
-  const headers = { ...PAGE_HEADER, ...expecting(etag), "X-OC-Mtime": Math.max(0, Math.floor(file.lastModified / 1000)) };
-  for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
-  request.upload.onprogress = (event) => onProgress(event.loaded);
-  const abort = (signal.onabort = () => request.abort());
-  addEventListener("offline", abort); // or the upload would seem to go on until the connection times out
-  await new Promise((resolve) => {
-    request.onloadend = resolve;
-    request.send(file);
-  });
-  removeEventListener("offline", abort);
-  if (request.status >= 200 && request.status < 300) return;
-  const reasons = { 412: "Another file has this name now. Retry to decide which one to keep." };
-  throw new RequestError(request.status, sentenceOf(request.getResponseHeader("Content-Type"), request.responseText), reasons);
-}

@@ -1,10 +1,14 @@
-// Send the planned uploads, a few at a time. A job's `state` is waiting, sending, done or failed.
+// Send the planned uploads, a few at a time. A job's `state` is waiting, sending, done, skipped or failed.
+// While a job that is being sent waits for its next attempt, `obstacle` is the temporary error.
 
 import { foldersTo, isFolder, parentOf } from "./paths.js";
 import * as server from "./server.js";
+import { needsParts, PartUpload } from "./upload_parts.js";
+import { hasArrived } from "./upload_plan.js";
+import { sendWhole } from "./upload_requests.js";
+import { persistently } from "./upload_retries.js";
 
 const AT_ONCE = 3; // browsers open six connections to a server, and browsing needs some
-const AUTOMATIC_RETRY_MS = [1000, 4000];
 
 export class UploadQueue extends EventTarget {
   jobs = [];
@@ -16,9 +20,9 @@ export class UploadQueue extends EventTarget {
   get failed() { return this.jobs.filter((job) => job.state === "failed"); }
 
   add(jobs) {
-    if (!this.isBusy) this.#keep((job) => job.state !== "done");
+    if (!this.isBusy) this.#keep((job) => job.state === "failed");
     this.#folders.clear();
-    for (const job of jobs) this.jobs.push(Object.assign(job, { state: "waiting", size: job.file?.size ?? 0, sent: 0 }));
+    for (const job of jobs) this.jobs.push(Object.assign(job, { state: job.isEqual ? "skipped" : "waiting", size: job.file?.size ?? 0, sent: 0 }));
     this.#advance();
   }
 
@@ -29,12 +33,22 @@ export class UploadQueue extends EventTarget {
     this.#advance();
   }
 
-  /** Forget jobs, and interrupt those that are being sent. */
-  remove(jobs) {
+  /** Forget jobs, interrupt those that are being sent, and remove their parts from the drive. */
+  async remove(jobs) {
     const removed = new Set(jobs);
     this.#keep((job) => !removed.has(job));
     for (const job of removed) job.abort?.abort();
     this.#advance();
+    await Promise.all(jobs.filter((job) => job.parts).map((job) => job.ended.then(() => job.parts.discard())));
+  }
+
+  /** Put new jobs in the place of failed ones. The parts of a file stay if it still goes to the same path. */
+  replace(failed, jobs) {
+    for (const old of failed.filter((job) => job.parts)) {
+      if (jobs.some((job) => job.path === old.path && !job.isEqual)) old.parts = undefined;
+    }
+    this.remove(failed);
+    this.add(jobs);
   }
 
   #keep(isKept) {
@@ -44,7 +58,8 @@ export class UploadQueue extends EventTarget {
 
   #advance() {
     for (; this.#sending < AT_ONCE && this.#next < this.jobs.length; this.#next++) {
-      if (this.jobs[this.#next].state === "waiting") this.#run(this.jobs[this.#next]);
+      const job = this.jobs[this.#next];
+      if (job.state === "waiting") job.ended = this.#run(job);
     }
     this.dispatchEvent(new Event("change"));
   }
@@ -53,43 +68,38 @@ export class UploadQueue extends EventTarget {
     this.#sending++;
     Object.assign(job, { state: "sending", abort: new AbortController() });
     try {
-      await this.#sendWithRetries(job);
+      await this.#send(job);
       Object.assign(job, { state: "done", sent: job.size });
       this.dispatchEvent(new Event("stored"));
     } catch (error) {
       Object.assign(job, { state: "failed", sent: 0, error });
-      // The others would fail in the same way, each after its own retries.
-      if (error.isTemporary && !job.abort.signal.aborted) {
-        for (const other of this.jobs) if (other.state === "waiting") Object.assign(other, { state: "failed", error });
-      }
     }
     this.#sending--;
     this.#advance();
   }
 
-  async #sendWithRetries(job) {
-    for (const delay of AUTOMATIC_RETRY_MS) {
-      try {
-        return await this.#send(job);
-      } catch (error) {
-        if (!error.isTemporary || error.status === 401) throw error;
-        job.sent = 0;
-        await new Promise((resolve) => setTimeout(resolve, delay));
-      }
-    }
-    return this.#send(job);
-  }
-
   async #send(job) {
-    job.abort.signal.throwIfAborted();
+    const { signal } = job.abort;
+    const attempt = (request) => persistently(request, signal, (obstacle) => this.#update(job, { obstacle }));
+    const onProgress = (sent) => this.#update(job, { sent });
     for (const folder of foldersTo(isFolder(job.path) ? job.path : parentOf(job.path))) {
-      if (folder.length > job.folder.length) await this.#create(folder);
+      if (folder.length > job.folder.length) await attempt(() => this.#create(folder));
     }
     if (!job.file) return;
-    await server.upload(job, job.abort.signal, (sent) => {
-      job.sent = sent;
-      this.dispatchEvent(new Event("change"));
-    });
+    if (needsParts(job.file)) job.parts ??= new PartUpload(job);
+    try {
+      if (job.parts) await job.parts.send(attempt, signal, onProgress);
+      else await attempt(() => sendWhole(job, signal, onProgress));
+    } catch (error) {
+      // If only the answer was lost, the next attempt finds the name taken by its own file.
+      if (!error.isConflict || !(await attempt(() => hasArrived(job)))) throw error;
+      await job.parts?.discard();
+    }
+  }
+
+  #update(job, values) {
+    Object.assign(job, values);
+    this.dispatchEvent(new Event("change"));
   }
 
   #create(folder) {

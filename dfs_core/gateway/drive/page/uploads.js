@@ -1,13 +1,15 @@
 // Start uploads, and show their progress and failures in the panel below the listing.
 
-import { ask, notify, report } from "./dialogs.js";
+import { ask, clearNotice, notify, report } from "./dialogs.js";
 import { byId, icon, iconButton, make, setText } from "./elements.js";
 import { kindOf } from "./kinds.js";
 import { planUploads } from "./upload_plan.js";
 import { UploadQueue } from "./upload_queue.js";
+import { persistently, retryNow } from "./upload_retries.js";
 import { counted, durationText, printable, sizeText } from "./wording.js";
 
 const SHOWN_JOBS = 50;
+const CONTINUES = "The upload will continue by itself.";
 const DRAW_MS = 200;
 const SPEED_WINDOW_MS = 8000;
 const [panel, list, progress, retryAll, fold, close] =
@@ -19,13 +21,21 @@ let samples = [];
 let drawTimer;
 let unfolded; // undefined until the user chooses
 let wakeLock;
+let planning = new AbortController();
 
 export async function startUploads(folder, sources) {
+  queue.add(await plan(folder, sources));
+}
+
+/** Return the jobs for `sources`, or none after a failure. */
+async function plan(folder, sources) {
+  const { signal } = planning;
+  const show = (obstacle) => (obstacle ? notify(`${obstacle.message} ${CONTINUES}`, { problem: true }) : clearNotice());
   try {
-    queue.add(await planUploads(folder, await sources));
+    return await planUploads(folder, await sources, (request) => persistently(request, signal, show));
   } catch (error) {
-    const again = error.isTemporary && { label: "Retry", run: () => startUploads(folder, sources) };
-    notify(error.message, { problem: true, command: again });
+    if (!signal.aborted) report(error);
+    return [];
   }
 }
 
@@ -35,54 +45,61 @@ async function retry(jobs) {
   const conflicts = jobs.filter((job) => job.error?.isConflict);
   for (const folder of new Set(conflicts.map((job) => job.folder))) {
     const old = conflicts.filter((job) => job.folder === folder);
-    const planned = await planUploads(folder, old.map(({ path, file }) => ({ path: path.slice(folder.length), file }))).catch(report);
-    if (!planned?.length) continue;
-    queue.remove(old);
-    queue.add(planned);
+    const planned = await plan(folder, old.map(({ path, file }) => ({ path: path.slice(folder.length), file })));
+    if (planned.length) queue.replace(old, planned);
   }
 }
 
-/** Continue the uploads that a lost connection or login has ended. */
-export const resumeUploads = () => queue.retry(queue.failed.filter((job) => job.error.isTemporary));
+/** End all uploads, including those that are still being planned. */
+export function endUploads() {
+  planning.abort();
+  planning = new AbortController();
+  return queue.remove(queue.jobs);
+}
 
 /** Empty the queue, after asking if that ends uploads. Return whether it is empty. */
 export async function stopUploads() {
   const answers = [{ label: "Stop", style: "danger", value: true }];
   const text = make("p", {}, "The files that have arrived stay. The others are not uploaded.");
   if (queue.isBusy && !(await ask("Stop uploading?", [text], answers, "Continue"))) return false;
-  queue.remove(queue.jobs);
+  await endUploads();
   return true;
 }
 
 function draw() {
   drawTimer = undefined;
-  const inState = { failed: [], sending: [], waiting: [], done: [] };
+  const inState = { failed: [], sending: [], waiting: [], done: [], skipped: [] };
   let [sent, total] = [0, 0];
   for (const job of queue.jobs) {
     inState[job.state].push(job);
-    if (job.state !== "failed") [sent, total] = [sent + job.sent, total + job.size];
+    if (job.state !== "failed" && job.state !== "skipped") [sent, total] = [sent + job.sent, total + job.size];
   }
-  const { failed, sending, waiting, done } = inState;
+  const { failed, sending, waiting, done, skipped } = inState;
+  const count = queue.jobs.length - skipped.length;
   const isBusy = sending.length > 0;
   const failures = failed.length ? `${counted(failed.length, "file")} not uploaded` : "";
-  const doneOf = `${done.length.toLocaleString()} of ${queue.jobs.length.toLocaleString()} done`;
+  const doneOf = `${done.length.toLocaleString()} of ${count.toLocaleString()} done`;
+  const equal = skipped.length ? `${counted(skipped.length, "file")} already here` : "";
+  const outcome = count ? `${counted(done.length, "file")} uploaded` : "Nothing to upload";
+  const obstacle = sending.find((job) => job.obstacle)?.obstacle;
   panel.hidden = !queue.jobs.length;
   panel.className = isBusy ? "" : failed.length ? "failed" : "done";
-  setText(byId("upload-state"), isBusy ? `Uploading ${counted(queue.jobs.length, "file")}` : failures || `${counted(done.length, "file")} uploaded`);
+  setText(byId("upload-state"), isBusy ? `Uploading ${counted(count, "file")}` : failures || outcome);
   // A reason that all failures share is given once.
   const reason = !isBusy && failed.every((job) => job.error.message === failed[0].error.message) && failed[0]?.error.message;
+  const pace = timeLeft(sent, total) || `${sizeText(sent)} of ${sizeText(total)}`;
   const details = isBusy
-    ? [doneOf, failures, timeLeft(sent, total) || `${sizeText(sent)} of ${sizeText(total)}`]
-    : [failures ? done.length && doneOf : sizeText(total), reason];
+    ? [doneOf, equal, failures, obstacle ? `${obstacle.message} ${CONTINUES}` : pace]
+    : [done.length && (failures ? doneOf : sizeText(total)), equal, reason];
   setText(byId("upload-detail"), details.filter(Boolean).join(" · "));
   if (!isBusy) samples = [];
   progress.hidden = !isBusy;
-  progress.value = (sent + done.length) / (total + queue.jobs.length - failed.length) || 0;
+  progress.value = (sent + done.length) / (total + count - failed.length) || 0;
   retryAll.hidden = !failed.length;
   close.setAttribute("aria-label", (close.title = isBusy ? "Stop uploading" : "Close"));
   list.hidden = !(unfolded ?? (failed.length > 0 || (isBusy && innerWidth > 700)));
   fold.setAttribute("aria-expanded", !list.hidden);
-  drawJobs(list.hidden ? [] : [failed, sending, waiting, done].flatMap((jobs) => jobs.slice(0, SHOWN_JOBS)).slice(0, SHOWN_JOBS), reason);
+  drawJobs(list.hidden ? [] : [failed, sending, waiting, done, skipped].flatMap((jobs) => jobs.slice(0, SHOWN_JOBS)).slice(0, SHOWN_JOBS), reason);
 }
 
 function timeLeft(sent, total) {
@@ -103,7 +120,8 @@ function drawJobs(jobs, sharedReason) {
     if (list.children[at] !== row) list.insertBefore(row, list.children[at] ?? null);
     const sending = job.sent < job.size ? `${sizeText(job.sent)} of ${sizeText(job.size)}` : "Saving…";
     const failed = sharedReason ? "Not uploaded" : job.error?.message;
-    setText(row.querySelector("small"), { failed, sending, waiting: "Waiting", done: sizeText(job.size) }[job.state]);
+    const texts = { failed, sending, waiting: "Waiting", done: sizeText(job.size), skipped: "Skipped: same size and date" };
+    setText(row.querySelector("small"), texts[job.obstacle ? "waiting" : job.state]);
   });
 }
 
@@ -112,7 +130,7 @@ function makeRow(job) {
   return make("li", { class: job.state },
     icon({ failed: "warning", done: "select" }[job.state] ?? kindOf(job.path)),
     make("div", { class: "lines" }, make("span", {}, name), make("small")),
-    job.state !== "done" && iconButton({ label: `Do not upload ${name}`, icon: "close", run: () => queue.remove([job]) }));
+    !["done", "skipped"].includes(job.state) && iconButton({ label: `Do not upload ${name}`, icon: "close", run: () => queue.remove([job]) }));
 }
 
 /** Keep the screen on during uploads, because a phone that locks itself suspends them. */
@@ -130,13 +148,16 @@ queue.addEventListener("change", () => {
   drawTimer ??= setTimeout(draw, panel.hidden ? 0 : DRAW_MS);
 });
 retryAll.onclick = () => retry(queue.failed);
-close.onclick = stopUploads;
+close.onclick = () => (queue.isBusy ? stopUploads() : queue.remove(queue.jobs));
 fold.onclick = () => {
   unfolded = list.hidden;
   draw();
 };
-addEventListener("online", resumeUploads);
-document.addEventListener("visibilitychange", () => (document.hidden ? keepAwake() : resumeUploads()));
+addEventListener("online", retryNow);
+document.addEventListener("visibilitychange", () => {
+  keepAwake();
+  if (!document.hidden) retryNow();
+});
 addEventListener("beforeunload", (event) => {
   if (queue.isBusy) event.preventDefault();
 });

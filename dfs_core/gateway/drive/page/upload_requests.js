@@ -1,0 +1,66 @@
+// The requests that store a file, whole or in parts. They use XMLHttpRequest, because fetch reports no progress.
+
+import { urlOf } from "./paths.js";
+import { expecting, PAGE_HEADER, RequestError, sentenceOf } from "./server.js";
+
+export const SOURCE_CHANGED = "This file has changed or gone since you chose it. Choose it again.";
+const SILENCE_MS = 120000; // a connection can die without notice
+const REASONS = {
+  412: "Another file has this name now. Retry to decide which one to keep.",
+  413: "A proxy in front of the drive refuses uploads of this size. Ask the person who runs dfs to raise its limit.",
+};
+
+/** Return a time as the drive stores it for an upload. */
+export const wholeSeconds = (ms) => Math.max(0, Math.floor(ms / 1000));
+
+export const bytesOf = (blob) => blob.arrayBuffer().catch(() => Promise.reject(new Error(SOURCE_CHANGED)));
+
+const headersOf = ({ file, etag }) => ({ ...expecting(etag), "X-OC-Mtime": wholeSeconds(file.lastModified) });
+const stepUrl = ({ id, path }, step) => urlOf(path, `${step}&upload=${id}`);
+
+export const sendWhole = (job, signal, onProgress) =>
+  send("PUT", urlOf(job.path), { headers: headersOf(job), body: job.file, signal, onProgress });
+
+/** Return {id, path} of a new upload in parts. */
+export const begin = async (job) => JSON.parse(await send("POST", urlOf(job.path, "begin"), { headers: headersOf(job) }));
+
+/** Return the ETag of the stored part. */
+export const sendPart = (upload, number, body, signal, onProgress) =>
+  send("POST", stepUrl(upload, `part=${number}`), { body, signal, onProgress });
+
+export function complete(upload, etag, signal) {
+  const parts = upload.parts.map((part, at) => `<Part><PartNumber>${at + 1}</PartNumber><ETag>${part.etag}</ETag></Part>`);
+  const body = new Blob([`<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`]);
+  return send("POST", stepUrl(upload, "complete"), { headers: expecting(etag), body, signal });
+}
+
+export const cancel = (upload) => send("POST", stepUrl(upload, "cancel"));
+
+async function send(method, url, { headers, body, signal, onProgress } = {}) {
+  // The browser would report a file that has changed since it was chosen as a lost connection.
+  if (body) await bytesOf(body.size ? body.slice(0, 1) : body);
+  signal?.throwIfAborted();
+  const request = new XMLHttpRequest();
+  request.open(method, url);
+  for (const [name, value] of Object.entries({ ...PAGE_HEADER, ...headers })) request.setRequestHeader(name, value);
+  const abort = () => request.abort();
+  let silence = setTimeout(abort, SILENCE_MS);
+  request.upload.onprogress = (event) => {
+    clearTimeout(silence);
+    silence = setTimeout(abort, SILENCE_MS);
+    onProgress?.(event.loaded);
+  };
+  signal?.addEventListener("abort", abort);
+  addEventListener("offline", abort);
+  await new Promise((resolve) => {
+    request.onloadend = resolve;
+    request.send(body);
+  });
+  clearTimeout(silence);
+  signal?.removeEventListener("abort", abort);
+  removeEventListener("offline", abort);
+  if (request.status >= 200 && request.status < 300) return request.responseText;
+  const error = new RequestError(request.status, sentenceOf(request.getResponseHeader("Content-Type"), request.responseText), REASONS);
+  error.isTemporary ||= request.getResponseHeader("Retry-After") !== null;
+  throw error;
+}

@@ -1,0 +1,149 @@
+"""Uploads from the file page in Chromium: repeated, interrupted, in parts, and through proxies."""
+
+import os
+from functools import partial
+
+import pytest
+import pytest_asyncio
+
+from dfs_core.gateway.drive.login_token import login_link
+from dfs_core.limits import MIB
+from tests.support.drive import serving, stored_parts
+from tests.support.waiting import TEST_TIMEOUT_S, eventually
+from tests.support.weak_link import weak_link
+
+from .proxies import printed, proxy
+from .test_file_page import contents, key, local_file, page, shared_page
+
+__all__ = ("key", "page", "shared_page")
+
+pytestmark = [pytest.mark.needs("chromium"), pytest.mark.timeout(TEST_TIMEOUT_S), pytest.mark.xdist_group("uploads")]
+
+WAITS = "The upload will continue by itself."
+FILM_BYTES = 18 * MIB  # two parts
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def link(page, key):
+    async with weak_link(page.url) as link:
+        await page.load(login_link(link.url, key))
+        await page.shows("This folder is empty")
+        yield link
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def film(world, page, link, tmp_path):
+    """A file that is to replace another. The link has broken in its second part."""
+    await world.put("film.bin", data=b"old")
+    link.limit = 17 * MIB
+    await page.choose(file := local_file(tmp_path / "film.bin", bytes(FILM_BYTES)))
+    await page.click("Replace")
+    await page.shows(WAITS)
+    assert await contents(world) == {"film.bin": b"old"}
+    return file
+
+
+async def is_stored(world, file) -> bool:
+    return await contents(world) == {file.name: file.read_bytes()}
+
+
+def change_unnoticed(file) -> None:
+    """Change both parts of a file, but neither its size nor its date."""
+    before = file.stat()
+    file.write_bytes(b"x" * FILM_BYTES)
+    os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+
+async def test_equal_files_are_counted_and_only_different_ones_are_asked_about(world, page, link, tmp_path):
+    files = [local_file(tmp_path / name, name.encode()) for name in ("a.txt", "twin/a.txt", "b.txt")]
+    await page.choose(*files)
+    await page.shows("3 files uploaded")
+    await page.choose(*reversed(files))
+    await page.shows("3 files already here")
+    files[2].write_bytes(b"other")
+    os.utime(files[2], (1, 1))
+    await page.choose(*files)
+    await page.shows("A different “b.txt” is already here")
+    await page.click("Keep both")
+    await page.shows("1 file uploaded")
+    await page.shows("2 files already here")
+    assert sorted((await contents(world)).values()) == [b"a.txt", b"b.txt", b"other", b"twin/a.txt"]
+
+
+async def test_uploads_outlast_an_absent_drive_and_lost_answers(world, page, link, tmp_path):
+    link.limit = 0
+    await page.choose(*(local_file(tmp_path / name, b"") for name in "abcde"))
+    await page.shows(WAITS)
+    link.mend()
+    link.fatal_answer = b"HTTP/1.1 201"
+    await page.shows("0 of 5 done · The drive does not answer.")
+    link.mend()
+    await page.shows("5 files uploaded")
+    assert await contents(world) == dict.fromkeys("abcde", b"")
+
+
+async def test_a_large_upload_continues_by_itself_with_a_restarted_drive(world, page, link, film):
+    async with serving(world.client) as link.target:
+        link.mend()
+        await page.shows("1 file uploaded")
+    assert link.sent < FILM_BYTES + 3 * MIB
+    assert await is_stored(world, film)
+
+
+@pytest.mark.parametrize("meanwhile", ["nothing", "changed", "expired"])
+async def test_after_a_reload_only_equal_parts_are_used(world, page, link, film, meanwhile):
+    await page.browser.value("Event.prototype.preventDefault = () => {}")  # the page would ask before it is left
+    await page.load(page.url)
+    if meanwhile == "changed":
+        change_unnoticed(film)
+    if meanwhile == "expired":
+        await world.client.remove(await stored_parts(world.client, world.folder))
+    link.mend()
+    await page.load(link.url)
+    await page.choose(film)
+    await page.click("Replace")
+    await page.shows("1 file uploaded")
+    assert (link.sent < FILM_BYTES + 3 * MIB) == (meanwhile == "nothing")
+    assert await is_stored(world, film)
+
+
+async def test_a_file_that_changes_during_its_upload_is_not_stored(world, page, link, film):
+    change_unnoticed(film)
+    link.mend()
+    await page.shows("This file has changed or gone since you chose it.")
+    assert await contents(world) == {"film.bin": b"old"}
+
+
+async def test_a_conflict_at_the_end_is_asked_about_and_keeps_the_parts(world, page, link, film):
+    await world.put("film.bin", data=b"changed meanwhile")
+    link.mend()
+    await page.click("Retry", "Replace")
+    await page.shows("1 file uploaded")
+    assert link.sent < FILM_BYTES + 5 * MIB
+    assert await is_stored(world, film)
+
+
+async def test_stopping_removes_the_parts_once_the_drive_is_back(world, page, link, film):
+    parts = partial(stored_parts, world.client, world.folder)
+    await page.click("Stop uploading", "Stop")
+    await page.expect("document.getElementById('uploads').hidden")
+    assert await parts()
+    link.mend()
+    await eventually(parts, lambda left: not left)
+    assert await contents(world) == {"film.bin": b"old"}
+
+
+@pytest.mark.needs("nginx", "caddy")
+@pytest.mark.parametrize(("program", "limit", "mib"), [("nginx", "0", 2), ("caddy", "0", 2), ("nginx", "20000000", 20)])
+async def test_the_page_works_behind_the_proxies_of_the_guide(world, page, key, tmp_path, program, limit, mib):
+    site = printed(program, page.url).replace("client_max_body_size 0", f"client_max_body_size {limit}")
+    await page.browser.call("Security.setIgnoreCertificateErrors", ignore=True)
+    async with proxy(program, site, tmp_path) as url:
+        await page.load(login_link(url, key))
+        await page.choose(file := local_file(tmp_path / "50% of #1?ü.bin", bytes(mib * MIB)))
+        await page.shows("1 file uploaded")
+        assert await is_stored(world, file)
+        await page.click(f"Actions for {file.name}", "Rename")
+        await page.write("renamed")
+        await page.click("Rename")
+        await page.lists("renamed.bin")

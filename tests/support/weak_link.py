@@ -1,0 +1,69 @@
+"""A TCP relay on this machine that counts what its clients send, and breaks at a chosen moment."""
+
+import asyncio
+import math
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from urllib.parse import urlsplit
+
+_PIECE_BYTES = 1 << 18
+
+
+class WeakLink:
+    """Forwards the connections to `url` to the URL `target`."""
+
+    def __init__(self, target: str) -> None:
+        self.target = target
+        self.url = ""
+        self.sent = 0
+        self.limit = math.inf  # it is down once `sent` has reached this
+        self.fatal_answer = b""  # it goes down instead of delivering an answer that starts so
+        self.writers: list[asyncio.StreamWriter] = []
+
+    @property
+    def is_down(self) -> bool:
+        return self.sent >= self.limit
+
+    def mend(self) -> None:
+        self.limit = math.inf
+        self.fatal_answer = b""
+
+    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.writers.append(writer)
+        if self.is_down:
+            writer.transport.abort()
+            return
+        answers, requests = await asyncio.open_connection("127.0.0.1", urlsplit(self.target).port)
+        await asyncio.gather(self._carry(reader, requests, self._count), self._carry(answers, writer, self._watch))
+
+    def _count(self, data: bytes) -> None:
+        self.sent += len(data)
+
+    def _watch(self, data: bytes) -> None:
+        if self.fatal_answer and data.startswith(self.fatal_answer):
+            self.limit = 0
+
+    async def _carry(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, note: Callable[[bytes], None]
+    ) -> None:
+        with suppress(OSError):
+            while data := await reader.read(_PIECE_BYTES):
+                note(data)
+                if self.is_down:
+                    break
+                writer.write(data)
+                await writer.drain()
+        writer.close()
+
+
+@asynccontextmanager
+async def weak_link(target: str) -> AsyncIterator[WeakLink]:
+    link = WeakLink(target)
+    server = await asyncio.start_server(link.serve, "127.0.0.1", 0, limit=_PIECE_BYTES)
+    link.url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    try:
+        yield link
+    finally:
+        server.close()
+        for writer in link.writers:
+            writer.transport.abort()
