@@ -38,7 +38,7 @@ class ThumbnailProcess:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,  # a decoder's messages can quote the file
-            start_new_session=True,  # so that Ctrl-C reaches only the parent
+            process_group=0,  # so that Ctrl-C reaches only the parent
         )
         assert self._process.stdin is not None and self._process.stdout is not None
         self._input = self._process.stdin

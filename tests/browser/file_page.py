@@ -89,6 +89,11 @@ class FilePage:
         rows = "[...document.querySelectorAll('#rows a')].map(link => link.textContent)"
         await self.expect(f"!document.querySelector('dialog, .late') && {rows}", list(names))
 
+    async def shows_tiles(self) -> None:
+        """Wait until there are tiles, and each has its picture or has failed to get one."""
+        waiting = "document.querySelector('[data-picture=waiting]') || document.getAnimations().length"
+        await self.expect(f"!!document.querySelector('[data-picture]') && !({waiting})")
+
     async def click(self, *labels: str) -> None:
         for label in labels:
             spot = None

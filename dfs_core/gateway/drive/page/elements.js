@@ -27,6 +27,8 @@ const ICONS = {
   keyboard: `${FRAME}M7 10h.1M12 10h.1M17 10h.1M8 15h8`,
   leave: "M10 4H5v16h5M10 12h10M16 8l4 4-4 4",
   more: [5, 12, 19].map((x) => circle(x, 12, 0.8)).join(""),
+  list: "M4.5 6.5h.1M9 6.5h11M4.5 12h.1M9 12h11M4.5 17.5h.1M9 17.5h11",
+  tiles: "M4 4h6v6H4zM14 4h6v6h-6zM4 14h6v6H4zM14 14h6v6h-6z",
   close: "M6 6l12 12M18 6 6 18",
   left: "M15 5l-7 7 7 7",
   right: "M9 5l7 7-7 7",

@@ -1,11 +1,15 @@
 // The rows of the listing, with selection and keyboard. Only the rows near the screen exist, so their number costs nothing.
+// A list has one row on each line. As tiles, several rows share a line.
 
 import { byId, icon, make } from "./elements.js";
 import { kindOf } from "./kinds.js";
 import { isFolder, splitExtension } from "./paths.js";
+import { loadThumbnails, retryThumbnails } from "./thumbnails.js";
 import { counted, exactTimeText, printable, sizeText, timeText } from "./wording.js";
 
-const SPARE_ROWS = 12;
+const SPARE_ROWS = 12; // before and after those on the screen
+const TILE_PIXELS = 170;
+const TILES_ACROSS_MIN = 3;
 const CONTROLS = "input, a, button";
 const [scroller, body, all] = ["scroller", "rows", "all"].map(byId);
 
@@ -20,12 +24,16 @@ export class Grid {
   #cursor = 0; // the only row that Tab reaches; it exists even if it is out of sight, so that it keeps the focus
   #anchor = 0; // where a selection with Shift begins
   #handlers;
+  #asTiles = false;
+  #across = 1; // the rows on a line
+  #width = 0;
+  #landmark = 0; // a row on the screen, which stays there when the layout changes
 
   /** `handlers` has onOpen(entry), onMenu(entry, anchor), onRestore(entry) and onSelect(). */
   constructor(handlers) {
     this.#handlers = handlers;
     scroller.onscroll = () => this.#draw();
-    new ResizeObserver(() => this.#draw()).observe(scroller);
+    new ResizeObserver(() => this.#resize()).observe(scroller);
     body.onclick = (event) => this.#click(event);
     body.oncontextmenu = (event) => this.#contextMenu(event);
     body.onkeydown = (event) => this.#key(event);
@@ -39,16 +47,23 @@ export class Grid {
   get position() { return { top: scroller.scrollTop, id: idOf(this.current) }; }
 
   /** Show other entries. Those that are no longer shown are deselected, so that no command acts on them unseen. */
-  show(entries, position = this.position) {
+  show(entries, position = this.position, asTiles = false) {
     const hadFocus = this.hasFocus;
+    const isRearranged = asTiles !== this.#asTiles && this.#entries.length > 0 && position.id;
+    if (asTiles !== this.#asTiles) {
+      body.replaceChildren();
+      this.#rows.clear();
+    }
+    this.#asTiles = asTiles;
     const found = entries.findIndex((entry) => idOf(entry) === position.id);
     this.#entries = entries;
     this.#selected = new Set(this.selection.map(idOf));
     this.#cursor = found >= 0 ? found : position.id ? Math.max(0, Math.min(this.#cursor, entries.length - 1)) : 0;
     this.#anchor = this.#cursor;
     byId("grid").setAttribute("aria-rowcount", entries.length + 1);
-    body.style.setProperty("--count", entries.length);
-    scroller.scrollTop = position.top;
+    this.#arrange();
+    scroller.scrollTop = isRearranged ? this.#topOf(this.#landmark) : position.top;
+    retryThumbnails(this.#rows.values());
     this.#selectionChanged();
     if (hadFocus && !this.hasFocus) this.focus();
   }
@@ -84,25 +99,47 @@ export class Grid {
     all.disabled = !this.#entries.length;
     all.checked = this.#selected.size > 0 && this.#selected.size === this.#entries.length;
     all.indeterminate = this.#selected.size > 0 && !all.checked;
+    byId("grid").classList.toggle("selecting", this.#selected.size > 0);
     this.#draw();
     this.#handlers.onSelect();
   }
 
-  get #rowHeight() { return body.getBoundingClientRect().height / this.#entries.length || 48; }
+  get #lines() { return Math.ceil(this.#entries.length / this.#across); }
+  get #lineHeight() { return body.getBoundingClientRect().height / this.#lines || 48; }
+  #lineOf(index) { return Math.floor(index / this.#across); }
+  #topOf(index) { return this.#lineOf(index) * this.#lineHeight; }
+
+  #arrange() {
+    this.#across = this.#asTiles ? Math.max(TILES_ACROSS_MIN, Math.round(scroller.offsetWidth / TILE_PIXELS)) : 1;
+    byId("grid").classList.toggle("tiles", this.#asTiles);
+    body.style.setProperty("--across", this.#across);
+    body.style.setProperty("--lines", this.#lines);
+  }
+
+  #resize() {
+    if (this.#asTiles && scroller.offsetWidth !== this.#width) {
+      this.#arrange();
+      scroller.scrollTop = this.#topOf(this.#landmark);
+    }
+    this.#width = scroller.offsetWidth;
+    this.#draw();
+  }
 
   #moveTo(index) {
-    const height = this.#rowHeight;
     this.#cursor = Math.max(0, Math.min(index, this.#entries.length - 1));
-    const top = this.#cursor * height;
-    scroller.scrollTop = Math.min(top, Math.max(scroller.scrollTop, top + height - scroller.clientHeight));
+    const top = this.#topOf(this.#cursor);
+    scroller.scrollTop = Math.min(top, Math.max(scroller.scrollTop, top + this.#lineHeight - scroller.clientHeight));
     this.#draw();
   }
 
   #draw() {
-    const height = this.#rowHeight;
-    const first = Math.max(0, Math.floor(scroller.scrollTop / height) - SPARE_ROWS);
-    const length = Math.ceil(scroller.clientHeight / height) + 2 * SPARE_ROWS;
-    const wanted = new Set([this.#cursor, ...Array.from({ length }, (_, at) => first + at)]);
+    const topLine = scroller.scrollTop / this.#lineHeight;
+    const first = Math.floor(topLine) * this.#across;
+    const end = Math.ceil(topLine + scroller.clientHeight / this.#lineHeight) * this.#across;
+    const byUrgency = [...range(first, end + SPARE_ROWS), ...range(first - SPARE_ROWS, first).reverse(), this.#cursor];
+    const wanted = new Set(byUrgency.filter((index) => this.#entries[index]));
+    const showsCursor = first <= this.#cursor && this.#cursor < end;
+    if (scroller.offsetWidth === this.#width) this.#landmark = showsCursor ? this.#cursor : Math.round(topLine) * this.#across;
     for (const [index, row] of this.#rows) {
       // An unchanged row stays, so that a refresh between press and release does not swallow the click.
       if (wanted.has(index) && looksSame(row.entry, this.#entries[index])) continue;
@@ -110,15 +147,18 @@ export class Grid {
       this.#rows.delete(index);
     }
     let following = null;
-    for (const index of [...wanted].filter((at) => at < this.#entries.length).sort((a, b) => b - a)) {
+    for (const index of [...wanted].sort((a, b) => b - a)) {
       const entry = this.#entries[index];
-      if (!this.#rows.has(index)) this.#rows.set(index, body.insertBefore(makeRow(entry, index), following));
+      if (!this.#rows.has(index)) this.#rows.set(index, body.insertBefore((this.#asTiles ? makeTile : makeRow)(entry, index), following));
       const row = (following = this.#rows.get(index));
       row.entry = entry;
+      row.style.setProperty("--x", index % this.#across);
+      row.style.setProperty("--y", this.#lineOf(index));
       row.querySelector("input").checked = this.#selected.has(idOf(entry));
       row.setAttribute("aria-selected", this.#selected.has(idOf(entry)));
       for (const control of row.querySelectorAll("a, button")) control.tabIndex = index === this.#cursor ? 0 : -1;
     }
+    loadThumbnails(this.#asTiles ? [...wanted].map((index) => this.#rows.get(index)) : []);
   }
 
   /** Return the row of an event, after putting the cursor on it. */
@@ -157,12 +197,12 @@ export class Grid {
 
   #key(event) {
     if (event.altKey || event.ctrlKey || event.metaKey) return;
-    const page = Math.max(1, Math.floor(scroller.clientHeight / this.#rowHeight) - 1);
+    const page = Math.max(1, Math.floor(scroller.clientHeight / this.#lineHeight) - 1);
     const down = { ArrowDown: 1, ArrowUp: -1, PageDown: page, PageUp: -page, End: Infinity, Home: -Infinity }[event.key];
     const across = { ArrowRight: 1, ArrowLeft: -1 }[event.key];
     const column = [...this.#rowOf(event).querySelectorAll(CONTROLS)].indexOf(event.target);
-    if (down) {
-      this.#moveTo(this.#cursor + down);
+    if (down || (across && this.#asTiles)) {
+      this.#moveTo(this.#cursor + (across ?? down * this.#across));
       this.focus(column);
       if (event.shiftKey) this.#selectRange();
       else this.#anchor = this.#cursor;
@@ -177,7 +217,8 @@ export class Grid {
   }
 }
 
-const looksSame = (a, b) => b !== undefined && ["path", "label", "link", "size", "time"].every((name) => a[name] === b[name]);
+const range = (start, end) => Array.from({ length: end - start }, (_, at) => start + at);
+const looksSame = (a, b) => b !== undefined && ["path", "label", "link", "size", "time", "etag"].every((name) => a[name] === b[name]);
 
 function makeRow(entry, index) {
   const label = printable(entry.label);
@@ -185,7 +226,7 @@ function makeRow(entry, index) {
   const cell = (style, ...content) => make("div", { role: "gridcell", class: style }, ...content);
   const box = make("input", { type: "checkbox", tabindex: -1, "aria-label": `Select ${label}` });
   const spoken = isFolder(entry.path) ? `${label}, folder` : label;
-  const row = make("div", { role: "row", "aria-rowindex": index + 2 },
+  return make("div", { role: "row", "aria-rowindex": index + 2 },
     cell("mark", make("label", { class: "pick" }, icon(kindOf(entry.path)), box)),
     // A long name is cut before its extension.
     cell("name", make("a", { href: entry.link, title: label, "aria-label": spoken, draggable: "false" },
@@ -195,6 +236,11 @@ function makeRow(entry, index) {
     cell("more", entry.isDeleted
       ? make("button", { class: "plain", "aria-label": `Restore ${label}` }, make("span", {}, "Restore"))
       : make("button", { class: "plain", "aria-label": `Actions for ${label}`, "aria-haspopup": "dialog" }, icon("more"))));
-  row.style.setProperty("--index", index);
-  return row;
+}
+
+function makeTile(entry, index) {
+  const tile = makeRow(entry, index);
+  tile.querySelector(".name").prepend(icon(kindOf(entry.path)));
+  if (entry.hasThumbnail) tile.dataset.picture = "waiting";
+  return tile;
 }

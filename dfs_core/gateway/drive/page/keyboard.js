@@ -9,7 +9,8 @@ const KEYS = [
   [["↑", "↓"], "Go to another row"],
   [["Enter"], "Open"],
   [["Backspace"], "Go to the enclosing folder"],
-  [["←", "→"], "In a preview: previous and next file"],
+  [["←", "→"], "Previous and next tile, or file in a preview"],
+  [["G"], "Switch between tiles and the list"],
   [["/"], "Filter"],
   [["Space"], "Select; Shift and the arrows select more"],
   [["Ctrl A"], "Select all"],
@@ -52,6 +53,7 @@ function actionInListing(event) {
   return {
     "/": () => byId("filter").select(),
     "?": showKeys,
+    g: () => byId("layout").hidden || byId("layout").click(),
     ArrowDown: () => grid.focus(),
     Backspace: () => byId("up").hidden || byId("up").click(),
     Escape: () => (selection.length ? grid.selectAll(false) : byId("filter").value && clearFilter()),

@@ -11,4 +11,5 @@ const EXTENSIONS = {
 };
 const KINDS = new Map(Object.entries(EXTENSIONS).flatMap(([kind, all]) => all.split(" ").map((one) => [one, kind])));
 
-export const kindOf = (path) => (isFolder(path) ? "folder" : (KINDS.get(path.split(".").at(-1).toLowerCase()) ?? "file"));
+export const extensionOf = (path) => path.split(".").at(-1).toLowerCase();
+export const kindOf = (path) => (isFolder(path) ? "folder" : (KINDS.get(extensionOf(path)) ?? "file"));

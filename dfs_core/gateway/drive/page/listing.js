@@ -6,6 +6,7 @@ import { groupDeleted } from "./deleted_files.js";
 import { closeDialogs, notify, report, showMenu } from "./dialogs.js";
 import { button, byId, icon, iconButton, make, setText } from "./elements.js";
 import { Grid } from "./grid.js";
+import { chooseLayout } from "./layout.js";
 import { filtered, sorted, watchHeadings } from "./order.js";
 import { foldersTo, isFolder, linkTo, parentOf, placeOf } from "./paths.js";
 import { openPreview } from "./preview.js";
@@ -127,7 +128,7 @@ function drawHeading() {
 function draw(position) {
   const isFiltered = Boolean(filter.value.trim());
   const shown = isFiltered ? filtered(view.entries ?? [], filter.value) : (view.rows ?? []);
-  grid.show(shown, position);
+  grid.show(shown, position, chooseLayout(view, draw));
   byId("grid").classList.toggle("empty", !shown.length);
   const total = view.entries?.length;
   const all = view.more ? `newest ${total?.toLocaleString()}` : total && counted(total, view.deleted ? "file" : "item");

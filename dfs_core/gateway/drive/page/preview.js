@@ -2,12 +2,13 @@
 
 import { openDialog } from "./dialogs.js";
 import { button, icon, iconButton, make } from "./elements.js";
-import { kindOf } from "./kinds.js";
-import { contentUrl, download, firstBytes } from "./server.js";
+import { extensionOf, kindOf } from "./kinds.js";
+import { contentUrl, download, firstBytes, previewUrl } from "./server.js";
 import { sizeText, titleOf } from "./wording.js";
 
 const TEXT_BYTES = 256_000;
 const PREFETCH_BYTES = 12_000_000;
+const ZOOM_FOR_ORIGINAL = 1.5;
 const SWIPE_PIXELS = 60;
 
 /**
@@ -29,6 +30,7 @@ export function openPreview(files, index, { detail, commands, onShow }) {
   function show(direction) {
     const file = files[index];
     const content = ahead?.file === file ? ahead.content : contentOf(file);
+    if (ahead && ahead.content !== content) stopLoading(ahead.content);
     dialog.querySelector("h2").textContent = titleOf(file.path);
     subtitle.textContent = detail(file);
     place.textContent = `${(index + 1).toLocaleString()} of ${files.length.toLocaleString()}`;
@@ -45,7 +47,7 @@ export function openPreview(files, index, { detail, commands, onShow }) {
   }
 
   function prefetch(file) {
-    if (!file || kindOf(file.path) !== "picture" || file.size > PREFETCH_BYTES) return;
+    if (!file || kindOf(file.path) !== "picture" || (!isScaled(file) && file.size > PREFETCH_BYTES)) return;
     const fetched = (ahead = { file, content: contentOf(file) });
     fetched.content.addEventListener("error", () => (fetched.file = undefined));
   }
@@ -56,25 +58,34 @@ export function openPreview(files, index, { detail, commands, onShow }) {
     show(by);
   }
 
+  function showOriginalIfZoomed() {
+    const picture = stage.querySelector("img");
+    if (picture && visualViewport.scale > ZOOM_FOR_ORIGINAL) sharpen(picture, files[index]);
+  }
+
   dialog.onkeydown = (event) => {
     const by = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
     if (by && !event.altKey && !event.metaKey && !event.target.matches("video, audio")) step(by);
   };
   watchSwipes(stage, step);
-  dialog.closed.then(() => stopMedia(stage));
+  visualViewport.addEventListener("resize", showOriginalIfZoomed);
+  dialog.closed.then(() => {
+    visualViewport.removeEventListener("resize", showOriginalIfZoomed);
+    stopMedia(stage);
+  });
   show(1);
   stage.focus();
   return dialog;
 }
 
-/** End the downloads of a picture or film that is no longer shown, which would otherwise delay the next one. */
-function stopMedia(stage) {
-  for (const media of stage.querySelectorAll("img, video, audio")) {
-    media.onerror = null;
-    media.removeAttribute("src");
-    media.load?.();
-  }
+/** End the download of a picture or film that is no longer needed, which would otherwise delay the next one. */
+function stopLoading(media) {
+  media.onerror = null;
+  media.removeAttribute("src");
+  media.load?.();
 }
+
+const stopMedia = (stage) => stage.querySelectorAll("img, video, audio").forEach(stopLoading);
 
 function watchSwipes(stage, step) {
   let start;
@@ -96,7 +107,7 @@ function contentOf(file) {
     .then(() => "This browser cannot show this file.", (error) => error.message)
     .then((reason) => target.replaceWith(substitute(file, reason)));
   if (file.size === 0) return substitute(file, "This file is empty.");
-  if (kind === "picture") return make("img", { src, alt: titleOf(file.path), onerror });
+  if (kind === "picture") return pictureOf(file, onerror);
   if (kind === "video" || kind === "audio") return make(kind, { src, controls: true, playsinline: true, preload: "metadata", onerror });
   if (kind === "pdf") {
     // In a frame, phones show no page of a PDF or only the first.
@@ -106,6 +117,26 @@ function contentOf(file) {
   // Files such as README have no extension, so the content decides.
   if (kind === "text" || !/.\.[^/]+$/.test(titleOf(file.path))) return textOf(file);
   return substitute(file, "There is no preview for this kind of file.");
+}
+
+// A GIF would lose its motion. Only the listing of a folder tells `hasThumbnail`, so other files are simply tried.
+const isScaled = (file) => file.hasThumbnail !== false && extensionOf(file.path) !== "gif";
+
+const originalOf = (file, onerror) => make("img", { src: contentUrl(file), alt: titleOf(file.path), onerror });
+
+/** Return the picture at the size of a screen. If the drive cannot scale it, the browser may still show the original. */
+function pictureOf(file, onerror) {
+  if (!isScaled(file)) return originalOf(file, onerror);
+  const showOriginal = ({ target }) => target.isConnected && target.replaceWith(originalOf(file, onerror));
+  return make("img", { src: previewUrl(file), alt: titleOf(file.path), "data-scaled": "", onerror: showOriginal });
+}
+
+/** Replace a scaled picture with its original, once that has arrived, and only if the browser can show it. */
+function sharpen(picture, file) {
+  if (!picture.hasAttribute("data-scaled")) return;
+  picture.removeAttribute("data-scaled");
+  const original = originalOf(file);
+  original.onload = () => picture.replaceWith(original);
 }
 
 function textOf(file) {

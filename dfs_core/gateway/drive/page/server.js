@@ -1,6 +1,7 @@
 // The requests to the drive. Each change is conditional, so it fails rather than replace something that the user has not seen.
 
 import { make } from "./elements.js";
+import { extensionOf } from "./kinds.js";
 import { isAddressable, isFolder, nameOf, parentOf, urlOf } from "./paths.js";
 
 export const PAGE_HEADER = { "X-Dfs-Page": "1" };
@@ -68,6 +69,7 @@ export async function list(folder) {
   const listing = await json(urlOf(folder, "list"), { 404: `This folder does not exist, or it is not shared with you.${whoCreates}` });
   const entries = listing.entries.map(({ name, folder: holdsFiles, size, modified_ms: time, etag }) =>
     (holdsFiles ? { path: `${folder}${name}/`, label: name } : { path: folder + name, label: name, size, time, etag }));
+  for (const entry of entries) entry.hasThumbnail = listing.thumbnails.includes(extensionOf(entry.path));
   return { entries: entries.filter(({ path }) => isAddressable(path)), mayWrite: listing.may_write, mayDelete: listing.may_delete };
 }
 
@@ -96,6 +98,10 @@ export const remove = ({ path, etag }) => send("DELETE", urlOf(path), { headers:
 
 /** The drive ignores `etag`. It is there because a browser reuses any picture that the page has had under the same URL. */
 export const contentUrl = ({ path, version, etag }) => urlOf(path, version ? `version=${version}` : `etag=${encodeURIComponent(etag)}`);
+
+const pictureUrl = (file, side) => contentUrl(file).replace("?", `?picture=${side}&`);
+export const tileUrl = (file) => pictureUrl(file, 320);
+export const previewUrl = (file) => pictureUrl(file, 1600);
 
 export const download = (file) => make("a", { href: contentUrl(file), download: nameOf(file.path) }).click();
 
