@@ -56,8 +56,7 @@ class Action:
 
     `bound` lists its keys, separated by spaces. `views` lists the views and modes in which it works; empty means all.
     `hint` is its position in the footer, lowest first, or 0 to leave it out. `group` is its heading in the help.
-    `reads` is true if it changes nothing, so that --read-only allows it. `in_menu` is the shortcut that an action
-    without a key has in the menu.
+    `reads` is true if it changes nothing, so that --read-only allows it.
     """
 
     id: str
@@ -68,7 +67,11 @@ class Action:
     hint: int = 0
     group: str = ""
     reads: bool = False
-    in_menu: str = ""
+
+    @property
+    def in_menu(self) -> bool:
+        """Whether the action has no key, and is found in the menu of its view."""
+        return bool(self.views) and not self.bound
 
     @property
     def keys(self) -> tuple[str, ...]:
@@ -126,15 +129,15 @@ ACTIONS: tuple[Action, ...] = (
         Action("paste", "p ctrl+v", "Paste", "move the cut files into the open folder", _KEYS, 21),
         Action("remove", "delete", "Delete", "remove the marked files, or the selected one", _KEYS, 40),
         ReadAction("file_actions", "a", "Actions", "list all actions for the selected files", _KEYS, 23),
-        Action("rename", "", "Move", "rename or move the marked files, or the selected one", _KEYS, in_menu="M"),
-        Action("duplicate", "", "Duplicate", "copy the selected files to a new name", _KEYS, in_menu="C"),
+        Action("rename", "", "Move", "rename or move the marked files, or the selected one", _KEYS),
+        Action("duplicate", "", "Duplicate", "copy the selected files to a new name", _KEYS),
         ReadAction("history", "H", "History", "list versions to compare, restore or retrieve", _KEYS, 16),
         ReadAction("trash", "d", "Deleted", "show or hide the files deleted in the last 30 days", _KEYS, 34),
-        ReadAction("moment", "", "As of", "show the files as they were earlier; esc returns", _KEYS, in_menu="t"),
+        ReadAction("moment", "", "As of", "show the files as they were earlier; esc returns", _KEYS),
         Action("restore", "U", "Restore", "restore the marked files and folders, or the selected one", (PAST,), 5),
         Action("share", "L", "Share", "make a link to this file, as text and QR code", _KEYS, 17),
-        Action("copies", "", "Copies", "set the number of copies of a folder or file", _KEYS, in_menu="N"),
-        Action("verify", "", "Verify", "check every copy and replace damaged ones", _KEYS, in_menu="V"),
+        Action("copies", "", "Copies", "set the number of copies of a folder or file", _KEYS),
+        Action("verify", "", "Verify", "check every copy and replace damaged ones", _KEYS),
         ReadAction("folders", "e", "All folders", "switch between one folder and the files of all folders", _KEYS, 32),
         ReadAction("reveal", "J", "Go to folder", "jump from a search result to its folder", _KEYS),
         Action("undo", "z", "Undo", "undo the last deletion, move, copy or dropped file", hint=60),
@@ -155,27 +158,27 @@ ACTIONS: tuple[Action, ...] = (
     *_group(
         "Nodes",
         Action("start", "S", "Start", "start the selected local nodes, or the only stopped one", hint=85),
-        Action("stop", "", "Stop", "stop the marked local nodes cleanly, or the selected one", ("nodes",), in_menu="s"),
+        Action("stop", "", "Stop", "stop the marked local nodes cleanly, or the selected one", ("nodes",)),
         Action("kill", "ctrl+k", "Kill", "kill the node's process, as in a crash", _NODES, 26),
         Action("drain", "D", "Drain", "move all data off the node, or stop draining it", _NODES, 27),
         Action("add", "A", "Add node", "create and start one more local node", _NODES, 20),
-        Action("restart", "", "Restart", "restart the marked local nodes one by one", _NODES, in_menu="r"),
-        Action("remove_node", "", "Remove", "remove the node from the cluster permanently", _NODES, in_menu="del"),
+        Action("restart", "", "Restart", "restart the marked local nodes one by one", _NODES),
+        Action("remove_node", "", "Remove", "remove the node from the cluster permanently", _NODES),
         ReadAction("node_log", "l", "Open log", "show the end of the node's own log", _NODES, 28),
         Action("actions", "a", "Actions", "list all actions for the selected nodes", _NODES, 34),
-        Action("disconnect", "", "Disconnect", "drop the connection; the nodes reconnect", _PEERS, in_menu="D"),
-        Action("ban", "", "Ban", "block this connection for a while, or lift the ban", _PEERS, in_menu="B"),
+        Action("disconnect", "", "Disconnect", "drop the connection; the nodes reconnect", _PEERS),
+        Action("ban", "", "Ban", "block this connection for a while, or lift the ban", _PEERS),
     ),
     *_group(
         "Repair and space",
-        Action("repair_now", "", "Repair", "repair now, skipping retry delays", ("keys", "repair"), in_menu="R"),
-        Action("limit_less", "", "Slower", "halve the repair limit; :repair 80M sets it", (BOARD,), in_menu="-"),
-        Action("limit_more", "", "Faster", "double the repair limit; :repair 80M sets it", (BOARD,), in_menu="+"),
+        Action("repair_now", "", "Repair", "repair now, skipping retry delays", ("keys", "repair")),
+        Action("limit_less", "", "Slower", "halve the repair limit; :repair 80M sets it", (BOARD,)),
+        Action("limit_more", "", "Faster", "double the repair limit; :repair 80M sets it", (BOARD,)),
         Action("pause_worker", "P", "Pause", "pause or resume the marked workers, or the selected one", _REPAIR, 20),
-        Action("pace_worker", "", "Throttle", "set how long a worker pauses between steps", _REPAIR, in_menu="W"),
+        Action("pace_worker", "", "Throttle", "set how long a worker pauses between steps", _REPAIR),
         Action("worker_actions", "a", "Actions", "list all worker actions, for one node or all", _REPAIR, 34),
-        Action("free_space", "", "Free up", "free up space now, after showing what you lose", _SPACE, in_menu="F"),
-        Action("free_selected", "", "Free this", "free the space of the selected row", _SPACE, in_menu="del"),
+        Action("free_space", "", "Free up", "free up space now, after showing what you lose", _SPACE),
+        Action("free_selected", "", "Free this", "free the space of the selected row", _SPACE),
     ),
     *_group(
         "Transfers",
@@ -184,14 +187,14 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("open", "enter", "Open", "open the retrieved file in its default app", _TRANSFERS, 34),
         ReadAction("transfer_detail", "l", "Open details", "show the details of the selected transfer", _TRANSFERS, 38),
         ReadAction("retry", "R", "Retry", "retry transfers that failed or were cancelled", _TRANSFERS, 37),
-        ReadAction("clear", "", "Clear", "clear the list of finished transfers", _TRANSFERS, in_menu="c"),
+        ReadAction("clear", "", "Clear", "clear the list of finished transfers", _TRANSFERS),
     ),
     *_group(
         "Synced folders",
         Action("add_folder", "A", "Add folder", "start syncing another local folder", _FOLDERS, 10),
         Action("pause_folder", "P", "Pause", "pause or resume the selected folder", _FOLDERS, 11),
         Action("run_folder", "ctrl+s", "Sync now", "compare and sync the whole selected folder now", _FOLDERS, 12),
-        Action("remove_folder", "", "Remove", "stop syncing the selected folder", _FOLDERS, in_menu="del"),
+        Action("remove_folder", "", "Remove", "stop syncing the selected folder", _FOLDERS),
     ),
     *_group(
         "Sharing",
@@ -206,13 +209,13 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("kind_after", "right_square_bracket", "Next tab", "show all lines, incidents or actions", _LOGS, 28),
         ReadAction("level", "exclamation_mark", "Level", "show all lines, warnings and up, or only errors", _LOGS, 30),
         ReadAction("node_lines", "n", "Node", "show one node's lines, then the next node's", _LOGS, 31),
-        ReadAction("window", "", "Window", "show only the last minutes or hours", _LOGS, in_menu="0"),
-        ReadAction("follow", "", "Follow", "start or stop following the end of the log", _LOGS, in_menu="f"),
-        ReadAction("wrap", "", "Wrap", "wrap long lines", _LOGS, in_menu="w"),
-        ReadAction("times", "", "Time", "switch between time, date and time, age, none", _LOGS, in_menu="t"),
-        ReadAction("place_mark", "", "Separator", "add a line that marks this moment", _LOGS, in_menu="m"),
-        ReadAction("save_log", "", "Save", "save the visible log lines to a file", _LOGS, in_menu="s"),
-        Action("again", "", "Again", "repeat this action, with the same confirmations", _LOGS, in_menu="r"),
+        ReadAction("window", "", "Window", "show only the last minutes or hours", _LOGS),
+        ReadAction("follow", "", "Follow", "start or stop following the end of the log", _LOGS),
+        ReadAction("wrap", "", "Wrap", "wrap long lines", _LOGS),
+        ReadAction("times", "", "Time", "switch between time, date and time, age, none", _LOGS),
+        ReadAction("place_mark", "", "Separator", "add a line that marks this moment", _LOGS),
+        ReadAction("save_log", "", "Save", "save the visible log lines to a file", _LOGS),
+        Action("again", "", "Again", "repeat this action, with the same confirmations", _LOGS),
     ),
     *_group(
         LIST_ACTIONS,

@@ -18,6 +18,7 @@ from dfs_tui.nodes.state import GONE, node_rows
 from dfs_tui.peers.actions import allow, ban
 from dfs_tui.peers.state import PeerLink, peer_links
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
 
 NODES_MIN = 3
 SECONDS_DEFAULT = 30
@@ -140,7 +141,7 @@ class Chaos(Controller):
         except ChaosError as error:
             self.show_message(f"Cannot run :chaos: {error}", Level.WARNING)
             return
-        self.confirm("Chaos?", describe_plan(chaos_plan), ("c", "Do it", lambda: self._begin(chaos_plan)), danger=True)
+        self.confirm("Chaos?", describe_plan(chaos_plan), Answer("Do it", lambda: self._begin(chaos_plan)), danger=True)
 
     def _make_plan(self, arguments: tuple[str, ...]) -> Plan:
         if self.app.read_only:

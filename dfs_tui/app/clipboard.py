@@ -30,46 +30,43 @@ def items_of(row: Copyable | None, local_path: str = "", node_options: Sequence[
     `node_options`, so that they act on the cluster on screen.
     """
     found = _texts_of(row, local_path) if row is not None else []
-    found = [
-        (key, label, with_node_options(text, node_options) if label in _COMMANDS else text)
-        for key, label, text in found
-    ]
-    return [MenuItem(text, key, label, fmt.clip_middle(text, 44, "...")) for key, label, text in found if text]
+    found = [(label, with_node_options(text, node_options) if label in _COMMANDS else text) for label, text in found]
+    return [MenuItem(text, label, fmt.clip_middle(text, 44, "...")) for label, text in found if text]
 
 
-def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str, str]]:
+def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str]]:
     match row:
         case KeyEntry(key=key) if key.endswith("/"):
-            return [("k", "Folder", key), ("l", "Command", f"dfs-core retrieve -r {operands(key)}")]
+            return [("Folder", key), ("Command", f"dfs-core retrieve -r {operands(key)}")]
         case KeyEntry(key=key):
             return [
-                ("k", "Name", key),
-                ("h", "Hash", row.hash),
-                ("v", "Version", str(row.version)),
-                ("l", "Command", f"dfs-core retrieve {operands(key)}"),
-                ("s", "Metadata", f"dfs-core stat {operands(key)}"),
-                ("p", "Path", local_path),
+                ("Name", key),
+                ("Hash", row.hash),
+                ("Version", str(row.version)),
+                ("Command", f"dfs-core retrieve {operands(key)}"),
+                ("Metadata", f"dfs-core stat {operands(key)}"),
+                ("Path", local_path),
             ]
         case Gateway():
-            return [("a", "Address", row.address)]
+            return [("Address", row.address)]
         case AccessEntry(access_key_id=name):
             return [
-                ("i", "Key id", name),
-                ("r", "Revoke", f"dfs-core access revoke {operands(name, options='--by id')}"),
+                ("Key id", name),
+                ("Revoke", f"dfs-core access revoke {operands(name, options='--by id')}"),
             ]
         case NodeRow():
-            about = ("a", "Address", row.address), ("p", "Process", str(row.pid or ""))
-            return [("n", "Name", row.name), ("i", "Id", row.node), *about]
+            about = ("Address", row.address), ("Process", str(row.pid or ""))
+            return [("Name", row.name), ("Id", row.node), *about]
         case PeerLink():
             ends = f"{row.seen_by} > {row.name}"
-            return [("l", "Connection", ends), ("a", "Address", row.address), ("e", "Error", row.peer.error)]
+            return [("Connection", ends), ("Address", row.address), ("Error", row.peer.error)]
         case Transfer():
-            return [("k", "Name", row.name), ("p", "Path", row.path or row.place), ("o", "Outcome", row.text)]
+            return [("Name", row.name), ("Path", row.path or row.place), ("Outcome", row.text)]
         case LogLine():
             return [
-                ("t", "Text", row.text),
-                ("n", "Node", row.node),
-                ("l", "Line", f"{fmt.when(row.wall_s)} {row.text}"),
+                ("Text", row.text),
+                ("Node", row.node),
+                ("Line", f"{fmt.when(row.wall_s)} {row.text}"),
             ]
         case ActivityEntry():
-            return [("l", "Command", row.line.removeprefix(":")), ("o", "Outcome", row.outcome)]
+            return [("Command", row.line.removeprefix(":")), ("Outcome", row.outcome)]

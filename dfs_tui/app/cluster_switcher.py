@@ -22,6 +22,7 @@ from dfs_tui.cluster.source import Source, SourceError
 from dfs_tui.cluster.state import Connection, KnownCluster
 from dfs_tui.keymap import CLUSTERS, RECONNECTING, UNCONNECTED, overlay
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog
 from dfs_tui.widgets.path_dialogs import ask_address
 
@@ -252,7 +253,7 @@ class Clusters(Controller):
     def _ask_about_losses(self, accepted: Sequence[str], then: Callable[[], None]) -> None:
         if losses := [loss for loss in self._losses() if loss not in accepted]:
             text = [line for loss in losses for line in ("", loss)][1:]
-            self.confirm("Quit?", text, ("q", "Quit", then), safe="escape")
+            self.confirm("Quit?", text, Answer("Quit", then))
         else:
             then()
 
@@ -266,7 +267,8 @@ class Clusters(Controller):
             text += ["", "If you quit now, the next start offers to continue, and sends only what is missing."]
         finish = partial(self._ask_about_nodes, self._finish_first)
         stop = partial(self._ask_about_nodes, self._leave)
-        self.confirm("Quit?", text, ("f", "Finish, then quit", finish), ("q", "Quit now", stop), safe="f")
+        answers = [Answer("Finish, then quit", finish, harmless=True), Answer("Quit now", stop)]
+        self.confirm("Quit?", text, *answers)
 
     def _ask_about_nodes(self, then: Callable[[bool], None]) -> None:
         """Call `then` with whether the nodes that this dashboard has started are to be stopped."""
@@ -278,8 +280,8 @@ class Clusters(Controller):
         if self.bridge.view.connection is Connection.OPENING:
             verb = "is being" if len(nodes) == 1 else "are being"
         text = [f"{', '.join(nodes)} {verb} started by this dashboard."]
-        answers = ("k", "Keep running", partial(then, False)), ("s", "Stop them", partial(then, True))
-        self.confirm("Quit?", text, *answers, safe="k")
+        answers = Answer("Keep running", partial(then, False), harmless=True), Answer("Stop them", partial(then, True))
+        self.confirm("Quit?", text, *answers)
 
     def _nodes_to_stop(self) -> list[str]:
         """Return the names of the running nodes that this dashboard started, in the current cluster and earlier

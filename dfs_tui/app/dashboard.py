@@ -126,7 +126,9 @@ class DfsApp(BaseApp):
         self.glyphs = glyphs
         self.read_only = False
         self.takes_mouse = True
-        self.key_at = 0.0  # when the last key was pressed (monotonic)
+        # Textual takes an attribute `key_NAME` for the handler of the key NAME, such as "at".
+        self.last_key = ""
+        self.last_key_at = 0.0  # when the last key was pressed (monotonic)
         self.ignore_keys_until = 0.0  # keys pressed before this time were not meant for the dialog that just opened
         self._drawn_second = 0
         self._pacer = FramePacer()
@@ -305,7 +307,7 @@ class DfsApp(BaseApp):
             self._last_event_at = now
         elif second == self._drawn_second:
             return
-        elif second % IDLE_REDRAW_S and now - max(self._last_event_at, self.key_at) > QUIET_S and self.is_drawn:
+        elif second % IDLE_REDRAW_S and now - max(self._last_event_at, self.last_key_at) > QUIET_S and self.is_drawn:
             self._drawn_second = second
             self.status.draw_headline(self.bridge.view_model(self.glyphs))
             return
@@ -315,7 +317,7 @@ class DfsApp(BaseApp):
     def _is_awaited(self, now: float) -> bool:
         """Return whether the user is probably waiting for the next frame, so that it is drawn whatever it costs."""
         bridge = self.bridge
-        if now - self.key_at < ATTENTIVE_S or self.status.notices.waiting or bridge.timeline.current is not None:
+        if now - self.last_key_at < ATTENTIVE_S or self.status.notices.waiting or bridge.timeline.current is not None:
             return True
         return not bridge.keys.listings or any(each.own and not each.ended for each in bridge.transfers.values())
 
@@ -397,11 +399,7 @@ class DfsApp(BaseApp):
 
     def action_press(self, key: str) -> None:
         """Run the action that is bound to `key` in the current view, if there is one."""
-        if (action := self.settings.table.action_for(key, self.key_context)) is None:
-            return
-        if (action.id, key) == ("leave", "h") and self.folders.is_on_top_level_file:
-            self.perform("history")  # as up to 0.10.0, in the one place where there is no folder to leave
-        else:
+        if (action := self.settings.table.action_for(key, self.key_context)) is not None:
             self.perform(action.id, key)
 
     def action_focus_next(self) -> None:
@@ -472,7 +470,7 @@ class DfsApp(BaseApp):
         dialog, so that they do not answer it by accident.
         """
         if self.return_code is None and event.time >= self.ignore_keys_until:
-            self.key_at = event.time
+            self.last_key_at = event.time
             self.drops.handle_key(event)
 
     def switch_view(self, key: str) -> bool:
@@ -492,6 +490,7 @@ class DfsApp(BaseApp):
 
     async def handle_key(self, event: events.Key) -> None:
         """Process a key press normally, once the drop handler has found that it is not part of a dropped path."""
+        self.last_key = event.key
         if self.return_code is not None or self.drops.opens_field(event.key):
             return
         field = self.focused if isinstance(self.focused, FilterLine) else None

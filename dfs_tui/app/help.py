@@ -1,4 +1,4 @@
-"""The help dialog: the keys of the current view on one page, and behind it a list of all actions and symbols.
+"""The help dialog: the main keys of the current view on one page, and behind it a list of all actions and symbols.
 
 In the list, enter runs the selected action, and / filters by words.
 """
@@ -12,7 +12,17 @@ from textual.binding import Binding, BindingType
 from textual.widgets import Input
 
 from dfs_tui.app.action_search import SYNONYMS
-from dfs_tui.keymap import LIST_ACTIONS, MOVES, VIEWS, Action, KeyTable, describe_scope, in_view, shown_keys
+from dfs_tui.keymap import (
+    LIST_ACTIONS,
+    MOVES,
+    USER_COMMANDS,
+    VIEWS,
+    Action,
+    KeyTable,
+    describe_scope,
+    in_view,
+    shown_keys,
+)
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, cell, text_of
 from dfs_tui.widgets.fields import Field
@@ -21,30 +31,42 @@ from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
 _COLUMNS = (Column("key", "KEY", 18), Column("label", "", 12, priority=1), Column("text", "WHAT IT DOES", 30, flex=1))
-_KEY_WIDTH, _ENTRY_WIDTH, _ENTRIES_ACROSS = 9, 25, 3
-_IN_TAB_BAR = {f"view_{name}" for name, _, _ in VIEWS}
+_KEY_WIDTH = 9
+_ENTRY_WIDTH = 25
+_COLUMN_HEIGHT = 16  # so many entries fit a window of 80 x 24
+# What the first page shows besides the view's own keys and the user's commands.
+_BASIC_ACTIONS = ("filter", "mark", "sort", "store", "retrieve", "undo", "start", "palette", "back", "quit")
+_BASIC_MOVES = ("j k", "tab")
+_OWN = "In this view"
 
 
 def overview(table: KeyTable, view: str) -> list[Cell]:
-    """Return the keys that work in `view` with their labels, in columns that fit a window of 80 x 24."""
-    active = [each for each in table.actions if each.keys and table.action_for(each.keys[0], view) is each]
-    active = [each for each in active if in_view(each, view) and each.id not in _IN_TAB_BAR]
-    groups: dict[str, list[tuple[str, str]]] = {"In this view": [], "In lists": [*MOVES], "Everywhere": []}
-    groups["Everywhere"].append((f"1-{len(VIEWS)}", "Views"))
-    for action in active:
-        groups[_heading(action)].append((table.first_key(action.id), action.label))
-    entries: list[Cell] = []
-    for heading, keys in groups.items():
-        entries += [cell(heading.ljust(_ENTRY_WIDTH), "strong")] * bool(keys)
-        entries += [_entry(key, label) for key, label in keys]
-    height = -(-len(entries) // _ENTRIES_ACROSS)
-    columns = [entries[at : at + height] for at in range(0, len(entries), height)]
-    return [tuple(span for entry in line for span in entry) for line in zip_longest(*columns, fillvalue=())]
+    """Return the main keys of `view` with their labels, with a column for each heading."""
+    columns = {
+        _OWN: [],
+        "In lists": [_entry(keys, label) for keys, label in MOVES if keys in _BASIC_MOVES],
+        "Everywhere": [_entry(f"1-{len(VIEWS)}", "Views")],
+    }
+    for action in table.actions:
+        works = action.keys and in_view(action, view) and table.action_for(action.keys[0], view) is action
+        is_main = _heading(action) == _OWN or action.id in _BASIC_ACTIONS or action.group == USER_COMMANDS
+        if works and is_main:
+            columns[_heading(action)].append(_entry(table.first_key(action.id), action.label))
+    own = columns[_OWN]
+    if len(own) > _COLUMN_HEIGHT:
+        columns[_OWN] = own[:_COLUMN_HEIGHT]
+        columns["In lists"] += [_title(""), _title("Also in this view"), *own[_COLUMN_HEIGHT:]]
+    lines = zip_longest(*([_title(heading), *entries] for heading, entries in columns.items()), fillvalue=_title(""))
+    return [tuple(span for entry in line for span in entry) for line in lines]
+
+
+def _title(text: str) -> Cell:
+    return cell(text.ljust(_ENTRY_WIDTH), "strong")
 
 
 def _heading(action: Action) -> str:
     if action.label == "Actions" or (action.views and action.group != LIST_ACTIONS):
-        return "In this view"
+        return _OWN
     return "In lists" if action.group == LIST_ACTIONS else "Everywhere"
 
 
@@ -90,7 +112,7 @@ class HelpDialog(ListDialog[str]):
         self._filter = Field(id="help-filter", compact=True, placeholder="words")
         self._overview = Lines("help-overview")
         self._overview.set_lines(overview(table, view))
-        hint = "tab explains all actions and symbols, / searches them, esc closes"
+        hint = "tab lists all keys and symbols, / searches them, esc closes"
         listed = VirtualTable("help", _COLUMNS)
         super().__init__("Key bindings", listed, glyphs, above=self._filter, below=self._overview, keys=hint)
         self._keys, self._view, self._signs = table, view, symbol_legend(glyphs)
@@ -160,7 +182,7 @@ class HelpDialog(ListDialog[str]):
         here = in_view(action, self._view)
         elsewhere = "" if here else f"  ({describe_scope(action)})"
         return {
-            "key": cell(f"  {shown_keys(action) or 'in the menu' * bool(action.in_menu)}", "accent" if here else "dim"),
+            "key": cell(f"  {shown_keys(action) or 'in the menu' * action.in_menu}", "accent" if here else "dim"),
             "label": cell(action.label, "" if here else "dim"),
             "text": ((action.text, "" if here else "dim"), (elsewhere, "dim")),
         }

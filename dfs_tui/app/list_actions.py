@@ -200,17 +200,14 @@ class ListActions(Controller):
     def do_sort(self) -> None:
         if self.app.view_name == "keys":
             items = [
-                MenuItem(column, "n" if column == "keys" else column[0], _TITLES.get(column, column.capitalize()), text)
+                MenuItem(column, _TITLES.get(column, column.capitalize()), text)
                 for column, text in _COLUMNS.items()
                 if column in self._key_columns
             ]
         else:
             columns = [column for column in self.app.pane.main_table().columns if column.title]
-            items = [MenuItem(_DEFAULT_ORDER, "0", "Default", "the table's own order")]
-            items += [
-                MenuItem(column.name, str(number) if number < 10 else "", column.title)
-                for number, column in enumerate(columns, 1)
-            ]
+            items = [MenuItem(_DEFAULT_ORDER, "Default", "the table's own order")]
+            items += [MenuItem(column.name, column.title) for column in columns]
         self.ask(
             MenuDialog("Sort by", items, self.glyphs, chosen=self._order.column or _DEFAULT_ORDER), self._after_sort
         )

@@ -12,6 +12,7 @@ from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller, TaskOrigin,
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import cell
 from dfs_tui.widgets.confirm_dialogs import ask_text
 from dfs_tui.widgets.text_dialog import TextDialog
@@ -54,7 +55,7 @@ class UserCommands(Controller):
             return
         questions = [fmt.printable(fill_placeholders(command.question, values)) for values in each]
         more = [f"and {len(questions) - 6} more"] if len(questions) > 6 else []
-        self.confirm(command.name, [*questions[:6], *more], ("y", "Yes", run), danger=True)
+        self.confirm(command.name, [*questions[:6], *more], Answer("Yes", run), danger=True)
 
     async def _run(self, command: UserCommand, each: Sequence[Values]) -> None:
         lines: list[str] = []
@@ -79,7 +80,7 @@ class UserCommands(Controller):
         if len(lines) > 1:
             shown = TextDialog(command.name, [cell(fmt.printable(line)) for line in lines], self.glyphs)
             # Always show the output: the dialog takes no answer and does not depend on the cluster.
-            TASK_ORIGIN.set(TaskOrigin(self.bridge, self.app.key_at, None))
+            TASK_ORIGIN.set(TaskOrigin(self.bridge, self.app.last_key_at, None))
             self.show_dialog(shown, missed=f"{command.name} has ended: {lines[-1]}")
 
 

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 from textual.widgets import ContentSwitcher
 
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.keymap import LIST_ACTIONS, PARTS, VIEW_TITLES, in_view
-from dfs_tui.widgets.confirm_dialogs import MenuDialog
 from dfs_tui.widgets.row_marks import ViewHistory
 from dfs_tui.widgets.text_lines import Tabs
 
@@ -116,8 +114,8 @@ class ViewSwitcher(Controller):
         context = self.app.key_context
         own = [each for each in self.app.settings.table.actions if each.views and in_view(each, context)]
         names = [each.id for each in sorted(own, key=lambda each: not each.in_menu) if each.group != LIST_ACTIONS]
-        items = [replace(item, key="") if item.key == "enter" else item for item in self.menu_items(*names)]
-        self.ask(MenuDialog(VIEW_TITLES[self.app.pane.part], items, self.glyphs), self.app.perform)
+        items = self.menu_items(*names)
+        self.ask_action(VIEW_TITLES[self.app.pane.part], items, self.app.perform)
 
     def do_help(self) -> None:
         from dfs_tui.app.help import HelpDialog  # dialogs are imported when one is opened

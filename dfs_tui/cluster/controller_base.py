@@ -9,6 +9,7 @@ import sys
 import time
 from collections.abc import Callable, Coroutine, Sequence
 from contextvars import ContextVar
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
@@ -17,8 +18,10 @@ from textual.widgets import Input
 from textual.worker import Worker
 
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.keymap import in_view, key_name
+from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, Glyphs, MenuItem
-from dfs_tui.widgets.confirm_dialogs import ConfirmDialog
+from dfs_tui.widgets.confirm_dialogs import ConfirmDialog, MenuDialog
 from dfs_tui.widgets.dialog import Dialog
 
 if TYPE_CHECKING:
@@ -26,7 +29,6 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
 T = TypeVar("T")
-Answer = tuple[str, str, Callable[[], object]]  # a choice in a dialog: its key, its label and its callback
 REACTION_S = 0.3  # a key pressed sooner than this after a dialog opens was not meant as its answer
 
 
@@ -34,7 +36,7 @@ class TaskOrigin(NamedTuple):
     """The state of the app when a background task started, used to decide whether the task may still open a dialog."""
 
     bridge: Bridge
-    key_at: float  # when the last key was pressed
+    last_key_at: float  # when the last key was pressed
     focused: Widget | None
 
 
@@ -94,7 +96,6 @@ class Controller:
         return [
             MenuItem(
                 name,
-                table.first_key(name) or table.by_id[name].in_menu,
                 table.by_id[name].label,
                 table.by_id[name].text,
                 "" if self.app.is_available(name) else "disabled by --read-only",
@@ -102,21 +103,27 @@ class Controller:
             for name in actions
         ]
 
+    def ask_action(self, title: str, items: Sequence[MenuItem], then: Callable[[str], object]) -> None:
+        """Open a menu of actions. An item has a key only if that key also runs it outside the menu."""
+        with_keys = [replace(item, key=self._working_key(item.id)) for item in items]
+        self.ask(MenuDialog(title, with_keys, self.glyphs), then)
+
+    def _working_key(self, name: str) -> str:
+        """Return a key that runs the action `name` in the view on screen, or "". Enter belongs to the menu."""
+        table = self.app.settings.table
+        context = self.app.key_context
+        action = table.by_id.get(name)
+        if action is None or not in_view(action, context):
+            return ""
+        working = (key for key in action.keys if key != "enter" and table.action_for(key, context) is action)
+        return key_name(next(working, ""))
+
     def confirm(
-        self,
-        title: str,
-        text: Sequence[str | Cell],
-        *answers: Answer,
-        danger: bool = False,
-        accepts_yes: bool = True,
-        safe: str = "",
-        missed: str = "",
+        self, title: str, text: Sequence[str | Cell], *answers: Answer, danger: bool = False, missed: str = ""
     ) -> None:
-        """Show a confirmation dialog and run the callback of the answer that the user chooses."""
-        callbacks = {key: callback for key, _, callback in answers}
-        choices = [answer[:2] for answer in answers]
-        dialog = ConfirmDialog(title, text, choices, self.glyphs, danger=danger, accepts_yes=accepts_yes, safe=safe)
-        self.ask(dialog, lambda key: callbacks[key](), missed=missed)
+        """Ask a question, and run the answer that the user chooses. The first answer is the "yes" to `title`."""
+        dialog = ConfirmDialog(title, text, answers, self.glyphs, danger=danger)
+        self.ask(dialog, lambda answer: answer.run(), missed=missed)
 
     def show_dialog(
         self, dialog: Dialog[T], closed: Callable[[T | None], None] | None = None, *, missed: str = ""
@@ -135,13 +142,14 @@ class Controller:
             text = missed or f'"{dialog.heading}" did not open, because you were pressing other keys. Try again.'
             self.bridge.note(Level.WARNING, text)
         else:
-            if origin is not None and time.monotonic() > origin.key_at + REACTION_S:
+            if origin is not None and time.monotonic() > origin.last_key_at + REACTION_S:
                 self.app.ignore_keys_until = time.monotonic() + REACTION_S
             main = self.app.main_screen
             # Another window has the focus. After the dialog, Textual would give it to a hidden table.
             if main.focused is None:
                 self.app.lists.end_filter_line()
                 main.set_focus(self.app.pane.main_table(), scroll_visible=False)
+            dialog.opened_by = self.app.last_key
             self.app.push_screen(dialog, closed)
 
     def _report_cluster_changed(self) -> None:
@@ -155,7 +163,7 @@ class Controller:
         """
         focused = self.app.focused
         return (
-            self.app.key_at != origin.key_at
+            self.app.last_key_at != origin.last_key_at
             or len(self.app.screen_stack) > 1
             or (isinstance(focused, Input) and focused is not origin.focused)
         )
@@ -177,7 +185,7 @@ class Controller:
         self, work: Coroutine[Any, Any, T], name: str, group: str = "actions", *, exclusive: bool = False
     ) -> Worker[T]:
         """Run a coroutine in the background. If it fails, the app reports it and continues."""
-        before = TASK_ORIGIN.set(TASK_ORIGIN.get() or TaskOrigin(self.bridge, self.app.key_at, self.app.focused))
+        before = TASK_ORIGIN.set(TASK_ORIGIN.get() or TaskOrigin(self.bridge, self.app.last_key_at, self.app.focused))
         try:
             return self.app.run_worker(work, name=name, group=group, exclusive=exclusive, exit_on_error=False)
         finally:

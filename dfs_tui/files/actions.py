@@ -7,7 +7,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import KeyEntry
-from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level, with_defaults
@@ -17,6 +16,7 @@ from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.version_list_and_diff import comparison_lines
 from dfs_tui.files.view import KeysPane
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.text_dialog import TextDialog
 
 if TYPE_CHECKING:
@@ -129,7 +129,7 @@ class KeyActions(Controller):
             )
             self.app.lists.unmark()
 
-        self.confirm(title, text, ("d", "Delete", remove), danger=True)
+        self.confirm(title, text, Answer("Delete", remove), danger=True)
 
     # -- previews
 
@@ -182,7 +182,7 @@ class KeyActions(Controller):
             else "The replaced versions stay in the history"
         )
         text = [*self.key_lines(taken), "", f"{its}; z brings {'it' if len(taken) == 1 else 'them'} back."]
-        self.confirm(title, text, ("r", "Replace", operation), danger=True)
+        self.confirm(title, text, Answer("Replace", operation), danger=True)
 
     # -- copies
 
@@ -208,7 +208,7 @@ class KeyActions(Controller):
         if not effect:
             await bridge.files.set_copies(path, copies)
             return
-        change = ("c", "Change it", lambda: self.run(bridge.files.set_copies(path, copies), "copies"))
+        change = Answer("Change it", lambda: self.run(bridge.files.set_copies(path, copies), "copies"))
         self.confirm("Change the number of copies?", [effect], change)
 
     # -- restoring
@@ -241,7 +241,7 @@ class KeyActions(Controller):
         key = self.pane.table.cursor_id
         if key in self.bridge.listed.entries:
             self.show_history(key)
-        elif not self.app.folders.leave():  # only files have a history; on other rows, `h` goes to the parent folder
+        else:
             self.show_message("Only files have a history: select a file first.", Level.WARNING)
 
     def show_history(self, key: str, chosen: int = 0) -> None:
@@ -288,7 +288,7 @@ class KeyActions(Controller):
             f"The version of {fmt.when(version.stored_ms / 1000)} ({fmt.size(version.size)}) is copied to a new "
             "current version. The version that it replaces stays in the history.",
         ]
-        restore = ("U", "Restore it", lambda: self.run(self.bridge.files.restore(key, version.version), "restore"))
+        restore = Answer("Restore it", lambda: self.run(self.bridge.files.restore(key, version.version), "restore"))
         self.confirm("Restore this version?", text, restore)
 
     def _retrieve_version(self, key: str, version: KeyEntry) -> None:
@@ -309,7 +309,7 @@ class KeyActions(Controller):
             self.show_message("There is nothing to undo; H shows a file's history.", Level.WARNING)
 
     async def _offer_undo(self, step: Step) -> None:
-        """Ask whether to undo an earlier step, unless a purge has made that impossible."""
+        """Ask whether to undo a step, unless a purge has made that impossible."""
         self.show_message(f"Checking whether the {step.description} can be undone ...")
         try:
             is_purged = await self.bridge.steps.drop_if_purged(step)
@@ -336,7 +336,9 @@ class KeyActions(Controller):
         text = [f"The last change that can be undone is the {step.description}, {age} ago."]
         if not steps.is_last_action:
             text.append("What you did after it is not undone.")
-        self.confirm("Undo an earlier change?", text, ("z", "Undo", undo))
+        if deleted := step.new_files:
+            text.append(f"Undoing it deletes {fmt.plural(len(deleted), 'file')} from the cluster.")
+        self.confirm("Undo this change?", text, Answer("Undo", undo), danger=bool(deleted))
 
     def do_redo(self) -> None:
         step = self.bridge.steps.next_redo()
@@ -344,7 +346,7 @@ class KeyActions(Controller):
             self.show_message(self.bridge.steps.busy_message, Level.WARNING)
         elif step is None:
             self.show_message("There is nothing to redo.", Level.WARNING)
-        elif step.only_made and (files := [key for key in step.keys if not is_folder_key(key)]):
+        elif files := step.new_files:
             self.ask_remove(files, again=step)  # repeating this step removes files, so ask first
         else:
             self.run(self.bridge.steps.redo(step), "redo")

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.files.state import describe_rows
-from dfs_tui.widgets.confirm_dialogs import MenuDialog
 
 # For each action, in the order of the menu: when it applies (see `do_file_actions`), and its description.
 _ITEMS = {
@@ -55,4 +54,4 @@ class FileMenu(Controller):
         found = self.menu_items(*(name for name in names if met[_ITEMS[name][0]]))
         items = [replace(item, text=_ITEMS[item.id][1]) for item in found]
         title = describe_rows(rows) or bridge.folders.path or "Files"
-        self.ask(MenuDialog(title, items, self.glyphs), self.app.perform)
+        self.ask_action(title, items, self.app.perform)

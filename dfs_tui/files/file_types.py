@@ -1,4 +1,4 @@
-"""The colour of a file's name in lists, chosen by its extension."""
+"""What a file's extension tells: the colour of its name in lists, and whether a text editor can open it."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ _EXTENSIONS: dict[FileKind, str] = {
     "code": "c cc cpp cs css go h html ini java js json kt lua php py rb rs sh sql swift toml ts xml yaml yml",
 }
 _KINDS = {extension: kind for kind, extensions in _EXTENSIONS.items() for extension in extensions.split()}
+_TEXT_FORMATS = (".csv", ".md", ".rst", ".rtf", ".svg", ".tex")
 
 
 def tone_of(row: str) -> Tone:
@@ -22,3 +23,8 @@ def tone_of(row: str) -> Tone:
         return "folder"
     _, dot, extension = row.rpartition(".")
     return _KINDS.get(extension.lower(), "") if dot else ""
+
+
+def is_binary(name: str) -> bool:
+    """Return whether the file `name` is known not to be text."""
+    return tone_of(name) not in ("", "code") and not name.lower().endswith(_TEXT_FORMATS)

@@ -33,12 +33,6 @@ class FolderNavigation(Controller):
         is_open = self.app.view_name == "keys" and self.bridge.folders.is_shown(self.bridge.listed)
         return self.bridge.folders.path if is_open else ""
 
-    @property
-    def is_on_top_level_file(self) -> bool:
-        """Whether the top folder is open, and the cursor is on a file."""
-        folders, index = self.bridge.folders, self.bridge.listed
-        return folders.is_shown(index) and not folders.path and self.app.keys.pane.table.cursor_id in index.entries
-
     def leave(self) -> bool:
         """Go to the parent folder. Returns False if the view is at the top level or does not show a single folder."""
         folders = self.bridge.folders

@@ -9,14 +9,14 @@ from collections.abc import Collection, Mapping, Sequence
 
 from dfs_core.client import InvalidInput
 from dfs_core.client.filename_key_mapping import FOLDER_PART, check_key, folder_key
-from dfs_core.util.format import shell_word
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files import folder_rows
 from dfs_tui.files.move_task import MovePlan, target_of
 from dfs_tui.files.state import describe_rows, leaf_of, parent_of
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.confirm_dialogs import ask_file_name
+from dfs_tui.widgets.answers import Answer
+from dfs_tui.widgets.confirm_dialogs import ask_destination, ask_file_name, stem_of
 
 
 class OrganizeActions(Controller):
@@ -104,33 +104,41 @@ class OrganizeActions(Controller):
             self.bridge.cut = frozenset()
             self.show_message("There is nothing to paste: X cuts files and folders.", Level.WARNING)
 
-    # -- the commands `mv` and `cp`
+    # -- moving and copying to a typed destination
 
     def do_rename(self) -> None:
-        self._prefill_command("mv")
+        self._ask_destination("Move", moves=True)
 
     def do_duplicate(self) -> None:
-        self._prefill_command("cp")
+        self._ask_destination("Duplicate", moves=False)
 
-    def _prefill_command(self, command: str) -> None:
-        """Open the command line, prefilled with a `mv` or `cp` command for the selected rows.
-
-        The proposed destination is the current name of a single row, or the parent folder if several rows are selected.
-        """
-        rows = self._selection("move or copy")
-        if len(rows) == 1:
-            name = shell_word(rows[0])
-            self.app.commands.begin(f"{command} {name} to {name}")
-        elif rows:
-            self.app.commands.begin(f"{command} to {shell_word(parent_of(rows[0]) or '/')}")
-
-    def move_or_copy(self, target: str, *, moves: bool) -> None:
-        """Move the selected files and folders to `target`, or copy them if `moves` is false.
-
-        A single folder takes the name `target`. Other rows go into `target` if it is a folder or ends in a slash.
-        """
+    def _ask_destination(self, verb: str, *, moves: bool) -> None:
         if not (rows := self._selection("move or copy")):
             return
+        if len(rows) == 1:
+            start, ending = self._proposed_path(rows[0], moves=moves)
+        else:
+            start = parent_of(rows[0]) or "/"
+            ending = ""
+        dialog = ask_destination(verb, describe_rows(rows), start + ending, len(start), self.glyphs)
+        self.ask(dialog, lambda target: self._send_to(target, rows, moves=moves))
+
+    def _proposed_path(self, row: str, *, moves: bool) -> tuple[str, str]:
+        """Return the path to propose for `row`, split before its extension or slash. A copy gets a free name."""
+        stem = leaf_of(row) if row.endswith("/") else stem_of(leaf_of(row))
+        start = parent_of(row) + stem
+        ending = row.removeprefix(start)
+        while not moves and self.bridge.keys.has(start + ending):
+            start += " copy"
+        return start, ending
+
+    def move_or_copy(self, target: str, *, moves: bool) -> None:
+        """Move the selected files and folders to `target`, or copy them if `moves` is false."""
+        if rows := self._selection("move or copy"):
+            self._send_to(target, rows, moves=moves)
+
+    def _send_to(self, target: str, rows: Sequence[str], *, moves: bool) -> None:
+        """A single folder takes the name `target`. Other rows go into `target` if it is a folder or ends in a slash."""
         name = target.strip("/")
         if len(rows) == 1 and rows[0].endswith("/") and name:
             self._begin({name: rows[0]}, moves=moves)
@@ -224,7 +232,7 @@ class OrganizeActions(Controller):
         if merged and not taken:
             title = "Merge into this folder?" if len(merged) == 1 else f"Merge into {fmt.count(len(merged))} folders?"
             text = [*self.app.keys.key_lines(merged), "", "A folder of this name exists. No file in it is replaced."]
-            self.confirm(title, text, ("m", "Merge", transfer))
+            self.confirm(title, text, Answer("Merge", transfer, harmless=True))
         else:
             self.app.keys.confirm_overwrite(taken, transfer)
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from dfs_core.client import DfsError, KeyEntry, KeyNotFound, NotFound, Refused, VersionChanged
 from dfs_core.client.connection import is_node_unreachable
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.folder_transfer import transfer_folder
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_tui.cluster.shared_value_types import Level
@@ -80,9 +81,10 @@ class Step(NamedTuple):
         return self._replace(description=self.description if is_whole else _REST + self.description, changes=left)
 
     @property
-    def only_made(self) -> bool:
-        """Whether reverting this step would delete a file that the step created, other than by a move."""
-        return any(all(change.now and not change.over for change in group.values()) for group in self.changes)
+    def new_files(self) -> list[str]:
+        """The files that the step created, other than by a move. Reverting the step deletes them."""
+        created = (group for group in self.changes if all(change.now and not change.over for change in group.values()))
+        return [key for group in created for key in group if not is_folder_key(key)]
 
 
 class Reversal:
@@ -375,12 +377,15 @@ class UndoStack:
         return self._steps[-1].keys if self._steps else ()
 
     def unexpected_undo(self) -> Step | None:
-        """Return the step that `undo` would revert if the user may mean something else: it is old, or another action,
-        which cannot be undone, has followed it. Otherwise return None.
+        """Return the step that `undo` would revert if the user must confirm that, or else None.
+
+        That is so if files would be deleted, if the step is old, or if an action that cannot be undone has followed it.
         """
-        if not self._steps or (self.is_last_action and self.bridge.now() - self._steps[-1].at <= RECENT_S):
+        if not self._steps:
             return None
-        return self._steps[-1]
+        step = self._steps[-1]
+        is_recent = self.is_last_action and self.bridge.now() - step.at <= RECENT_S
+        return step if step.new_files or not is_recent else None
 
     async def drop_if_purged(self, step: Step) -> bool:
         """Remove `step` from the undo stack if no version that it would restore is kept, and return whether it was.

@@ -35,7 +35,6 @@ class VersionsDialog(ListDialog[VersionRequest]):
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("space", "mark", show=False),
-        Binding("c", "request('compare')", show=False),
         Binding("U", "request('restore')", show=False),
         Binding("r", "request('retrieve')", show=False),
         Binding("q", "leave", show=False),
@@ -96,5 +95,5 @@ class VersionsDialog(ListDialog[VersionRequest]):
             self.dismiss(VersionRequest(what, version))
 
     def _show_footer(self, warning: str) -> None:
-        buttons = [("c", "Compare"), ("space", "compare with"), ("U", "Restore"), ("r", "Retrieve"), ("esc", "Close")]
+        buttons = [("enter", "Compare"), ("space", "Mark"), ("U", "Restore"), ("r", "Retrieve"), ("esc", "Close")]
         self._below.set_lines([((warning, "warn"),), self.buttons(buttons)])

@@ -94,7 +94,7 @@ class KeysPane(Pane):
 
     def select_when_listed(self, row: str) -> None:
         """Move the cursor to `row` as soon as the list has it, unless the user presses a key before that."""
-        self._awaited = row, self.app.key_at
+        self._awaited = row, self.app.last_key_at
 
     def _arrange(self, *, one_folder: bool) -> None:
         """Choose the columns of the view. After a change, lay them out at once, because drawing needs their widths."""
@@ -154,7 +154,7 @@ class KeysPane(Pane):
         )
         self.table.set_rows(rows, cells, empty=keys_empty(view_model))
         awaited, key_at = self._awaited
-        if awaited and (key_at != self.app.key_at or (index.has(awaited) and self.table.select(awaited))):
+        if awaited and (key_at != self.app.last_key_at or (index.has(awaited) and self.table.select(awaited))):
             self._awaited = "", 0.0
         if self.parent_column.display:
             self.parent_column.show(index, folders.path)

@@ -15,6 +15,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.gateways.state import CreatedKey, Gateway, NewAccessKey, Permission
 from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.nodes.actions import list_operators
+from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import ask_name
 from dfs_tui.widgets.format import printable
 from dfs_tui.widgets.shell_commands import operands
@@ -68,7 +69,7 @@ class AccessActions(Controller):
             dialog = ask_name(row.name, [_effect_of_revoking(row)], self.glyphs, verb="Revoke")
             self.ask(dialog, lambda _: self.run(revoke_access(self.bridge, row), "revoke"))
         elif isinstance(row, Gateway) and row.own:
-            stop = ("s", "Stop it", lambda: self.run(self._stop_gateway(row.address), "stop gateway"))
+            stop = Answer("Stop it", lambda: self.run(self._stop_gateway(row.address), "stop gateway"))
             self.confirm(f"Stop the gateway at {row.address}?", ["Its links will never work again."], stop)
         elif isinstance(row, Gateway) and row.drive and row.drive.by_node:
             self.app.devices.ask_to_stop(row)

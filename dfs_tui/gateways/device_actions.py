@@ -24,6 +24,7 @@ from dfs_tui.gateways.state import (
     link_to_node,
 )
 from dfs_tui.gateways.view import GatewaysPane
+from dfs_tui.widgets.answers import Answer
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -51,7 +52,7 @@ class DeviceActions(Controller):
     def ask_to_stop(self, row: Gateway) -> None:
         """Stop the drive that a node runs, after a confirmation."""
         if link := link_to_node(self.bridge.view, row.node):
-            stop = ("s", "Stop it", lambda: self.run(set_drive(self.bridge, link, ""), "stop drive"))
+            stop = Answer("Stop it", lambda: self.run(set_drive(self.bridge, link, ""), "stop drive"))
             effect = "Devices cannot reach their files until you start it again. Their access keys stay valid."
             self.confirm(f"Stop the drive at {row.address}?", [effect], stop)
         else:

@@ -25,6 +25,7 @@ from dfs_tui.local_pane.render import summary
 from dfs_tui.local_pane.state import Comparison, LocalListing
 from dfs_tui.widgets import filter as filters
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.path_completion import expand, user_home
 
 if TYPE_CHECKING:
@@ -357,6 +358,6 @@ class LocalPaneActions(Controller):
             return
         text = [question.problem, "", f"{question.wish[:1].upper()}{question.wish[1:]}?"]
         text += ["", "To restore the files instead, press esc, then ctrl+s, and reverse the direction."]
-        proceed = ("y", "Yes, continue", lambda: self._synchronise(pair, request, {}, question.count))
+        proceed = Answer("Yes, continue", lambda: self._synchronise(pair, request, {}, question.count))
         missed = f"{pair.shown}: some changes need your confirmation; press ctrl+s to sync again."
         self.confirm("Continue the sync?", text, proceed, danger=True, missed=missed)

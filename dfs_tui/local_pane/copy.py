@@ -25,11 +25,10 @@ from dfs_tui.transfers import scan
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload_plan import Conflict, plan
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
-
-OVERWRITE_CHOICES = (("r", "replace", "Replace"), ("k", "keep", "Keep existing"), ("b", "both", "Keep both"))
 
 
 def _subfolders(listed: KeyIndex, rows: Sequence[str]) -> list[str]:
@@ -187,5 +186,9 @@ class PaneCopy(Controller):
         where = "here" if is_local else "in the cluster"
         title = f"Replace this file {where}?" if len(taken) == 1 else f"Replace {fmt.count(len(taken))} files {where}?"
         text = [*self.app.keys.key_lines(taken), "", about]
-        answers = [(key, label, partial(operation, choice)) for key, choice, label in OVERWRITE_CHOICES]
-        self.confirm(title, text, *answers, danger=True, accepts_yes=not is_local)  # a local file has no history
+        answers = [
+            Answer("Replace", partial(operation, "replace")),
+            Answer("Keep existing", partial(operation, "keep"), harmless=True),
+            Answer("Keep both", partial(operation, "both"), harmless=True),
+        ]
+        self.confirm(title, text, *answers, danger=True)

@@ -13,6 +13,7 @@ from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_tui.local_pane.tasks import FolderPair, SyncPreview, SyncRequest, describe_steps
 from dfs_tui.transfers.retrieve_dialog import option_line
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer, Question
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.table import VirtualTable
@@ -27,9 +28,10 @@ _REMOVE_LABELS = {
 }
 _TONES: dict[str, Tone] = {"remove": "warn", "delete": "warn", "conflict": "warn"}
 NOTES_SHOWN = 3
+_Result = tuple[SyncRequest, dict[str, int]]
 
 
-class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
+class SyncDialog(ListDialog[_Result], Question[_Result]):
     """A dialog that previews a sync. It returns the chosen options and the size of each file to transfer, by key.
 
     `dry_run` is called whenever the options change, and returns the preview or an error message.
@@ -55,7 +57,7 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
         self._request = SyncRequest(direction)
         self._preview: SyncPreview | str | None = None  # None while the dry run is in progress
         self._steps: dict[str, SyncOutcome] = {}
-        self._confirmed = False  # enter was pressed during the dry run
+        self._confirmed = False  # the user has confirmed during the dry run
 
     def on_mount(self) -> None:
         super().on_mount()
@@ -74,16 +76,22 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
         self._start_preview()
 
     def choose(self, row: str) -> None:
-        if isinstance(self._preview, SyncPreview) and self._steps:
-            self.dismiss((self._request, {step.key: step.size for step in self._transfer_steps()}))
+        self.confirm_with("enter")
 
-    def key_enter(self) -> None:
-        """Handle enter while the table is empty: during the dry run, or if there is nothing to sync."""
+    def answers(self) -> list[Answer]:
         if self._preview is None:
-            self._confirmed = True
-            self._draw()
-        elif isinstance(self._preview, SyncPreview) and not self._steps:
-            self.dismiss(None)
+            return [Answer("Sync", self._confirm_early, harmless=True)]
+        if self._steps:
+            return [Answer("Sync", self._start, harmless=not self._needs_review())]
+        return [Answer("Close", self.action_leave, harmless=True)]
+
+    def _confirm_early(self) -> None:
+        """Start the sync after the dry run, unless it then needs a review."""
+        self._confirmed = True
+        self.draw()
+
+    def _start(self) -> None:
+        self.dismiss((self._request, {step.key: step.size for step in self._transfer_steps()}))
 
     def _transfer_steps(self) -> list[SyncOutcome]:
         return [step for step in self._steps.values() if step.act in ("store", "retrieve")]
@@ -92,7 +100,7 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
 
     def _start_preview(self) -> None:
         self._preview, self._steps, self._confirmed = None, {}, False
-        self._draw()
+        self.draw()
         self.run_worker(self._load_preview(self._request), group="look", exclusive=True, exit_on_error=False)
 
     async def _load_preview(self, request: SyncRequest) -> None:
@@ -100,9 +108,9 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
         if isinstance(self._preview, SyncPreview):
             files = (step for step in self._preview.steps if not is_folder_key(step.key))
             self._steps = {str(number): step for number, step in enumerate(files)}
-        self._draw()
-        if self._confirmed and not self._needs_review():
-            self.choose("")
+        self.draw()
+        if self._confirmed and self._steps and not self._needs_review():
+            self._start()
 
     def _needs_review(self) -> bool:
         """Return whether the sync does something that the user must have seen before confirming it."""
@@ -118,7 +126,7 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
             return "replaces the local file: "
         return "replaces a newer one: " if step.key in self._preview.newer else ""
 
-    def _draw(self) -> None:
+    def draw(self) -> None:
         found = self._preview
         removes = ("remove nothing", _REMOVE_LABELS[self._request.direction])
         way = option_line("tab", _DIRECTION_LABELS, _DIRECTIONS.index(self._request.direction))
@@ -148,9 +156,8 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
             summary = cell(f"The sync will {describe_steps(counts, would=True)}; {size} to transfer.", "strong")
             lines += self.paragraphs([summary], self.size.width - 12)
             if self._confirmed and self._needs_review():
-                lines.append(cell("Not started: check the marked changes, then press enter again.", "warn"))
-        go = [("enter", "Sync")] if self._steps or self._preview is None else []
-        return [(), *lines, self.buttons([*go, ("tab", "Direction"), ("x", "Removing"), ("esc", "Cancel")])]
+                lines.append(cell("Not started: check the marked changes, then press y.", "warn"))
+        return [(), *lines, *self.answer_lines(("tab", "Direction"), ("x", "Removing"))]
 
     def _cells(self, row: str) -> Row:
         step = self._steps[row]

@@ -62,15 +62,14 @@ class LogActions(Controller):
 
     def do_window(self) -> None:
         items = [
-            MenuItem(key, key, label.capitalize(), "and nothing older" if seconds else "")
-            for key, seconds, label in WINDOWS
+            MenuItem(str(seconds), label.capitalize(), "and nothing older" if seconds else "")
+            for seconds, label in WINDOWS
         ]
-        shown = next((key for key, seconds, _ in WINDOWS if seconds == self.bridge.log.window_s), "0")
+        shown = str(self.bridge.log.window_s)
         self.ask(MenuDialog("How far back?", items, self.glyphs, chosen=shown), self._after_window)
 
     def _after_window(self, chosen: str) -> None:
-        seconds = next(seconds for key, seconds, _ in WINDOWS if key == chosen)
-        self.bridge.log.show_since(seconds, self.bridge.wall())
+        self.bridge.log.show_since(float(chosen), self.bridge.wall())
         self.app.draw()
 
     def do_follow(self) -> None:

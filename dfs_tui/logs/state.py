@@ -183,12 +183,12 @@ def file_line(line: LogLine) -> str:
 
 
 # The menu of time windows: shortcut, seconds (0 for no limit), label.
-WINDOWS: tuple[tuple[str, float, str], ...] = (
-    ("0", 0.0, "everything"),
-    ("1", 60.0, "1 minute"),
-    ("2", 300.0, "5 minutes"),
-    ("3", 900.0, "15 minutes"),
-    ("4", 3600.0, "1 hour"),
-    ("5", 6 * 3600.0, "6 hours"),
-    ("6", 86400.0, "1 day"),
+WINDOWS: tuple[tuple[float, str], ...] = (
+    (0.0, "everything"),
+    (60.0, "1 minute"),
+    (300.0, "5 minutes"),
+    (900.0, "15 minutes"),
+    (3600.0, "1 hour"),
+    (6 * 3600.0, "6 hours"),
+    (86400.0, "1 day"),
 )

@@ -133,7 +133,7 @@ class LogsPane(Pane):
         parts.append(_LEVELS[log.level])
         if log.node:
             parts.append(f"only {fmt.printable(log.node)}")
-        parts += [f"last {label}" for _, seconds, label in WINDOWS if seconds == log.window_s and seconds]
+        parts += [f"last {label}" for seconds, label in WINDOWS if seconds == log.window_s and seconds]
         if log.filter:
             parts.append("/" + fmt.clip(fmt.printable(log.filter.text), 30, view_model.glyphs.ellipsis))
         newest = "the newest " if len(log.lines) >= LINES_MAX else ""

@@ -34,8 +34,9 @@ from dfs_tui.nodes.render import (
 )
 from dfs_tui.nodes.state import GONE, NodeRow, NodeState, count_writable, node_rows
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell
-from dfs_tui.widgets.confirm_dialogs import MenuDialog, ask_name
+from dfs_tui.widgets.confirm_dialogs import ask_name
 from dfs_tui.widgets.text_dialog import TextDialog
 
 if TYPE_CHECKING:
@@ -180,7 +181,7 @@ class NodeActions(Controller):
         one = len(found) == 1
         ends = "stops cleanly and keeps its data" if one else "stop cleanly and keep their data"
         text = [f"{_names(found)} {ends}. S starts {_it(found)} again.", *(("", *after.lines) if after.grave else ())]
-        stop = ("s", f"Stop {_it(found)}", lambda: self._run_nodes("stop", found))
+        stop = Answer(f"Stop {_it(found)}", lambda: self._run_nodes("stop", found))
         self.confirm(f"Stop {_names(found)}?", text, stop, danger=after.grave)
 
     def do_kill(self) -> None:
@@ -201,8 +202,8 @@ class NodeActions(Controller):
         if after.grave:  # data would become unreadable, or the cluster would stop
             self.ask(ask_name(" ".join(row.name for row in found), text, self.glyphs, verb="Kill"), lambda _: kill())
             return
-        drain = (f"Drain {_it(found)} instead", partial(self.ask_drain, found, undo=False))
-        self.confirm(f"Kill {_names(found)}?", text, ("k", f"Kill {_it(found)}", kill), ("D", *drain), danger=True)
+        drain = Answer(f"Drain {_it(found)} instead", partial(self.ask_drain, found, undo=False), harmless=True)
+        self.confirm(f"Kill {_names(found)}?", text, Answer(f"Kill {_it(found)}", kill), drain, danger=True)
 
     def do_restart(self) -> None:
         found = self._selected_local("restart")
@@ -216,7 +217,7 @@ class NodeActions(Controller):
         def restart() -> None:
             self._one_by_one("restart", found, lambda bridge, row: run_node(bridge, "restart", row.id))
 
-        self.confirm(f"Restart {_names(found)}?", text, ("r", f"Restart {_it(found)}", restart))
+        self.confirm(f"Restart {_names(found)}?", text, Answer(f"Restart {_it(found)}", restart))
 
     def do_node_log(self) -> None:
         """Show the log of the node under the cursor."""
@@ -236,12 +237,12 @@ class NodeActions(Controller):
         dialog = TextDialog(f"Log of {name}", lines, self.glyphs, start="end", reload_hint="r reloads")
         if origin := TASK_ORIGIN.get():
             # Open it even if keys were pressed since: it only shows text
-            TASK_ORIGIN.set(origin._replace(key_at=self.app.key_at))
+            TASK_ORIGIN.set(origin._replace(last_key_at=self.app.last_key_at))
         self.ask(dialog, lambda _: self.run(self._show_log(name), "log"))
 
     def do_actions(self) -> None:
         if self.app.pane.selected_transfer():
-            self.ask(MenuDialog("Transfer", self.menu_items("hold", "cancel"), self.glyphs), self.app.do)
+            self.ask_action("Transfer", self.menu_items("hold", "cancel"), self.app.do)
             return
         found = self.selected()
         if not found:
@@ -249,7 +250,7 @@ class NodeActions(Controller):
         items = node_items(found, can_run_nodes=self.bridge.view.can_run_nodes)
         if self.app.key_context == BOARD:
             items += self.menu_items("limit_less", "limit_more")
-        self.ask(MenuDialog(f"What to do with {_names(found)}", items, self.glyphs), self.app.do)
+        self.ask_action(f"What to do with {_names(found)}", items, self.app.do)
 
     def do_add(self) -> None:
         if not self.edit_failed_node(self.app.pane.selected_node()):
@@ -382,13 +383,17 @@ class NodeActions(Controller):
             f"{'Its row shows' if one else 'Their rows show'} the progress, and when "
             f"{names if one else 'each'} may be removed. Press D again to cancel.",
         ]
-        self.confirm(f"Drain {names}?", text, ("d", f"Drain {_it(rows)}", partial(self._drain, rows, undo=False)))
+        self.confirm(f"Drain {names}?", text, Answer(f"Drain {_it(rows)}", partial(self._drain, rows, undo=False)))
 
     def _ask_undrain(self, rows: list[NodeRow], preview: Text) -> None:
         names, one = _names(rows), len(rows) == 1
         again = "accepts new chunks again and keeps those it" if one else "accept new chunks again and keep those they"
         text: Text = [f"{names} {again} still {'holds' if one else 'hold'}.", "", *preview]
-        self.confirm(f"Stop draining {names}?", text, ("d", "Stop draining", partial(self._drain, rows, undo=True)))
+        self.confirm(
+            f"Stop draining {names}?",
+            text,
+            Answer("Stop draining", partial(self._drain, rows, undo=True), harmless=True),
+        )
 
     def _drain(self, rows: Sequence[NodeRow], *, undo: bool) -> None:
         self._one_by_one("drain", rows, lambda bridge, row: drain_node(bridge, row.node, row.name, undo=undo))

@@ -291,8 +291,8 @@ def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[MenuItem
     """Return the action menu for `rows`. An action that applies to none of them is disabled, with the reason."""
     if all(row.wish is not None for row in rows):
         return [
-            MenuItem("add", "A", "Try again", "edit its settings, then retry"),
-            MenuItem("remove_node", "del", "Discard", "it was never created"),
+            MenuItem("add", "Try again", "edit its settings, then retry"),
+            MenuItem("remove_node", "Discard", "it was never created"),
         ]
     one = len(rows) == 1
     local = [row for row in rows if row.local and row.wish is None and can_run_nodes]
@@ -300,14 +300,14 @@ def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[MenuItem
     runs = "" if any(row.state in GONE for row in local) else "already running"
     ended = "" if any(row.state not in GONE for row in local) else "not running"
     return [
-        MenuItem("start", "S", "Start", "its process; its copies are available again", elsewhere or runs),
-        MenuItem("stop", "s", "Stop", "cleanly; it keeps its data", elsewhere or ended),
-        MenuItem("restart", "r", "Restart", "stop and start", elsewhere),
-        MenuItem("kill", "ctrl+k", "Kill", "abruptly, as a crash would (SIGKILL)", elsewhere or ended),
-        MenuItem("drain", "D", "Drain", "move all data off it, or cancel the drain"),
-        MenuItem("node_log", "l", "Open log", "show the end of its log file", elsewhere),
-        MenuItem("remove_node", "del", "Remove", "permanently; deletes a local node's data"),
-        MenuItem("add", "A", "Add node", "one more on this machine", "" if can_run_nodes else "not a local cluster"),
+        MenuItem("start", "Start", "its process; its copies are available again", elsewhere or runs),
+        MenuItem("stop", "Stop", "cleanly; it keeps its data", elsewhere or ended),
+        MenuItem("restart", "Restart", "stop and start", elsewhere),
+        MenuItem("kill", "Kill", "abruptly, as a crash would (SIGKILL)", elsewhere or ended),
+        MenuItem("drain", "Drain", "move all data off it, or cancel the drain"),
+        MenuItem("node_log", "Open log", "show the end of its log file", elsewhere),
+        MenuItem("remove_node", "Remove", "permanently; deletes a local node's data"),
+        MenuItem("add", "Add node", "one more on this machine", "" if can_run_nodes else "not a local cluster"),
     ]
 
 

@@ -12,11 +12,12 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.peers.render import ban_lines, disconnect_lines
 from dfs_tui.peers.state import PeerLink, peer_links
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge, RunningAction
 
-BANS = {"B": (600.0, "10m"), "h": (3600.0, "1h"), "d": (86400.0, "24h")}  # ban durations by shortcut
+BANS = {"For 10 min": (600.0, "10m"), "1 hour": (3600.0, "1h"), "1 day": (86400.0, "24h")}
 
 
 LinkAction = Callable[["Bridge", PeerLink], Coroutine[Any, Any, None]]
@@ -71,7 +72,7 @@ class PeerActions(Controller):
         title = f"Disconnect {links[0].seen_by} from {links[0].name}?"
         if len(links) > 1:
             title = f"Drop {len(links)} connections?"
-        self.confirm(title, disconnect_lines(links), ("D", "Disconnect", lambda: self._for_each(links, disconnect)))
+        self.confirm(title, disconnect_lines(links), Answer("Disconnect", lambda: self._for_each(links, disconnect)))
 
     def do_ban(self) -> None:
         links = self._links()
@@ -81,8 +82,7 @@ class PeerActions(Controller):
         if not unbanned:
             self._for_each(links, allow)
             return
-        texts = {"B": "For 10 min", "h": "1 hour", "d": "1 day"}
-        answers = [(key, texts[key], partial(self._for_each, unbanned, partial(ban, length=BANS[key]))) for key in BANS]
+        answers = [Answer(label, partial(self._for_each, unbanned, partial(ban, length=BANS[label]))) for label in BANS]
         title = (
             f"Make {unbanned[0].seen_by} ban {unbanned[0].name}?"
             if len(unbanned) == 1

@@ -103,16 +103,14 @@ class RepairActions(Controller):
         at = _worker_at(row, rows[row])
         items = worker_items(at, paused=rows[row][1].paused, nodes=len(worker_nodes(self.bridge.view)))
         items += self.menu_items(*_REPAIR_ACTIONS)
-        dialog = MenuDialog(f"What to do with {at.worker} on {at.node}", items, self.glyphs)
-        self.ask(dialog, lambda chosen: self._after_worker_actions(chosen, at))
+        title = f"What to do with {at.worker} on {at.node}"
+        self.ask_action(title, items, lambda chosen: self._after_worker_actions(chosen, at))
 
     def _after_worker_actions(self, chosen: str, at: WorkerAt) -> None:
         action, everywhere = chosen.removesuffix("_every"), chosen.endswith("_every")
         workers = self._matching_workers(at.worker) if everywhere else [at]
-        if chosen in _REPAIR_ACTIONS:
+        if chosen in (*_REPAIR_ACTIONS, "pause_worker", "pace_worker"):
             self.app.do(chosen)
-        elif chosen == "pace":
-            self.do_pace_worker()
         elif action == "pace":
             self._ask_pace(workers, everywhere=everywhere)
         elif action == "scrub":

@@ -6,14 +6,15 @@ It shows the sheet and its QR code on request, and lets the user confirm that th
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 
-from textual import events
 from textual.app import ComposeResult
 from textual.containers import Horizontal
 
 from dfs_tui.cluster.shared_value_types import Sheet
+from dfs_tui.widgets.answers import Answer, Question
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
-from dfs_tui.widgets.dialog import MARGIN, Dialog
+from dfs_tui.widgets.dialog import MARGIN
 from dfs_tui.widgets.format import printable
 from dfs_tui.widgets.qr_code import Code, QrCode, size_of
 from dfs_tui.widgets.text_lines import Lines
@@ -30,12 +31,14 @@ _EXPORT = "'dfs-core recovery export sheet.png' saves the QR code to a file."
 _BROWSER = "The sheet is never sent to a browser. Run 'dfs-core recovery show' in a terminal."
 
 
-class SheetDialog(Dialog[str]):
+class SheetDialog(Question[str]):
     """The recovery sheet dialog. Its result is "confirm" if the user confirms that the sheet is in a safe place.
 
     `read` returns the sheet or an error message. If it is None, the sheet cannot be shown, only confirmed. The sheet is
     secret, so the dialog discards it on closing and before a screenshot.
     """
+
+    cancel_label = "Close"
 
     def __init__(
         self, read: Callable[[], Awaitable[Sheet | str]] | None, glyphs: Glyphs, *, confirmed: bool = False
@@ -53,36 +56,41 @@ class SheetDialog(Dialog[str]):
         yield self._frame
 
     def on_mount(self) -> None:
-        self._draw()
+        self.draw()
 
     def on_resize(self) -> None:
-        self._draw()
+        self.draw()
 
     def on_unmount(self) -> None:
         self._sheet = None
 
     def hide_secrets(self) -> None:
-        """Discard and hide the sheet. The user can press `s` to show it again."""
+        """Discard and hide the sheet. The user can show it again."""
         self._sheet = None
-        self._draw()
+        self.draw()
 
-    def on_key(self, event: events.Key) -> None:
-        if event.key == "s" and self._read is not None and self._sheet is None:
-            event.stop()
-            self.run_worker(self._show(self._read), group="sheet", exclusive=True, exit_on_error=False)
-        elif event.key == "c" and not self._confirmed:
-            event.stop()
-            self.dismiss("confirm")
+    def answers(self) -> list[Answer]:
+        answers = []
+        if self._read is not None and self._sheet is None:
+            answers.append(Answer("Show it", partial(self._begin_reading, self._read)))
+        elif self._read is not None:
+            answers.append(Answer("Hide it", self.hide_secrets, harmless=True))
+        if not self._confirmed:
+            answers.append(Answer("It is kept safe", partial(self.dismiss, "confirm")))
+        return answers
+
+    def _begin_reading(self, read: Callable[[], Awaitable[Sheet | str]]) -> None:
+        self.run_worker(self._show(read), group="sheet", exclusive=True, exit_on_error=False)
 
     async def _show(self, read: Callable[[], Awaitable[Sheet | str]]) -> None:
         found = await read()
         self._sheet = found if isinstance(found, Sheet) else None
         self._error = found if isinstance(found, str) else ""
-        self._draw()
+        self.draw()
 
     # -- drawing
 
-    def _draw(self) -> None:
+    def draw(self) -> None:
         if self._sheet is None:
             lines, beside, width = self._about(), False, CLOSED_WIDTH
             code: Code = ()
@@ -98,7 +106,7 @@ class SheetDialog(Dialog[str]):
         self._sides.styles.layout = "horizontal" if beside else "vertical"
         self._code.set_code(code)
         self._text.set_lines(lines)
-        self._below.set_lines([(), self.buttons(self._answers())])
+        self._below.set_lines(self.answer_lines())
 
     def _about(self) -> list[Cell]:
         """Return the explanation that the dialog shows while the sheet is hidden."""
@@ -119,8 +127,3 @@ class SheetDialog(Dialog[str]):
         beside = TEXT_WIDTH + GAP + wide <= width and high + BUTTON_LINES <= height
         fits = beside or lines + SAFE_LINES + high + BUTTON_LINES <= height
         return (code, beside) if fits else ((), False)
-
-    def _answers(self) -> list[tuple[str, str]]:
-        shows = [("s", "Show it here")] if self._read is not None and self._sheet is None else []
-        confirms = [] if self._confirmed else [("c", "It is in a safe place")]
-        return [*shows, *confirms, ("esc", "Close")]

@@ -103,11 +103,11 @@ PACE_MAX = 1000.0
 # Missing copies are not repaired while these workers are paused.
 REPAIR_WORKERS = frozenset(("resync", "audit", "rebalance"))
 _PACES = (
-    ("0", "n", "works without pausing"),
-    ("1", "h", "works half of the time"),
-    ("4", "f", "works a fifth of the time"),
-    ("20", "t", "works a twentieth of the time"),
-    ("100", "u", "works a hundredth of the time"),
+    ("0", "works without pausing"),
+    ("1", "works half of the time"),
+    ("4", "works a fifth of the time"),
+    ("20", "works a twentieth of the time"),
+    ("100", "works a hundredth of the time"),
 )
 
 
@@ -181,18 +181,18 @@ def worker_items(at: WorkerAt, *, paused: bool, nodes: int) -> list[MenuItem]:
     """Return the action menu for the worker `at`, with actions for its own node and for all `nodes` nodes."""
     why_not_all = "" if nodes > 1 else "the dashboard is connected to only one node"
     return [
-        MenuItem("resume" if paused else "pause", "P", "Resume" if paused else "Pause", f"{at.worker} on {at.node}"),
-        MenuItem("pace", "W", "Throttle", f"{at.worker} on {at.node}"),
-        MenuItem("pause_every", "A", "Pause on all", f"{at.worker}, on {nodes} nodes", why_not_all),
-        MenuItem("resume_every", "u", "Resume on all", f"{at.worker}, on {nodes} nodes", why_not_all),
-        MenuItem("pace_every", "e", "Throttle on all", f"{at.worker}, on {nodes} nodes", why_not_all),
-        MenuItem("scrub", "s", "Scrub now", f"read and verify all chunks on {at.node}"),
-        MenuItem("scrub_every", "S", "Scrub on all", f"read and verify all chunks on {nodes} nodes", why_not_all),
-        MenuItem("collect", "c", "Collect now", "garbage-collect unreferenced chunks"),
-        MenuItem("free", "f", "Free space", "see what can be deleted, and what you would lose"),
+        MenuItem("pause_worker", "Resume" if paused else "Pause", f"{at.worker} on {at.node}"),
+        MenuItem("pace_worker", "Throttle", f"{at.worker} on {at.node}"),
+        MenuItem("pause_every", "Pause on all", f"{at.worker}, on {nodes} nodes", why_not_all),
+        MenuItem("resume_every", "Resume on all", f"{at.worker}, on {nodes} nodes", why_not_all),
+        MenuItem("pace_every", "Throttle on all", f"{at.worker}, on {nodes} nodes", why_not_all),
+        MenuItem("scrub", "Scrub now", f"read and verify all chunks on {at.node}"),
+        MenuItem("scrub_every", "Scrub on all", f"read and verify all chunks on {nodes} nodes", why_not_all),
+        MenuItem("collect", "Collect now", "garbage-collect unreferenced chunks"),
+        MenuItem("free", "Free space", "see what can be deleted, and what you would lose"),
     ]
 
 
 def pace_items() -> list[MenuItem]:
     """Return the menu of preset paces. The command `:workers pace` also accepts other values."""
-    return [MenuItem(pace, key, pace, text) for pace, key, text in _PACES]
+    return [MenuItem(pace, pace, text) for pace, text in _PACES]

@@ -14,6 +14,7 @@ from dfs_tui.cluster.events import SpaceMeasured
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.space.render import loss_lines, purge_question
 from dfs_tui.space.state import GROUPS, fingerprint
+from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import ask_word
 
 if TYPE_CHECKING:
@@ -109,9 +110,9 @@ class SpaceActions(Controller):
         if not harmless:
             self._ask_purge(offered, found.as_of)
             return
-        answers = [("F", "Free without losing files", partial(self._delete, harmless, found.as_of))]
+        answers = [Answer("Free without losing files", partial(self._delete, harmless, found.as_of))]
         if len(harmless) < len(offered):
-            answers.append(("A", "Purge all ...", partial(self._ask_purge, offered, found.as_of)))
+            answers.append(Answer("Purge all ...", partial(self._ask_purge, offered, found.as_of), harmless=True))
         self.confirm("Free up space?", loss_lines(offered), *answers, danger=True)
 
     def _ask_purge(self, chosen: Sequence[Freeable], as_of: int) -> None:

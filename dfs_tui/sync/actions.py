@@ -8,13 +8,14 @@ from typing import TYPE_CHECKING, Any, cast
 
 from dfs_core.util.format import tilde
 from dfs_tui.cluster.connect import DEMO
-from dfs_tui.cluster.controller_base import Answer, Controller
+from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.local_fs import list_directory
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.sync import tasks
 from dfs_tui.sync.questions import prompt_for
 from dfs_tui.sync.state import FolderWithState
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.text_lines import Tabs
 
@@ -112,8 +113,8 @@ class SyncedFolders(Controller):
         def send(request: str) -> Callable[[], None]:
             return lambda: self._run_and_poll(tasks.send_request(self.bridge, one, request))
 
-        answers: list[Answer] = [(key, label, send(request)) for key, label, request in prompt.choices]
-        self.confirm(prompt.title, text, *answers, danger=True, accepts_yes=False)
+        answers = [Answer(label, send(request)) for label, request in prompt.choices]
+        self.confirm(prompt.title, text, *answers, danger=True)
 
     async def _compare(self, copy: str, *, only_downloads: bool) -> None:
         from dfs_tui.sync.view import ConflictDialog
@@ -147,7 +148,7 @@ class SyncedFolders(Controller):
             return
         text = ["All its files are kept, here and in the cluster. Changes are no longer synced."]
         title = f"Stop syncing {tilde(one.folder.path)}?"
-        self.confirm(title, text, ("R", "Stop syncing", lambda: self._run_and_poll(tasks.remove(self.bridge, one))))
+        self.confirm(title, text, Answer("Stop syncing", lambda: self._run_and_poll(tasks.remove(self.bridge, one))))
 
     def do_add_folder(self) -> None:
         from dfs_tui.widgets.path_dialogs import PathDialog
@@ -183,7 +184,7 @@ class SyncedFolders(Controller):
             self._run_and_poll(tasks.add(self.bridge, found))
             return
         text = [f"{found.warning[:1].upper()}{found.warning[1:]}."]
-        self.confirm("Add it anyway?", text, ("A", "Add", lambda: self._run_and_poll(tasks.add(self.bridge, found))))
+        self.confirm("Add it anyway?", text, Answer("Add", lambda: self._run_and_poll(tasks.add(self.bridge, found))))
 
     def _run_and_poll(self, task: Coroutine[Any, Any, None]) -> None:
         async def then() -> None:

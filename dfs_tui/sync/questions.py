@@ -12,9 +12,8 @@ _JUST_MOUNT = "If the files are on an unmounted disk, just mount it; no answer i
 
 
 class Choice(NamedTuple):
-    """An answer: its key, its label, and the request that it sends to the sync service."""
+    """An answer: its label, and the request that it sends to the sync service."""
 
-    key: str
     label: str
     request: Literal["remove", "keep"]
 
@@ -34,27 +33,25 @@ def prompt_for(one: FolderWithState) -> Prompt:
     if any(question.went_back for question in questions):
         return Prompt(
             "Did you change these files on purpose?",
-            [f"On purpose? A will {wanted}.", f"By accident? U will {UNDO_EFFECT}."],
-            [Choice("A", "Accept the change", "remove"), Choice("U", "Undo the change", "keep")],
+            [f"On purpose? Accepting will {wanted}.", f"By accident? Undoing will {UNDO_EFFECT}."],
+            [Choice("Accept the change", "remove"), Choice("Undo the change", "keep")],
         )
     if not wanted:
         return Prompt(
             "Create the missing folder again?",
-            ["B creates it and brings its files back from the cluster.", _JUST_MOUNT],
-            [Choice("B", "Bring back", "keep")],
+            ["This creates it and brings its files back from the cluster.", _JUST_MOUNT],
+            [Choice("Bring back", "keep")],
         )
     if not any(question.deletes for question in questions):
         return Prompt(
             "Sync although the disk has changed?",
-            ["If you mount the right disk, no answer is needed.", f"S will {wanted}. Nothing is deleted."],
-            [Choice("S", "Sync anyway", "remove")],
+            ["If you mount the right disk, no answer is needed.", f"Syncing will {wanted}. Nothing is deleted."],
+            [Choice("Sync anyway", "remove")],
         )
-    choices = [Choice("D", "Delete everywhere", "remove")]
+    delete = Choice("Delete everywhere", "remove")
+    on_purpose = f'Deleted on purpose? "{delete.label}" will {wanted}.'
     if one.folder.direction == "down":
         back = f"To bring them back to the cluster, run: dfs-core restore -r {operands(one.folder.key)}"
-    else:
-        back = "Deleted by mistake? B copies the files back from the side that still has them."
-        choices.append(Choice("B", "Bring back", "keep"))
-    return Prompt(
-        "What happened to these files?", [f"Deleted on purpose? D will {wanted}.", back, _JUST_MOUNT], choices
-    )
+        return Prompt("Delete these files everywhere?", [on_purpose, back, _JUST_MOUNT], [delete])
+    back = 'Deleted by mistake? "Bring back" copies the files from the side that still has them.'
+    return Prompt("Bring these files back?", [back, on_purpose, _JUST_MOUNT], [Choice("Bring back", "keep"), delete])

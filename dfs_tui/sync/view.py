@@ -25,6 +25,7 @@ from dfs_tui.sync.render import (
 )
 from dfs_tui.sync.state import FolderIssue, FolderWithState, issues_of
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer, Question
 from dfs_tui.widgets.cells import Glyphs, cell
 from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.sections import SectionsBox
@@ -95,42 +96,40 @@ class SyncedPane(Pane):
         self.fit_height(self.table, self.table.full_height + 2 if has_issues else spare, spare // (1 + has_issues))
 
 
-class ConflictDialog(ListDialog[str]):
+class ConflictDialog(ListDialog[str], Question[str]):
     """A dialog that compares both versions of a conflicting file. Its result says which to keep: "current", "copy" or
     "both".
 
     In a folder that only downloads, the copy cannot be kept under the original name: the next sync would undo that.
     """
 
-    BINDINGS: ClassVar[list[BindingType]] = [
-        Binding("1", "keep('current')", show=False),
-        Binding("2", "keep('copy')", show=False),
-        Binding("b", "keep('both')", show=False),
-        Binding("q", "leave", show=False),
-    ]
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("q", "leave", show=False)]
     kind = "-text"
+    cancel_label = "Later"
 
     def __init__(self, current: Version, copy: Version, glyphs: Glyphs, *, only_downloads: bool = False) -> None:
-        below = Lines("conflict-below")
-        answers = [("1", "Keep the left one"), ("2", "Keep the right one"), ("b", "Keep both"), ("esc", "Decide later")]
-        notes = []
-        if only_downloads:
-            del answers[1]
-            notes.append(cell("This folder only downloads: the cluster's version keeps the name.", "dim"))
-        below.set_lines([*notes, self.buttons(answers)])
-        super().__init__(
-            f"Two versions of {current.name}", VirtualTable("versions", VERSION_COLUMNS), glyphs, below=below, keys=""
-        )
+        self._below = Lines("conflict-below")
+        table = VirtualTable("versions", VERSION_COLUMNS)
+        super().__init__(f"Two versions of {current.name}", table, glyphs, below=self._below, keys="")
         self._only_downloads = only_downloads
         self._rows = list(side_by_side(current, copy))
 
     def on_mount(self) -> None:
         self.table.set_rows([str(number) for number in range(len(self._rows))], lambda row: self._rows[int(row)])
+        self.draw()
 
     def choose(self, row: str) -> None:
-        """Ignore enter, so that no version is chosen by accident."""
+        self.confirm_with("enter")
 
-    def action_keep(self, which: str) -> None:
-        """Close the dialog with `which` as the version to keep."""
-        if which != "copy" or not self._only_downloads:
-            self.dismiss(which)
+    def answers(self) -> list[Answer]:
+        answers = [
+            Answer("Keep both", partial(self.dismiss, "both"), harmless=True),
+            Answer("Keep left", partial(self.dismiss, "current")),
+        ]
+        if not self._only_downloads:
+            answers.append(Answer("Keep right", partial(self.dismiss, "copy")))
+        return answers
+
+    def draw(self) -> None:
+        note = cell("This folder only downloads: the cluster's version keeps the name.", "dim")
+        self._below.set_lines([*[note] * self._only_downloads, *self.answer_lines()])

@@ -24,6 +24,7 @@ from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller, TaskOrigin
 from dfs_tui.cluster.events import FinishedCleared
 from dfs_tui.cluster.shared_value_types import Level, TransferState
 from dfs_tui.cluster.state import Connection, node_names
+from dfs_tui.files.file_types import is_binary
 from dfs_tui.transfers import open_with, scan
 from dfs_tui.transfers.render import STATE_FILTERS, transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
@@ -32,6 +33,7 @@ from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.transfers.temp_dirs import PrivateTempDir, mark_opened, mark_stored, mtime_ns
 from dfs_tui.transfers.upload_plan import NO_EXCLUDES
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.path_completion import expand, user_home
 from dfs_tui.widgets.text_dialog import TextDialog
 
@@ -309,12 +311,15 @@ class TransferActions(Controller):
             return
         self.run(self._ask_and_open(transfer.path), "open")
 
-    async def _find_editor(self) -> list[str] | None:
+    async def _find_editor(self, name: str, show_preview: Callable[[], None]) -> list[str] | None:
         """Return the command of the user's terminal editor if there is no desktop (as over SSH), or [] if there is.
 
-        Returns None, after showing a warning, if neither a desktop nor an editor is available.
+        Returns None if no program can open the file `name`, after showing its preview or, for text, a warning.
         """
         why_not = await local_fs.with_deadline(local_fs.DISK_TIMEOUT_S, open_with.why_unavailable)
+        if why_not and is_binary(name):
+            show_preview()
+            return None
         editor = await local_fs.with_deadline(local_fs.DISK_TIMEOUT_S, open_with.terminal_program) if why_not else []
         if why_not and not editor:
             self.show_message(f"Not opened: {why_not}; set EDITOR to use a terminal editor", Level.WARNING)
@@ -329,12 +334,12 @@ class TransferActions(Controller):
 
     async def open_path(self, path: str) -> None:
         """Open a local file in its default application, or in the user's editor if there is no desktop."""
-        if (editor := await self._find_editor()) is not None:
+        if (editor := await self._find_editor(path, self.app.local_pane.do_look_here)) is not None:
             await self._open_in(editor, path)
 
     async def open_key(self, entry: KeyEntry) -> None:
         """Download a file to a temporary directory and open it. Offer to upload it each time it is modified."""
-        if (editor := await self._find_editor()) is None:
+        if (editor := await self._find_editor(entry.key, self.app.keys.do_look)) is None:
             return
         directory = await asyncio.to_thread(lambda: tempfile.mkdtemp(dir=self._temp_dir()))
         cluster = self.app.clusters.shown
@@ -347,7 +352,7 @@ class TransferActions(Controller):
         mark_opened(Path(path), seen)
         await self._open_in(editor, path)
         while True:
-            origin = TaskOrigin(self.bridge, self.app.key_at, None)
+            origin = TaskOrigin(self.bridge, self.app.last_key_at, None)
             TASK_ORIGIN.set(origin)  # open the dialog only if the user has typed nothing since the last check
             await asyncio.sleep(MODIFIED_POLL_S)
             with contextlib.suppress(OSError):  # some editors replace the file, so it may be missing briefly
@@ -375,7 +380,7 @@ class TransferActions(Controller):
             return
         shown = fmt.clip_middle(fmt.printable(fmt.tilde(path)), 66, self.glyphs.ellipsis)
         text = [shown, "", "Its name or permissions suggest that this is a program: opening it may run it."]
-        opens = ("o", "Open it", lambda: self.run(self.bridge.own_transfers.open_file(path), "open"))
+        opens = Answer("Open it", lambda: self.run(self.bridge.own_transfers.open_file(path), "open"))
         missed = f"{Path(path).name} was downloaded but may be a program: type ':open' to confirm opening it."
         self.confirm("Open this program?", text, opens, danger=True, missed=missed)
 

@@ -29,6 +29,7 @@ class FileListDialog(ListDialog[frozenset[str]]):
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("space", "turn", show=False, priority=True),
         Binding("asterisk", "turn_all", show=False, priority=True),
+        Binding("y", "confirm", show=False),
     ]
     kind = "-browse"
 
@@ -59,6 +60,9 @@ class FileListDialog(ListDialog[frozenset[str]]):
         }
 
     def choose(self, row: str) -> None:
+        self.action_confirm()
+
+    def action_confirm(self) -> None:
         self.dismiss(frozenset(self._left_out))
 
     def action_turn(self) -> None:

@@ -12,6 +12,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.transfers.job_records import JobRecords
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
 
 CONNECTED_POLL_S = 0.25
 LISTED_MAX = 5
@@ -47,8 +48,8 @@ class UnfinishedJobs(Controller):
         self.confirm(
             f"Continue {what}?",
             [*lines, "", "Only what is missing is transferred. What others have changed since is kept."],
-            ("c", "Continue", lambda: self.app.transfers.continue_jobs(rows)),
-            ("f", "Forget", lambda: own.forget(rows)),
+            Answer("Continue", lambda: self.app.transfers.continue_jobs(rows), harmless=True),
+            Answer("Forget", lambda: own.forget(rows)),
             missed=f"{what}: {found[0].state.name}. R in Transfers (5) continues.",
         )
 

@@ -242,7 +242,7 @@ class MenuItem:
     """A menu item. `why_not` is the reason why it is disabled, or empty if it can be chosen."""
 
     id: str
-    key: str
     label: str
     text: str = ""
     why_not: str = ""
+    key: str = ""  # set only by `Controller.ask_action`

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from textual import events
 from textual.app import ComposeResult
@@ -10,6 +11,7 @@ from textual.widgets import Input
 
 from dfs_tui.keymap import key_name
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer, Question
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, cell
 from dfs_tui.widgets.dialog import Dialog, Prose, Result
 from dfs_tui.widgets.fields import Field
@@ -17,60 +19,28 @@ from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.table import VirtualTable
 
 
-class ConfirmDialog(Dialog[str]):
-    """A confirmation dialog. Its result is the shortcut of the chosen answer, or None if it was cancelled.
-
-    `answers` holds (shortcut, label) pairs. Enter never selects an answer, because the user may have pressed it before
-    the dialog opened. `y` selects the first answer, and `n` cancels. Set `accepts_yes` to False if the title is not a
-    question that "yes" answers, or if the first answer destroys data.
-
-    Only if the answer with the shortcut `safe` loses nothing, enter selects it. With "escape", enter cancels.
-    """
+class ConfirmDialog(Question[Answer]):
+    """A question with a text. Its result is the chosen answer, which the caller runs, or None if it was cancelled."""
 
     def __init__(
-        self,
-        title: str,
-        text: Sequence[str | Cell],
-        answers: Sequence[tuple[str, str]],
-        glyphs: Glyphs,
-        *,
-        danger: bool = False,
-        accepts_yes: bool = True,
-        safe: str = "",
+        self, title: str, text: Sequence[str | Cell], answers: Sequence[Answer], glyphs: Glyphs, *, danger: bool = False
     ) -> None:
         super().__init__(glyphs)
-        self._safe = safe
         self.heading = title
-        self._answers = tuple(answers)
-        self._yes = self._answers[0][0] if accepts_yes and self._answers else ""  # the shortcut that `y` stands for
+        self._answers = answers
         self._danger = danger
-        self._text, self._below = Prose("confirm-text", text), Prose("confirm-below")
+        self._text = Prose("confirm-text", text)
+        self._below = Prose("confirm-below")
 
     def compose(self) -> ComposeResult:
-        self._show_hint(())
+        self.draw()
         yield self.frame(self.heading, self._text, self._below, danger=self._danger)
 
-    def _show_hint(self, hint: Cell) -> None:
-        answers = [(f"y/{key}" if key == self._yes != "y" else key, label) for key, label in self._answers]
-        answers.append(("n/esc" if self._yes else "esc", "Stay" if self._safe else "Cancel"))
-        if self._safe:
-            at = [*(key for key, _ in self._answers), "escape"].index(self._safe)
-            answers[at] = f"enter/{answers[at][0]}", answers[at][1]
-        self._below.set_lines([hint, self.buttons(answers)])
+    def answers(self) -> list[Answer]:
+        return [answer._replace(run=partial(self.dismiss, answer)) for answer in self._answers]
 
-    def on_key(self, event: events.Key) -> None:
-        if event.key == "enter" and not self._safe:
-            keys = " or ".join(f"{key} ({label})" for key, label in self._answers)
-            self._show_hint(cell(f"Enter does not confirm: press {keys}.", "warn"))
-        results: dict[str, str | None] = {"y": self._yes, "n": None} if self._yes else {}
-        results |= {key: key for key, _ in self._answers}
-        if self._safe:
-            results["enter"] = results.get(self._safe)
-        for key, result in results.items():
-            if key in (event.key, event.character):
-                event.stop()
-                self.dismiss(result)
-                return
+    def draw(self) -> None:
+        self._below.set_lines(self.answer_lines())
 
 
 class AskDialog(Dialog[Result]):
@@ -136,6 +106,11 @@ def ask_text(title: str, prompt: str, glyphs: Glyphs) -> AskDialog[str]:
     return AskDialog(title, "", str, lambda _: [buttons], glyphs, above=[prompt])
 
 
+def stem_of(name: str) -> str:
+    """Return the name of a file without its extension."""
+    return name.rpartition(".")[0].removesuffix(".tar") or name
+
+
 def ask_file_name(
     title: str,
     name: str,
@@ -164,8 +139,20 @@ def ask_file_name(
         return [cell(fmt.printable(why_not), "warn") if why_not else where, (), buttons]
 
     field = Field(name, id="answer", compact=True, select_on_focus=False)
-    stem = name.rpartition(".")[0].removesuffix(".tar") if has_extension else ""
-    return AskDialog(title, "", parse, preview, glyphs, field=field, cursor=len(stem) or None)
+    stem = stem_of(name) if has_extension else name
+    return AskDialog(title, "", parse, preview, glyphs, field=field, cursor=len(stem))
+
+
+def ask_destination(verb: str, what: str, path: str, cursor: int, glyphs: Glyphs) -> AskDialog[str]:
+    """Return a dialog that prompts for the path in the cluster to move or copy `what` to, starting with `path`."""
+    note = cell("The whole path. A folder ends with a slash; / is the top folder.", "dim")
+    below = [note, (), Dialog.buttons([("enter", verb), ("esc", "Cancel")])]
+    field = Field(path, id="answer", compact=True, select_on_focus=False)
+
+    def parse(typed: str) -> str | None:
+        return typed if typed.strip() else None
+
+    return AskDialog(f"{verb} {what}", "to", parse, lambda _: below, glyphs, field=field, cursor=cursor)
 
 
 def ask_name(name: str, text: Sequence[str | Cell], glyphs: Glyphs, *, verb: str = "Remove") -> AskDialog[str]:
@@ -220,14 +207,15 @@ _FRAME_LINES = 3
 
 
 class MenuDialog(ListDialog[str]):
-    """A menu. Its result is the id of the item that the user chose, with the item's shortcut or with enter."""
+    """A menu. Its result is the id of the item that the user chose, with the item's key or with enter."""
 
     kind = "-menu"
 
     def __init__(self, title: str, items: Sequence[MenuItem], glyphs: Glyphs, *, chosen: str = "") -> None:
         longest = max((len(item.label) for item in items), default=0)
         label = Column("label", "", min(max(longest, LABEL_WIDTH), LABEL_WIDTH_MAX))
-        table = VirtualTable("menu", (Column("key", "", 6), label, Column("text", "", 4, flex=1)))
+        keys = [Column("key", "", 6)] if any(item.key for item in items) else []
+        table = VirtualTable("menu", (*keys, label, Column("text", "", 4, flex=1)))
         super().__init__(title, table, glyphs, keys="enter chooses, esc closes")
         self._items = {item.id: item for item in items}
         self._chosen = chosen

@@ -110,6 +110,7 @@ class Dialog(BaseModalScreen[Result], Generic[Result]):
         Binding("up", "read(-1)", show=False),
     ]
     heading = ""  # the title
+    opened_by = ""  # the last key before the dialog opened
     # Whether all typed characters belong to its field, even before that has the focus
     takes_text: ClassVar[bool] = False
     # A dialog looks the same at every window size. With breakpoints, it would be laid out and painted a second time.

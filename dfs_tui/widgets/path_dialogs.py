@@ -105,7 +105,7 @@ class BrowseDialog(ListDialog[tuple[str, ...]]):
             ("left,backspace,h", "up"),
             ("right,l", "into"),
             ("space", "mark"),
-            ("s", "take"),
+            ("s,y", "take"),
             ("full_stop", "hidden"),
             ("enter", "choose"),
             ("down,j", "next"),

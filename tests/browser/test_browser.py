@@ -68,5 +68,7 @@ async def test_the_link_opens_the_dashboard_for_its_own_page_and_a_retrieved_fil
 
         async with asyncio.timeout(DEADLINE_S):
             while not await browser.value("document.body.classList.contains('-closed')"):
-                await browser.type("q")  # the second press may confirm a dialog, which ignores keys at first
+                await browser.type("q")
+                await asyncio.sleep(0.5)
+                await browser.type("y")  # a download may still run
                 await asyncio.sleep(0.5)

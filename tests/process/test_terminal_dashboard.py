@@ -79,7 +79,7 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
 
     terminal.press("j\x0b")
     terminal.sees("Kill n2?")
-    terminal.press("k")
+    terminal.press("y")
     terminal.sees("✖ killed")
     terminal.sees("nodes 2/3")
     terminal.until(lambda: states(home)["n2"] == "crashed", "the end of n2")  # it is shown as killed before it exits
@@ -91,7 +91,7 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
 
     terminal.press("q")
     terminal.sees("were started by this dashboard")
-    terminal.press("k")
+    terminal.press("y")
     assert terminal.leaves() == 0
     assert set(states(home).values()) == {"running"}
     hint = f"are still running; stop with: .*dfs-core local down --root {home / 'local'}".encode()
@@ -113,7 +113,9 @@ def test_quitting_while_nodes_start_leaves_none_running(home, end):
     if end == "q":
         terminal.press("q")
         terminal.sees("started by this dashboard")
-        terminal.press("s")
+        terminal.press("\t")
+        terminal.sees("y Stop them")
+        terminal.press("y")
         assert terminal.leaves() == 0
     else:
         terminal.child.ptyproc.fileobj.close()  # after os.close, pexpect would close the descriptor again

@@ -21,6 +21,7 @@ from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import Clock
 from dfs_tui.widgets.cells import UNICODE
+from dfs_tui.widgets.confirm_dialogs import MenuDialog
 from tests.support.virtual_time import WITHIN_S
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
@@ -54,6 +55,18 @@ class Drive:
             await self.pilot.press(key)
             self.app.call_later(self.app.drops.flush_keys)
             await self.look()
+
+    async def choose(self, label):
+        """Choose the item `label` in the open menu."""
+        menu = self.app.screen
+        assert isinstance(menu, MenuDialog), self.text
+        menu.table.select({item.label: item.id for item in menu._items.values()}[label])
+        await self.press("enter")
+
+    async def act(self, label):
+        """Open the menu of actions, and choose the item `label`."""
+        await self.press("a")
+        await self.choose(label)
 
     async def home(self):
         """Close dialogs, clear filters and marks, and go to the first row of the first view."""

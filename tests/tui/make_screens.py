@@ -265,7 +265,7 @@ async def _dialogs(drive, tree, keep):
         ("ctrl+k", "kill"),
         ("D", "drain"),
         ("A", "add"),
-        ("a delete", "remove-node"),
+        ("a G k enter", "remove-node"),
     ):
         await drive.press(*key.split())
         await _settle(drive, lambda: len(drive.app.screen_stack) > 1)
@@ -276,7 +276,7 @@ async def _dialogs(drive, tree, keep):
     await _add(drive, keep)
     await drive.press("E")
     await keep("dialog-recovery", drive)
-    await drive.press("s")
+    await drive.press("y")
     await _settle(drive, lambda: "demod" in drive.text)
     await keep("dialog-recovery-shown", drive)
     await drive.press("escape")
@@ -331,7 +331,7 @@ async def _add(drive, keep):
 
 
 async def _repair(drive, keep):
-    await drive.press("1", "j", "ctrl+k", "k")
+    await drive.press("1", "j", "ctrl+k", "y")
     for step in range(1, 26):
         await drive.pass_time(1.0)
         if step == 12:
@@ -349,9 +349,10 @@ async def _repair(drive, keep):
     await keep("activity", drive)
     await drive.press("2", "tab", "j")
     await keep("peers-one-down", drive)
-    await drive.press("g", "j", "a", "B")
+    await drive.press("g", "j")
+    await drive.act("Ban")
     await keep("dialog-ban", drive)
-    await drive.press("B")
+    await drive.press("y")
     await drive.sees("banned, 9 min")
     await keep("peers-banned", drive)
 
@@ -359,11 +360,13 @@ async def _repair(drive, keep):
 async def _log(drive, keep):
     drive.app.bridge.log.mark(drive.clock.wall())
     drive.app.bridge.receive(events.Noted(Level.WARNING, LONG, "n2", drive.clock.wall()))
-    await drive.press("6", "a", "w", "a", "t")
+    await drive.press("6")
+    await drive.act("Wrap")
+    await drive.act("Time")
     drive.clock.time += 20
     await keep("logs-wrapped", drive)
-    for key, name in (("0", "window"), ("s", "save")):
-        await drive.press("a", key)
+    for name in ("window", "save"):
+        await drive.act(name.capitalize())
         await keep(f"dialog-{name}", drive)
         await drive.press("escape")
 

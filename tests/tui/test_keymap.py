@@ -10,6 +10,7 @@ from dfs_tui.keymap import (
     BASE_VIEW,
     CLUSTERS,
     DEFAULT_KEY_TABLE,
+    LIST_ACTIONS,
     MACHINE,
     RECONNECTING,
     UNCONNECTED,
@@ -18,6 +19,7 @@ from dfs_tui.keymap import (
     fit_hints,
     in_view,
     overlay,
+    parse_key,
     shown_keys,
 )
 from dfs_tui.widgets.table import NAVIGATION_KEYS
@@ -54,7 +56,7 @@ def test_no_key_that_moves_in_other_programs_destroys_anything():
     assert changing == {"share", "share_folders", "recovery"}, "they open a dialog, and remove nothing"
 
 
-async def test_the_help_of_each_view_fits_80x24_and_names_all_its_keys(monkeypatch):
+async def test_the_help_of_each_view_fits_80x24_and_names_its_own_keys(monkeypatch):
     async with dashboard(size=(80, 24), keys=3) as drive:
         for view in [*(each for each in CONTEXTS if "/" not in each), overlay(RECONNECTING, "beside")]:
             monkeypatch.setattr(DfsApp, "key_context", view)
@@ -62,20 +64,21 @@ async def test_the_help_of_each_view_fits_80x24_and_names_all_its_keys(monkeypat
             shown = " ".join(drive.text.split())
             for action in ACTIONS:
                 is_active = action.keys and DEFAULT_KEY_TABLE.action_for(action.keys[0], view) is action
-                if is_active and in_view(action, view) and not action.keys[0].isdigit():
+                if is_active and in_view(action, view) and action.views and action.group != LIST_ACTIONS:
                     assert f"{shown_keys(action).split()[0]} {action.label}" in shown, view
             await drive.press("escape")
 
 
-async def test_the_menu_of_each_view_has_its_actions_without_a_key(drive):
-    assert [each.id for each in ACTIONS if each.views and not each.keys and not each.in_menu] == []
+async def test_the_menu_of_each_view_has_its_actions_without_a_key_and_no_keys_of_its_own(drive):
     for view in PANES:
         drive.app.enter(view)
         await drive.press("a")
         shown = " ".join(drive.text.split())
         for action in ACTIONS:
             if action.in_menu and in_view(action, view):
-                assert f" {action.in_menu} {action.label} " in shown, view
+                assert f" {action.label} " in shown, view
+        for item in getattr(drive.app.screen, "_items", {}).values():
+            assert not item.key or DEFAULT_KEY_TABLE.action_for(parse_key(item.key), view).id == item.id
         await drive.press("a", "escape")
         assert not drive.app.bridge.activity.entries, "a second a chooses nothing"
 

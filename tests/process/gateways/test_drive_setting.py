@@ -153,6 +153,6 @@ async def test_one_action_of_the_dashboard_starts_the_drive_and_signs_a_device_i
 
         await screen.press("escape")
         await screen.sees(f"http://127.0.0.1:{port}")
-        await screen.press("tab", "delete", "s")
+        await screen.press("tab", "delete", "y")
         await screen.sees("No drive or S3 gateway is running.")
         assert "drive" not in Path(node.data_dir, "node.toml").read_text()

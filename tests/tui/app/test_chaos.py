@@ -17,15 +17,15 @@ async def test_nodes_are_killed_after_a_question_and_all_run_again_at_the_end_or
     await drive.sees("Chaos?")
     assert "SIGKILL" in drive.text
     assert running(drive) == 5
-    await drive.press("c")
+    await drive.press("y")
     await drive.until(lambda: running(drive) < 5)
     assert running(drive) >= 3
     drive.app.chaos.run_command(())
     assert "already running" in drive.message
     await drive.until(lambda: "Chaos is over" in drive.text)
     await drive.until(lambda: running(drive) == 5)
-    drive.app.chaos.run_command(("30s", "7"))
-    await drive.press("c")
+    await drive.command("chaos 30s 7")
+    await drive.press("y")
     await drive.until(lambda: running(drive) < 5)
     drive.app.chaos.run_command(("stop",))
     await drive.until(lambda: running(drive) == 5)
@@ -41,15 +41,15 @@ def bans(drive: Drive) -> int:
 
 async def test_chaos_cuts_and_restores_a_link_without_killing_nodes():
     async with dashboard(nodes=3) as drive:
-        drive.app.chaos.run_command(("30s", "8"))
-        await drive.press("c")
+        await drive.command("chaos 30s 8")
+        await drive.press("y")
         await drive.until(lambda: bans(drive) == 1)
         assert running(drive) == 3
         await drive.until(lambda: bans(drive) == 0)
         assert running(drive) == 3
         await drive.until(lambda: "Chaos is over" in drive.text)
-        drive.app.chaos.run_command(("30s", "8"))
-        await drive.press("c")
+        await drive.command("chaos 30s 8")
+        await drive.press("y")
         await drive.until(lambda: bans(drive) == 1)
         drive.app.chaos.run_command(("stop",))
         await drive.until(lambda: bans(drive) == 0, seconds=0.01)
@@ -62,7 +62,7 @@ def frozen(drive: Drive) -> set[str]:
 async def test_a_suspended_node_becomes_suspect_and_continues(drive):
     drive.app.chaos.run_command(("30s", "1"))
     await drive.sees("SIGSTOP")
-    await drive.press("c")
+    await drive.press("y")
     await drive.until(lambda: frozen(drive) == {"n4"})
     assert drive.cluster.nodes["n4"].state is RUNNING, "its process is there"
     await drive.press("t")
@@ -77,7 +77,7 @@ async def test_a_suspended_node_becomes_suspect_and_continues(drive):
 @pytest.mark.parametrize("ending", ["stop", "leave"])
 async def test_stopping_chaos_or_quitting_resumes_suspended_nodes(ending, drive):
     drive.app.chaos.run_command(("30s", "1"))
-    await drive.press("c")
+    await drive.press("y")
     await drive.until(lambda: bool(frozen(drive)))
     began = drive.cluster.now
     if ending == "stop":
@@ -95,7 +95,7 @@ async def test_chaos_spares_nodes_that_are_still_needed():
         drive.cluster.start("n1")
         await drive.until(lambda: "nodes 3/3" in drive.text)
         drive.app.chaos.run_command(("10s", "1"))
-        await drive.press("c")
+        await drive.press("y")
         drive.cluster.kill("n2")
         drive.cluster.kill("n3")
         await drive.until(lambda: "skips n" in "".join(line.text for line in drive.app.bridge.log.lines.values()))

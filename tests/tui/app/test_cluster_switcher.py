@@ -33,8 +33,8 @@ async def test_w_switches_to_the_other_cluster(drive):
 async def test_the_dashboard_quits_when_the_transfers_are_done(tmp_path, drive):
     await begin(drive, tmp_path)
     await drive.press("q")
-    assert "f Finish, then quit" in drive.text
-    await drive.press("f")
+    assert "enter/y Finish, then quit" in drive.text
+    await drive.press("y")
     assert "Quitting when the transfers are done" in drive.message
     await left(drive)
     assert "big.raw" in drive.cluster.keys
@@ -47,7 +47,7 @@ async def test_quitting_asks_one_question_at_a_time_and_enter_loses_nothing(tmp_
     await drive.press("q")
     assert "Keep running" not in drive.text
     await drive.press("enter")
-    assert "enter/y/k Keep running" in drive.text and "Finish" not in drive.text
+    assert "enter/y Keep running" in drive.text and "Finish" not in drive.text
     await drive.press("enter")
     await left(drive)
     close.assert_awaited_once_with(stop_nodes=False)
@@ -63,7 +63,7 @@ async def test_work_that_was_to_be_finished_and_has_failed_is_printed_and_sets_t
     await drive.press("q")
     for transfer in drive.cluster.transfers.values():
         transfer.fails = "the disk is full"
-    await drive.press("f")
+    await drive.press("y")
     await left(drive)
     (line,) = drive.app.unfinished_jobs.last_lines()
     assert (drive.app.return_code, line.startswith("dfs-tui: the upload of big.raw failed")) == (1, True)
@@ -92,14 +92,14 @@ async def test_quitting_warns_about_a_running_change_of_keys(monkeypatch):
     monkeypatch.setattr(GeneratedClient, "remove", slow)
     async with dashboard() as drive:
         drive.offer()
-        await drive.press("4", "delete", "d")
+        await drive.press("4", "delete", "y")
         await drive.until(lambda: bool(drive.app.bridge.steps.busy_message))
         await drive.press("w", "enter")
         assert "is still running; press z when it is done. Wait for it" in drive.message
         assert "nodes 5/5" in drive.text
         await drive.press("q")
         assert "Files are still being changed." in drive.text
-        await drive.press("enter")
+        await drive.press("enter", "escape")
         go_on.set()
         await drive.until(lambda: not drive.app.bridge.steps.busy_message)
         await drive.press("w", "enter")
@@ -142,7 +142,7 @@ async def test_quitting_asks_about_nodes_started_in_other_clusters(drive):
     await drive.until(lambda: first.close.await_args == mock.call(stop_nodes=False))
     await drive.press("q")
     assert "n1 of another cluster" in drive.text
-    await drive.press("s")
+    await drive.press("tab", "y")
     await drive.until(lambda: first.close.await_args == mock.call(stop_nodes=True))
 
 
@@ -298,7 +298,7 @@ async def left(drive):
 
 
 @pytest.mark.parametrize(
-    ("option", "key", "stopped"), [("", "k", False), ("", "s", True), ("leave", "", False), ("stop", "", True)]
+    ("option", "key", "stopped"), [("", "y", False), ("", "tab y", True), ("leave", "", False), ("stop", "", True)]
 )
 async def test_quitting_asks_whether_started_nodes_keep_running_unless_an_option_says_so(option, key, stopped):
     async with dashboard() as drive:
@@ -307,7 +307,7 @@ async def test_quitting_asks_whether_started_nodes_keep_running_unless_an_option
         await drive.press("q")
         if key:
             assert "n1, n2, n3 were started by this dashboard" in drive.text
-            await drive.press(key)
+            await drive.press(*key.split())
         await left(drive)
     close.assert_awaited_once_with(stop_nodes=stopped)
 
@@ -339,5 +339,5 @@ async def test_a_running_transfer_is_not_cancelled_without_a_warning(held, tmp_p
     await drive.press("q")
     assert "1 transfer is running" in drive.text
     assert "the next start" not in drive.text, "nothing is left of the demo"
-    await drive.press("q")
+    await drive.press("tab", "y")
     await left(drive)

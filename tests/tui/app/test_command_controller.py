@@ -11,7 +11,7 @@ from tests.tui.app_driver import Drive, dashboard, make_tree
 async def test_a_command_that_names_a_node_or_a_key_asks_the_same_question(drive):
     await drive.command("node kill n3")
     await drive.sees("Kill n3?")
-    await drive.press("k")
+    await drive.press("y")
     await drive.until(lambda: drive.cluster.nodes["n3"].state == "killed")
     await drive.command("node kill n9")
     await drive.sees("There is no node n9")
@@ -148,23 +148,23 @@ async def test_repeating_a_dangerous_action_asks_again(drive):
     await drive.press("2")
     drive.app.pane.main_table().select("n2")
     await drive.look()
-    await drive.press("ctrl+k", "k")
+    await drive.press("ctrl+k", "y")
     await drive.until(lambda: not drive.app.bridge.view.local["n2"].pid)
     drive.cluster.start("n2")
     await drive.until(lambda: "nodes 5/5" in drive.text)
     pid = drive.cluster.nodes["n2"].pid
     await to_activity(drive, ":node kill n2")
-    await drive.press("a", "r")
+    await drive.act("Again")
     await drive.sees("Kill n2?")
     assert drive.cluster.nodes["n2"].pid == pid
-    await drive.press("k")
+    await drive.press("y")
     await drive.until(lambda: drive.cluster.nodes["n2"].state == "killed")
 
 
 async def test_an_action_can_be_repeated_from_its_details(drive):
     await drive.press("4")
     key = drive.app.keys.pane.table.cursor_id
-    await drive.press("a", "V")
+    await drive.act("Verify")
     await to_activity(drive, "dfs-core verify")
     await drive.press("enter")
     await drive.sees("r repeats it, esc closes")
@@ -174,11 +174,12 @@ async def test_an_action_can_be_repeated_from_its_details(drive):
 
 
 async def test_an_action_that_cannot_be_repeated_shows_the_reason(drive):
-    await drive.press("at", "a", "r")
+    await drive.press("at")
+    await drive.act("Again")
     assert "No action is selected" in drive.message
-    await drive.press("4", "space", "space", "delete", "d")
+    await drive.press("4", "space", "space", "delete", "y")
     await to_activity(drive, "dfs-core rm")
-    await drive.press("a", "r")
+    await drive.act("Again")
     assert "To repeat it, mark the files" in drive.message
     drive.app.read_only = True
     drive.app.perform("again")

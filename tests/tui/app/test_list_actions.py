@@ -38,7 +38,8 @@ async def test_keys_that_are_waiting_behind_enter_go_to_the_filtered_list(drive)
 
 
 async def test_keys_are_sorted_by_a_menu_or_a_heading_which_shows_it(drive):
-    await drive.press("4", "o", "s")
+    await drive.press("4", "o")
+    await drive.choose("Size")
     assert "▼ SIZE" in drive.text, "as in all other lists"
     sizes = [drive.app.bridge.keys.entries[key].size for key in drive.app.bridge.keys.visible]
     assert sizes == sorted(sizes, reverse=True)
@@ -69,9 +70,10 @@ async def test_other_tables_can_be_sorted_by_heading_or_menu(drive):
     assert largest != sorted(largest)
     await drive.press("O")
     assert list(table.ids) == largest[::-1]
-    await drive.press("o", "0")
+    await drive.press("o")
+    await drive.choose("Default")
     assert list(table.ids) == sorted(largest)
-    await drive.press("o", "1", "O")
+    await drive.press("o", "j", "enter", "O")
     assert list(table.ids) == sorted(largest, reverse=True)
 
 
@@ -138,7 +140,7 @@ async def test_marked_keys_show_number_and_size_and_share_an_action(drive):
     assert drive.app.keys.selected() == [first, second]
     await drive.press("delete")
     assert "Delete 2 files" in drive.text
-    await drive.press("d")
+    await drive.press("y")
     await drive.sees(f"Removed {first} and {second}")
     assert first not in drive.cluster.keys
     assert "marked" not in drive.text
@@ -166,9 +168,10 @@ async def test_marked_nodes_are_stopped_after_one_question_and_only_stopped_ones
     await drive.press("j", "space", "space")
     assert "2 marked: actions apply to the marked nodes" in drive.message
     assert drive.text.count("✔ n") == 2
-    await drive.press("2", "a", "s")
+    await drive.press("2")
+    await drive.act("Stop")
     assert "Stop n2 and n3?" in drive.text
-    await drive.press("s")
+    await drive.press("y")
     await drive.until(lambda: running(drive) == ["n1", "n4", "n5"])
     assert "marked" not in drive.text
     assert "✔" not in drive.app.pane.main_table().render_line(1).text
@@ -190,7 +193,8 @@ async def test_stopping_a_majority_requires_typing_all_names(drive):
 async def test_several_nodes_are_drained_after_one_question_and_removed_one_by_one_by_typing_their_names(drive):
     await drive.press("2", "j", "space", "space", "D")
     await drive.sees("Drain n2 and n3?")
-    await drive.press("escape", "a", "delete")
+    await drive.press("escape")
+    await drive.act("Remove")
     await drive.sees("Remove n2?")
     assert "Next, you will be asked about n3." in drive.text
     await drive.press("enter")
@@ -203,16 +207,19 @@ async def test_several_nodes_are_drained_after_one_question_and_removed_one_by_o
 
 
 async def test_an_action_on_marked_links_names_all_of_them(drive):
-    await drive.press("2", "tab", "space", "space", "a", "D")
+    await drive.press("2", "tab", "space", "space")
+    await drive.act("Disconnect")
     assert "Drop 2 connections?" in drive.text
     assert "n1>n2, n1>n3" in drive.text
-    await drive.press("escape", "a", "B")
+    await drive.press("escape")
+    await drive.act("Ban")
     assert "Ban 2 connections?" in drive.text
-    await drive.press("B")
+    await drive.press("y")
     await drive.until(lambda: len(drive.cluster.nodes["n1"].bans) == 2)
     assert "marked" not in drive.text
     await drive.until(lambda: drive.text.count("○ banned") == 2)
-    await drive.press("g", "space", "space", "a", "B")
+    await drive.press("g", "space", "space")
+    await drive.act("Ban")
     await drive.until(lambda: not drive.cluster.nodes["n1"].bans)
 
 
@@ -221,7 +228,7 @@ async def test_marks_hidden_by_a_filter_still_count_and_are_mentioned(drive):
     await drive.press("2", "space", "space")
     await drive.filter("n2")
     assert "2 marked, 1 of them hidden by the filter" in drive.message
-    await drive.press("a", "s")
+    await drive.act("Stop")
     assert "Stop n2 and n1?" in drive.text
     await drive.press("escape", "escape")
     assert "marked" not in drive.text
@@ -246,8 +253,10 @@ async def test_marks_are_for_nodes_that_exist_and_not_for_a_command_that_names_o
     await drive.sees("Stop n3 and n4?")
 
 
-async def copied(drive: Drive, *keys: str) -> str:
-    await drive.press("y", *keys)
+async def copied(drive: Drive, label: str = "") -> str:
+    await drive.press("y")
+    if label:
+        await drive.choose(label)
     await drive.look()
     return drive.app.clipboard
 
@@ -259,27 +268,28 @@ async def test_keys_their_hashes_and_commands_can_be_copied(drive):
     await drive.press("y")
     assert "Copy what?" in drive.text
     await drive.press("escape")
-    assert await copied(drive, "k") == key
+    assert await copied(drive, "Name") == key
     assert f"Copied {key}" in drive.message
-    assert await copied(drive, "l") == f"dfs-core retrieve {key}"
+    assert await copied(drive, "Command") == f"dfs-core retrieve {key}"
     facts = drive.app.bridge.key_detail
-    assert await copied(drive, "h") == facts.entry.hash
+    assert await copied(drive, "Hash") == facts.entry.hash
     await drive.press("4", "space", "space")
     assert await copied(drive) == "\n".join(sorted(drive.cluster.keys)[:2])
 
 
 async def test_other_rows_offer_their_values_for_copying(drive):
-    assert await copied(drive, "n") == "n1"
+    assert await copied(drive, "Name") == "n1"
     await drive.press("2", "tab")
-    assert await copied(drive, "l") == "n1 > n2"
+    assert await copied(drive, "Connection") == "n1 > n2"
     await drive.press("6")
-    assert "This is a demo" in await copied(drive, "t")
+    assert "This is a demo" in await copied(drive, "Text")
     await drive.press("5")
     await drive.press("y")
     assert "nothing to copy" in drive.message
     path = "/old/caf\udce9.jpg"
     drive.app.bridge.receive(TransferQueued("own/1", Direction.STORE, "a", 1, 1, frozenset(("a",)), path))
-    await drive.press("5", "y", "p")
+    await drive.press("5", "y")
+    await drive.choose("Path")
     await drive.until(lambda: "Copied" in drive.message)
     assert drive.app.clipboard == "/old/caf?.jpg"
 
@@ -305,7 +315,9 @@ async def test_the_log_can_be_limited_to_a_node_to_a_level_to_words_and_to_the_l
     assert "pears" not in drive.text
     await drive.press("n")
     assert "only n2" in drive.text
-    await drive.press("escape", "a", "0", "2")
+    await drive.press("escape")
+    await drive.act("Window")
+    await drive.choose("5 minutes")
     assert "last 5 minutes" in drive.text
     assert "pears" in drive.text
     assert "apples" not in drive.text
@@ -324,7 +336,7 @@ async def test_a_wrapped_log_line_is_still_one_line_and_the_log_can_be_paused():
         await drive.look()
         await drive.press("6")
         assert "word29" not in drive.text
-        await drive.press("a", "w")
+        await drive.act("Wrap")
         assert "word29" in drive.text
         table = drive.app.pane.main_table()
         assert table.cursor_id.endswith(("+3", "+4"))
@@ -332,23 +344,26 @@ async def test_a_wrapped_log_line_is_still_one_line_and_the_log_can_be_paused():
         assert "Record" in drive.text
         await drive.press("escape", "y")
         assert "Copy what?" in drive.text
-        await drive.press("escape", "a", "w", "a", "f")
+        await drive.press("escape")
+        await drive.act("Wrap")
+        await drive.act("Follow")
         assert "not following" in drive.text
         here = table.cursor_id
         say(drive, "later")
         await drive.look()
         assert table.cursor_id == here
-        await drive.press("a", "f")
+        await drive.act("Follow")
         assert table.cursor_id != here, "it continues at the end"
 
 
 async def test_the_format_of_times_can_be_changed_and_a_mark_stays_visible(drive):
     say(drive, "before", "n1", ago=125.0)
     await drive.look()
-    await drive.press("6", "a", "m")
+    await drive.press("6")
+    await drive.act("Separator")
     assert "mark " in drive.text
     for said in ("date and time", "the age of each line", "no times", "the time of day"):
-        await drive.press("a", "t")
+        await drive.act("Time")
         assert f"The log shows {said}." in drive.message
         assert ("2 min " in drive.text) == (said == "the age of each line")
     await drive.filter("nowhere")
@@ -365,7 +380,7 @@ async def test_the_shown_log_lines_can_be_exported(tmp_path, drive):
     await drive.look()
     await drive.press("6")
     await drive.filter("pears")
-    await drive.press("a", "s")
+    await drive.act("Save")
     assert "Write 1 line of the log" in drive.text
     await drive.press("enter")
     await drive.sees("Wrote 1 line to")
@@ -373,12 +388,12 @@ async def test_the_shown_log_lines_can_be_exported(tmp_path, drive):
     assert written.name.startswith("dfs-log-")
     assert written.read_text(encoding="utf-8").endswith("INFO    n2 pears\n")
     await drive.filter("nothing")
-    await drive.press("a", "s")
+    await drive.act("Save")
     assert "no lines to save" in drive.message
 
 
 async def test_enter_on_the_timeline_opens_the_log_at_that_time(drive):
-    await drive.press("ctrl+k", "k")
+    await drive.press("ctrl+k", "y")
     await drive.until(lambda: bool(drive.app.bridge.timeline.incidents))
     await drive.press("t", "enter")
     await drive.until(lambda: drive.app.view_name == "logs" and not drive.app.logs.pane.follows)

@@ -73,7 +73,7 @@ async def test_nodes_shows_its_boxes_at_once_and_tab_selects_each(size):
 
 
 async def test_the_log_has_events_incidents_and_actions_and_its_filters_combine(drive):
-    await drive.press("j", "ctrl+k", "k", "6")
+    await drive.press("j", "ctrl+k", "y", "6")
     event, incident, action = "demo: the nodes", "n2 was killed (SIGKILL)", ":node kill n2"
     await drive.sees(incident)
     for keys, expected in (

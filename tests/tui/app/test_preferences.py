@@ -208,7 +208,7 @@ async def test_the_first_minute_leads_new_users_through_a_lost_node(tmp_path):
         await drive.sees("First minute 2/6  Press 1")
         await drive.press("1")
         await drive.until(lambda: bool(drive.app.bridge.keys.entries))
-        await drive.press("ctrl+k", "k")
+        await drive.press("ctrl+k", "y")
         await drive.sees("First minute 3/6  Press A, then enter")
         assert any(not transfer.ended for transfer in drive.app.bridge.transfers.values())
         await drive.press("A")

@@ -16,13 +16,13 @@ async def test_the_lists_and_the_clock_go_on_behind_a_question(drive):
     await drive.press("j", "j", "ctrl+k")
     await drive.sees("Kill n3?")
     await drive.press("enter")
-    assert "Enter does not confirm: press k" in drive.text
+    assert "Enter does not confirm this: press y" in drive.text
     drive.cluster.kill("n1")
     await drive.sees("nodes 4/5")
     drive.cluster.add()
     await drive.pass_time(2.0)
     await drive.until(lambda: fmt.clock(drive.clock.wall()) in drive.text)
-    await drive.press("k")
+    await drive.press("y")
     await drive.until(lambda: drive.cluster.nodes["n3"].state == "killed")
     assert drive.cluster.nodes["n2"].state == "running"
 
@@ -32,7 +32,7 @@ async def test_an_answer_changes_nothing_in_a_cluster_that_was_attached_meanwhil
     await drive.press("4", "delete")
     await drive.sees("Delete this file?")
     await drive.app.clusters.switch("second")
-    await drive.press("d")
+    await drive.press("y")
     await drive.sees("Nothing was done, because the dashboard has switched to another cluster.")
     assert len(copy.keys) == len(drive.cluster.keys) == 40
 
@@ -49,7 +49,7 @@ async def test_the_second_of_two_nodes_is_drained_in_the_cluster_of_the_first(mo
         copy = drive.offer(seed=7, nodes=5, keys=40)
         await drive.press("2", "space", "space", "D")
         await drive.sees("Drain n1 and n2?")
-        await drive.press("d")
+        await drive.press("y")
         await drive.app.clusters.switch("second")
         may_go.set()
         await drive.until(lambda: drive.cluster.nodes["n2"].draining)
@@ -82,7 +82,7 @@ FIELD, COMMAND = ("slash", "d", "o"), ("j",)
     ("typed", "view", "key", "said"),
     [
         (FIELD, "2", "D", '"Drain n1?" did not open, because you'),
-        (COMMAND, "2", "a delete", "Remove n1?"),
+        (COMMAND, "2", "a G k enter", "Remove n1?"),
         (FIELD, "4", "H", "History of"),
         (COMMAND, "4", "l", "':open' to confirm"),
     ],
@@ -100,10 +100,10 @@ async def test_a_letter_that_was_on_its_way_does_not_answer_a_late_question(held
     held.set()
     await drive.look()
     assert "Drain n1?" in drive.text
-    await drive.press("d")
+    await drive.press("y")
     assert "Drain n1?" in drive.text
     await drive.pass_time(controller_module.REACTION_S)
-    await drive.press("d")
+    await drive.press("y")
     await drive.until(lambda: drive.cluster.nodes["n1"].draining)
 
 

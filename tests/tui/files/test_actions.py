@@ -16,6 +16,7 @@ from dfs_tui.cluster.events import KeysListed, KeysRestarted
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.files import inspector
 from dfs_tui.files.inspector import REFRESH_S
+from dfs_tui.files.preview_dialog import PreviewDialog
 from dfs_tui.files.undo import RECENT_S
 from dfs_tui.transfers import open_with
 from dfs_tui.widgets import format as fmt
@@ -35,14 +36,14 @@ async def test_undo_and_redo_include_versions_stored_while_the_delete_dialog_was
     await drive.press("delete")
     drive.cluster.remove(key)
     drive.cluster.hold(key, 7, "another computer")
-    await drive.press("d")
+    await drive.press("y")
     await drive.sees("z restores it")
     await drive.press("z")
     await drive.sees(f"Undid the deletion of {key}")
     assert drive.cluster.keys[key].entry.size == 7
     await drive.press("Z")
     assert "Delete this file?" in drive.text
-    await drive.press("d")
+    await drive.press("y")
     await drive.until(lambda: key not in drive.cluster.keys)
 
 
@@ -59,7 +60,7 @@ async def test_undo_waits_for_a_deletion_that_runs(monkeypatch, drive):
     monkeypatch.setattr(GeneratedClient, "remove", slow)
     await drive.press("4")
     drive.app.keys.pane.table.select(second)
-    await drive.press("delete", "d", "z")
+    await drive.press("delete", "y", "z")
     assert f"The deletion of {second} is still running" in drive.message
     await drive.pass_time(60.0)
     await drive.press("Z")
@@ -89,7 +90,7 @@ async def test_an_older_version_is_compared_retrieved_and_after_a_question_resto
     drive.app.keys.pane.table.select(key)
     await drive.press("H")
     await drive.sees(f"History of {key[:12]}")
-    await drive.press("space", "j", "c")
+    await drive.press("space", "j", "enter")
     await drive.sees("The content differs")
     assert "@@" in drive.text
     await drive.press("escape")
@@ -105,7 +106,7 @@ async def test_an_older_version_is_compared_retrieved_and_after_a_question_resto
     assert "Restore this version?" in drive.text
     await drive.press("enter")
     assert drive.cluster.keys[key].entry.version == before, "enter is no answer"
-    await drive.press("U")
+    await drive.press("y")
     await drive.sees("Restored version")
     assert drive.cluster.keys[key].entry.version > before
 
@@ -114,19 +115,19 @@ async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
     async with dashboard(folders=True) as drive:
         await drive.press("4")
         drive.app.keys.pane.table.select("photos/")
-        await drive.press("a", "N")
+        await drive.act("Copies")
         await drive.sees("files survive the loss of one node")
         await drive.enter("2")
         await drive.sees("Disk usage falls")
         assert not drive.cluster.copies_chosen
-        await drive.press("c")
+        await drive.press("y")
         await drive.sees("photos is now set to 2 copies")
         assert drive.cluster.copies_chosen == {"photos": 2}
         await drive.sees("target  2  set here")
         assert [drive.app.transfers.free_space(key)[0] for key in ("photos/new", "new")] == [2, 3]
         await drive.command("copies photos --default")
         await drive.sees("With 3 copies, files survive the loss")
-        await drive.press("c")
+        await drive.press("y")
         await drive.until(lambda: not drive.cluster.copies_chosen)
 
 
@@ -246,7 +247,7 @@ async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
         table.select(folder)
         await drive.press("l")
         assert f"Files ▸ {folder}" in drive.text
-        await drive.press("g", "H")
+        await drive.press("g", "h")
         assert table.cursor_id == folder
         await drive.press("l", "g", "l")
         assert table.cursor_id == folder, "as in vi"
@@ -259,10 +260,12 @@ async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_key
         await drive.press("4")
         table = drive.app.keys.pane.table
         assert list(table.ids) == sorted(table.ids)
-        await drive.press("o", "s")
+        await drive.press("o")
+        await drive.choose("Size")
         sizes = drive.app.bridge.folders.totals
         assert list(table.ids) == sorted(table.ids, key=lambda row: -sizes[row].size_bytes)
-        await drive.press("o", "k")
+        await drive.press("o")
+        await drive.choose("Name")
         await drive.press("O")
         assert list(table.ids) == sorted(table.ids, reverse=True)
         folder = "notes/"
@@ -283,7 +286,7 @@ async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_key
         assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*.md")) == below
         await drive.press("delete")
         assert f"Delete {len(below)} files" in drive.text
-        await drive.press("d")
+        await drive.press("y")
         await drive.until(lambda: not any(key in drive.cluster.keys for key in below))
         await drive.press("z")
         await drive.until(lambda: all(key in drive.cluster.keys for key in below))
@@ -295,7 +298,8 @@ async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp
         key = with_a_past(drive)
         newest, old = past.of(key)[:2]
         moment = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(newest.stored_ms / 1000 - 1))
-        await drive.press("4", "a", "t")
+        await drive.press("4")
+        await drive.act("As of")
         await drive.type("soon")
         assert "invalid time" in drive.text
         await drive.press("enter")
@@ -336,40 +340,42 @@ async def test_keys_and_folders_are_renamed_in_place():
         old = next(key for key in sorted(keys) if key.startswith("notes/"))
         await drive.press("4")
         drive.app.folders.show(old)
-        await drive.press("a", "M")
-        await drive.sees(f"mv {old} to {old}")
-        await drive.press("backspace", "x", "enter")
+        await drive.act("Move")
+        await drive.sees(f"to      {old}")
+        await drive.press("end", "backspace", "x", "enter")
         await drive.until(lambda: old not in keys)
         assert f"{old[:-1]}x" in keys
         await drive.sees(f"Moved {old} to {old[:-1]}x")
         drive.app.folders.open("")
         drive.app.keys.pane.table.select("notes/")
         count = sum(key.startswith("notes/") for key in keys)
-        await drive.press("a", "C")
-        await drive.sees("cp notes/ to notes/")
-        await drive.press("backspace", "2", "enter")
+        await drive.act("Duplicate")
+        await drive.sees("notes copy/")
+        await drive.press(*["backspace"] * 5, "2", "enter")
         await drive.until(lambda: sum(key.startswith("notes2/") for key in keys) == count)
         assert sum(key.startswith("notes/") for key in keys) == count
         await drive.press("@")
         await drive.sees("dfs-core cp -r notes notes2")
 
 
-@pytest.mark.parametrize("verb", ["M", "C"])
+@pytest.mark.parametrize("verb", ["Move", "Duplicate"])
 async def test_a_rename_can_be_undone_and_replaces_a_file_only_after_a_question(verb, drive):
     for key in ("a/one", "a/two"):
         drive.cluster.hold(key, 1 + len(key) * (key == "a/two"), "")
     await drive.press("4")
     await drive.until(lambda: drive.app.keys.pane.table.select("a/one"))
-    await drive.press("a", verb, *["backspace"] * 3, "t", "w", "o", "enter")
+    await drive.act(verb)
+    await drive.enter("a/two", instead=True)
     await drive.sees("Replace this file?")
     await drive.press("escape")
     assert drive.cluster.past.of("a/two")[0].size == 6
-    await drive.press("a", verb, *["backspace"] * 3, "t", "w", "o", "enter")
+    await drive.act(verb)
+    await drive.enter("a/two", instead=True)
     await drive.sees("Replace this file?")
-    await drive.press("r")
+    await drive.press("y")
     await drive.sees("a/one to a/two; z undoes it")
     assert drive.cluster.past.of("a/two")[0].size == 1
-    assert ("a/one" in drive.cluster.keys) == (verb == "C")
+    assert ("a/one" in drive.cluster.keys) == (verb == "Duplicate")
     await drive.press("z")
     await drive.sees("Z redoes it")
     assert [drive.cluster.past.of(key)[0].size for key in ("a/one", "a/two")] == [1, 6]
@@ -528,6 +534,15 @@ async def test_undo_asks_first_if_the_change_is_old_or_another_action_has_follow
     else:
         bridge.end(bridge.begin("dfs-core folder pause letters"), "paused")
     await drive.press("z")
-    assert "Undo an earlier change?" in drive.text and key not in drive.cluster.keys
-    await drive.press("z")
+    assert "Undo this change?" in drive.text and key not in drive.cluster.keys
+    await drive.press("y")
     await drive.until(lambda: key in drive.cluster.keys)
+
+
+async def test_without_a_desktop_a_picture_opens_in_the_preview(drive, monkeypatch):
+    monkeypatch.setattr(open_with, "why_unavailable", lambda: "there is no desktop here")
+    drive.cluster.hold("a.jpg", 10, "")
+    await drive.press("4")
+    await drive.until(lambda: drive.app.keys.pane.table.select("a.jpg"))
+    await drive.press("l")
+    await drive.until(lambda: isinstance(drive.app.screen, PreviewDialog))

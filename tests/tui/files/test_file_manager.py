@@ -68,7 +68,7 @@ async def test_deleted_files_and_folders_are_brought_back_from_the_trash_which_s
     async with dashboard(folders=True, keys=0) as drive:
         await opened(drive, "trips/rome/map.txt", "trips/rome/bill.txt", "trips/oslo.txt", "stays.txt")
         drive.app.keys.pane.table.select("trips/rome/map.txt")
-        await drive.press("delete", "d")
+        await drive.press("delete", "y")
         await drive.until(lambda: len(drive.cluster.keys) == 3)
         await drive.press("d")
         await drive.sees("map.txt")
@@ -78,7 +78,7 @@ async def test_deleted_files_and_folders_are_brought_back_from_the_trash_which_s
         assert drive.app.folders.current == "trips/rome/"
         drive.app.folders.open("")
         drive.app.keys.pane.table.select("trips/")
-        await drive.press("delete", "d")
+        await drive.press("delete", "y")
         await drive.until(lambda: list(drive.cluster.keys) == ["stays.txt"])
         await drive.press("d")
         await drive.sees("Files ▸ deleted")
@@ -96,6 +96,8 @@ async def test_deleted_files_and_folders_are_brought_back_from_the_trash_which_s
         await drive.press("d")
         await drive.sees("stays.txt")
         await drive.press("z")
+        await drive.sees("Undo this change?")
+        await drive.press("y")
         await drive.until(lambda: len(drive.cluster.keys) == 2)
 
 
@@ -113,7 +115,7 @@ async def test_a_folder_is_restored_to_a_point_in_time():
         await drive.press("U")
         await drive.sees("Replace this file?")
         assert "trips/map.txt" in drive.text
-        await drive.press("r")
+        await drive.press("y")
         await drive.sees("z undoes it")
         sizes = {key: kept.entry.size for key, kept in drive.cluster.keys.items()}
         assert sizes == {"trips/map.txt": 9, "trips/bill.txt": 9}

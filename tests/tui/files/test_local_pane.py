@@ -92,17 +92,19 @@ async def test_files_and_folders_are_copied_to_the_other_side(world, here):
     async with beside(world) as drive:
         await drive.press("g", "j", "space", "space", "c")
         await drive.sees("Replace this file in the cluster?")
-        await drive.press("r")
+        await drive.press("y")
         await drive.until(lambda: world.key("pics/1.jpg") in drive.app.bridge.keys.entries)
         await told(drive, "z undoes it")
         assert await world.client.retrieve(world.key("a.txt")) == b"new"
         await drive.press("z")
+        await drive.sees("Undo this change?")
+        await drive.press("y")
         await told(drive, "Undid the upload")
         assert await world.client.retrieve(world.key("a.txt")) == b"old"
         assert await world.names() == ["a.txt", "music/song"]
         await drive.press("tab", "g", "j", "space", "space", "f5")
         await drive.sees("Replace this file here?")
-        await drive.press("y", "k")
+        await drive.press("enter", "tab", "enter")
         await drive.until(lambda: (here / "music" / "song").exists())
         assert (here / "a.txt").read_text() == "new"
         await drive.sees("music/ ")
@@ -125,10 +127,10 @@ async def test_both_folders_are_synced_after_a_preview(world, here):
             path.unlink()
         await drive.press("ctrl+s", "x")
         await drive.sees("is empty; perhaps")
-        await drive.press("enter")
+        await drive.press("y")
         await drive.sees("Continue the sync?")
         assert await world.names() == ["mine", "ours", "theirs"]
-        await drive.press("y")
+        await drive.press("tab", "y")
         await told(drive, "removed 3 files from the cluster")
         assert await world.names() == []
 
@@ -171,7 +173,7 @@ async def test_a_hung_disk_does_not_block_the_dashboard(here, monkeypatch):
 
 
 async def test_the_last_folder_is_open_again_the_next_time(here, tmp_path):
-    write(here / "pics" / "1.jpg", "x")
+    write(here / "pics" / "1.txt", "x")
     for expected in ("~/trip", "~/trip/pics"):
         async with dashboard(folders=True, state=tmp_path / "state.json") as drive:
             await drive.press("4", "m")
@@ -208,7 +210,8 @@ async def test_local_files_are_sorted_filtered_and_previewed(here):
     async with dashboard(folders=True) as drive:
         await drive.press("4", "m")
         await drive.sees("c.raw")
-        await drive.press("o", "s")
+        await drive.press("o")
+        await drive.choose("Size")
         await drive.until(lambda: list(drive.app.local_pane.folder.rows[1:]) == ["b.txt", "a.txt", "c.raw"])
         await drive.filter("txt")
         await drive.press("g", "i")
@@ -306,10 +309,10 @@ async def test_a_copy_asks_again_if_it_would_replace_a_file_that_the_question_di
         else:
             await world.put("pics/other")
             await drive.until(lambda: world.key("pics/other") in drive.app.bridge.keys.entries)
-        await drive.press("r")
+        await drive.press("y")
         await drive.until(lambda: "Replace 2 files here?" in drive.text or "Retrieved" in drive.app.bridge.log.text)
         assert (here / "pics" / "other").read_text() == "mine"
-        await drive.press("r")
+        await drive.press("tab", "y")
         await told(drive, "Retrieved")
         assert [path.read_text() for path in (here / "pics").iterdir()] == ["x", "x"]
 
@@ -323,6 +326,6 @@ async def test_a_copy_names_the_local_file_that_a_folder_would_replace(world, he
         await drive.press("tab", "G", "c")
         await drive.sees("Only files that differ are replaced")
         assert "~/trip/pics/sub" in drive.text
-        await drive.press("r")
+        await drive.press("y")
         await told(drive, "Retrieved")
     assert (here / "pics" / "sub").is_dir()

@@ -187,8 +187,9 @@ async def test_z_does_not_offer_to_undo_a_deletion_that_was_purged(world):
         await drive.press("z")
         await drive.until(lambda: "b cannot be undone" in drive.message)
         await drive.press("z")
-        await drive.sees("Undo an earlier change?")
-        await undo(drive, "deletion")
+        await drive.sees("Undo this change?")
+        await drive.press("y")
+        await drive.sees("Undid the deletion")
         assert await world.names() == ["a"]
 
 
@@ -207,7 +208,7 @@ async def test_a_merge_shows_its_progress_from_the_start_and_a_move_keeps_the_ti
             return await call(*arguments, **options)
 
         with mock.patch.object(source, "call", held):
-            await drive.press("m")
+            await drive.press("y")
             assert "0 of 2 files moved" in drive.message
         may_move.set()
         await drive.sees("z undoes it")

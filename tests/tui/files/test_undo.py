@@ -249,7 +249,7 @@ async def test_a_move_whose_outcome_is_unknown_is_undone_and_no_earlier_step(hap
     await bridge.steps.undo()
     assert now(source) == {"a": 1, "x": 2, "y": 2} | ({"b": 1} if happened else {})
     if happened:
-        assert bridge.steps.next_redo().only_made, "nothing shows that b is the moved file: removing a is asked about"
+        assert bridge.steps.next_redo().new_files, "nothing shows that b is the moved file: removing a is asked about"
 
 
 @pytest.mark.parametrize("did", ["copied", "restored"])

@@ -64,7 +64,7 @@ async def test_share_starts_a_gateway_on_loopback_and_its_link_ends_with_it(own_
         await drive.sees("The links that this dashboard serves will stop working.")
         await drive.press("escape", "7")
         await drive.sees("this dashboard  S3, links")
-        await drive.press("delete", "s")
+        await drive.press("delete", "y")
         await drive.sees("No drive or S3 gateway is running.")
         with pytest.raises(aiohttp.ClientConnectionError):
             await fetch(link)

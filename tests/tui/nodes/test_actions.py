@@ -24,7 +24,7 @@ async def test_a_node_is_killed_after_a_question_that_names_it_and_the_timeline_
     assert "SIGKILL" in drive.text
     await drive.press("enter")
     assert drive.cluster.nodes["n3"].state is ProcessState.RUNNING, "enter is no answer"
-    await drive.press("k")
+    await drive.press("y")
     await drive.sees("✖ killed")
     await drive.sees("DEGRADED")
     assert "nodes 4/5" in drive.text
@@ -41,8 +41,8 @@ async def test_the_question_about_killing_offers_to_drain_the_nodes_that_it_name
     drive.app.bridge.row_marks["nodes"].mark(("n2", "n3"))
     await drive.press("ctrl+k")
     assert "Kill n2?" in drive.text
-    assert "D Drain it instead" in drive.text
-    await drive.press("D")
+    assert "tab Drain it instead" in drive.text
+    await drive.press("tab", "enter")
     await drive.sees("Drain n2?")
     assert drive.cluster.nodes["n2"].state is ProcessState.RUNNING
 
@@ -50,17 +50,20 @@ async def test_the_question_about_killing_offers_to_drain_the_nodes_that_it_name
 async def test_a_node_is_restarted_or_stopped_cleanly_and_a_disabled_action_says_why(drive):
     await drive.press("S")
     assert "n1 is already running" in drive.message
-    await drive.press("a", "r", "r")
+    await drive.act("Restart")
+    await drive.press("y")
     await drive.sees("◐ stopping")
     await drive.sees("nodes 5/5")
     await drive.press("2", "t")
     assert drive.app.pane.part == "timeline", "t is harmless in every view"
-    await drive.press("2", "a", "s", "s")
+    await drive.press("2")
+    await drive.act("Stop")
+    await drive.press("y")
     await drive.sees("◐ stopping")
     await drive.sees("○ stopped")
     await drive.press("ctrl+k")
     assert "n1 is not running" in drive.message
-    await drive.press("a", "s")
+    await drive.act("Stop")
     assert "not running" in drive.text and "What to do with n1" in drive.text
 
 
@@ -106,7 +109,8 @@ async def test_a_node_that_could_not_be_created_can_be_discarded_or_edited_and_r
     assert "✖ port 7421 is taken" in drive.text
     assert "dfs-core local add --name tea --port 7421" in drive.text
     drive.app.bridge.source.remove = forget = mock.AsyncMock()
-    await drive.press("escape", "a", "delete")
+    await drive.press("escape")
+    await drive.act("Discard")
     await drive.sees("Discarded tea: it was never created")
     assert forget.await_args.args == ("tea",)
     await drive.press("2", "G", "A")
@@ -149,17 +153,17 @@ async def test_draining_shows_its_effects_first_and_can_be_undone(drive):
     await drive.sees("Drain n2?")
     assert "copies of chunks" in drive.text
     assert "every chunk keeps enough copies" in drive.text
-    await drive.press("d")
+    await drive.press("y")
     await drive.until(lambda: drive.cluster.nodes["n2"].draining)
     await drive.sees("draining")
     await drive.sees("empty: safe to remove")
     assert not any("n2" in key.holders for key in drive.cluster.keys.values())
     assert all(key.entry.copies == 3 for key in drive.cluster.keys.values())
-    await drive.press("a", "delete")
+    await drive.act("Remove")
     await drive.sees("It is empty: safe to remove.")
     await drive.press("escape", "D")
     await drive.sees("Stop draining n2?")
-    await drive.press("d")
+    await drive.press("y")
     await drive.until(lambda: not drive.cluster.nodes["n2"].draining)
     await drive.until(lambda: "safe to remove" not in drive.text.splitlines()[5])
 
@@ -181,7 +185,7 @@ async def test_the_commands_for_draining_and_undraining_are_distinct(drive):
     await drive.sees("n2 is not being drained.")
     await drive.command("node drain n2")
     await drive.sees("Drain n2?")
-    await drive.press("d")
+    await drive.press("y")
     await drive.until(lambda: drive.cluster.nodes["n2"].draining)
     await drive.sees("draining")
     await drive.command("node drain n2")
@@ -199,7 +203,8 @@ async def test_the_commands_for_draining_and_undraining_are_distinct(drive):
 async def test_a_question_names_what_would_be_lost_or_that_it_is_not_known(drive):
     asked = mock.AsyncMock(return_value=preview_of(5, 10, 20, 10, at_risk_chunks=3, lost_chunks=2))
     drive.answer(preview_layout=asked)
-    await drive.press("j", "a", "delete")
+    await drive.press("j")
+    await drive.act("Remove")
     await drive.sees("Remove n2?")
     assert "3 chunks with too few copies" in drive.text
     assert "2 chunks would lose the last copy" in drive.text

@@ -281,7 +281,8 @@ async def test_a_copied_command_selects_the_cluster_on_screen(world):
     async with dashboard(source=attached(clock, data_dir=directory), clock=clock) as drive:
         await drive.press("4")
         await drive.sees("a.txt")
-        await drive.press("y", "l")
+        await drive.press("y")
+        await drive.choose("Command")
         assert drive.app.clipboard == f"dfs-core retrieve --data-dir {shell_word(directory)} a.txt"
 
 

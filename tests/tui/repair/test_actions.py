@@ -23,17 +23,17 @@ async def on_link(drive: Drive, by: str, name: str) -> None:
 
 async def test_a_ban_is_explained_shown_at_both_ends_and_on_the_home_screen_and_lifted(drive):
     await on_link(drive, "n1", "n3")
-    await drive.press("a", "B")
+    await drive.act("Ban")
     assert "Make n1 ban n3?" in drive.text
     assert "n1 is the leader: n3 will miss all changes" in drive.text
-    await drive.press("h")
+    await drive.press("tab", "y")
     await on_link(drive, "n3", "n1")
     await drive.sees("n1 refuses n3: banned, 59 min")
     await drive.press("1")
     await drive.sees("n1 refuses n3: banned, 59 min")
     await on_link(drive, "n1", "n3")
     assert "○ banned" in drive.text
-    await drive.press("a", "B")
+    await drive.act("Ban")
     await drive.sees("n1 accepts n3 again")
     assert len(drive.app.screen_stack) == 1, "lifting a ban asks nothing"
     await drive.until(lambda: "○ banned" not in drive.text)
@@ -47,12 +47,13 @@ async def test_a_ban_is_explained_shown_at_both_ends_and_on_the_home_screen_and_
 async def test_a_ban_that_is_refused_or_cannot_be_asked_for_says_why(drive):
     await on_link(drive, "n1", "n3")
     drive.answer(ban_peer=mock.AsyncMock(side_effect=SourceError("it would reach no majority")))
-    await drive.press("a", "B", "B")
+    await drive.act("Ban")
+    await drive.press("y")
     await drive.until(lambda: "n1 to n3: it would reach no majority" in drive.app.bridge.log.text)
     await drive.press("space")
     drive.app.bridge.receive(LinkLost("n1", "silent for 5 s", drive.clock.now() + 60.0))
     await drive.look()
-    await drive.press("a", "B")
+    await drive.act("Ban")
     assert "n1 is not responding, so its connections cannot be changed." in drive.message
     assert len(drive.app.bridge.row_marks["peers"]) == 1, "it stays marked"
 
@@ -60,7 +61,7 @@ async def test_a_ban_that_is_refused_or_cannot_be_asked_for_says_why(drive):
 async def test_commands_ask_the_same_questions_as_keys(drive):
     await drive.command("peers ban n2 n4")
     await drive.sees("Make n2 ban n4?")
-    await drive.press("a", "B")
+    await drive.press("y")
     await drive.until(lambda: bool(drive.cluster.nodes["n2"].bans))
     await drive.sees("○ banned")
     await drive.command("peers ban n2 n4")
@@ -69,7 +70,7 @@ async def test_commands_ask_the_same_questions_as_keys(drive):
     await drive.sees("n2 accepts n4 again")
     await drive.command("peers disconnect n2 n4")
     await drive.sees("Disconnect n2 from n4?")
-    await drive.press("D")
+    await drive.press("y")
     await drive.sees("n2 dropped its connection to n4")
     await drive.command("peers ban n2 n9")
     assert "There is no connection from n2 to n9" in drive.message
@@ -108,21 +109,21 @@ async def test_marked_workers_are_changed_together_with_a_chosen_pace(drive):
     await drive.until(lambda: paused(drive) == {"n2/scrub", "n3/scrub"})
     assert "marked" not in drive.text
     await on_worker(drive, "n4/scrub")
-    await drive.press("a", "W")
+    await drive.act("Throttle")
     assert "Throttle scrub on n4" in drive.text
-    await drive.press("t")
+    await drive.choose("20")
     await drive.sees("now idles 20 times as long")
     assert drive.cluster.nodes["n4"].paces == {"scrub": 20.0}
 
 
 async def test_the_menu_can_change_the_worker_on_all_nodes(drive):
     await on_worker(drive, "n3/resync")
-    await drive.press("a", "A")
+    await drive.act("Pause on all")
     await drive.sees("resync on 5 nodes is paused, even across restarts; repair needs it")
     assert paused(drive) == {f"n{number}/resync" for number in range(1, 6)}
-    await drive.press("a", "S")
+    await drive.act("Scrub on all")
     await drive.sees("5 nodes are scrubbing their chunks")
-    await drive.press("a", "c")
+    await drive.act("Collect now")
     await drive.sees("0 chunks (0 B) are being freed")
 
 
@@ -147,16 +148,20 @@ async def hurt(drive: Drive) -> None:
 
 async def test_in_the_recovery_view_the_menu_changes_the_repair_limit(drive):
     await hurt(drive)
-    await drive.press("a", "minus", "a", "minus")
+    await drive.act("Slower")
+    await drive.act("Slower")
     assert "repair speed up to 512 MiB/s per node" in drive.text
     await drive.until(lambda: drive.cluster.repair_limit == 512 << 20)
-    await drive.press("a", "plus", "a", "plus", "a", "plus")
+    await drive.act("Faster")
+    await drive.act("Faster")
+    await drive.act("Faster")
     await drive.until(lambda: drive.cluster.repair_limit == 0)
     assert "Repair cannot go faster" in drive.message
     await drive.press("at")
     assert "dfs-core settings repair_bytes_s 536870912" in drive.text
     drive.answer(change_setting=mock.AsyncMock(side_effect=SourceError("no majority")))
-    await drive.press("1", "a", "minus")
+    await drive.press("1")
+    await drive.act("Slower")
     await drive.sees("not changed: no majority")
     assert "repair speed up to" not in drive.text
 
@@ -180,7 +185,7 @@ async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
     await drive.press("2")
     drive.app.pane.main_table().select("n2")
     await drive.look()
-    await drive.press("ctrl+k", "k", "1", "t")
+    await drive.press("ctrl+k", "y", "1", "t")
     await drive.sees("copies are missing")
     await drive.press("2", "S", "1", "t")
     await drive.sees("needed no repair: n2 still has its copies")
@@ -199,13 +204,13 @@ async def test_the_recovery_sheet_is_confirmed_and_leaves_no_trace():
     async with dashboard(paints=True) as drive:
         drive.cluster.recovery_confirmed = False
         await drive.sees("Keep the recovery sheet safe (E)")
-        await drive.press("E", "s")
+        await drive.press("E", "y")
         await drive.sees("demod emode")
         picture = drive.app.export_screenshot()
         assert "Recovery" in picture and "emode" not in picture
-        await drive.press("s")
+        await drive.press("y")
         await drive.sees("demod emode")
-        await drive.press("c")
+        await drive.press("tab", "y")
         await drive.sees("Confirmed: the recovery sheet is in a safe place")
         await drive.until(lambda: "Keep the recovery sheet" not in drive.text)
         await drive.press("at")

@@ -32,11 +32,11 @@ async def test_text_and_code_are_shown_on_demand(size):
     async with shown(lambda: SheetDialog(read, UNICODE), size) as dialog:
         assert "Anyone who has it can read every stored file" in " ".join(dialog.text.split())
         assert not shows_letters(dialog)
-        await dialog.press("s")
+        await dialog.press("y")
         for line in REAL.text().splitlines()[1:]:
             assert line.strip() in dialog.text
         assert RecoverySheet.parse(scanned(dialog.text)) == REAL
-        await dialog.press("c")
+        await dialog.press("tab", "y")
         assert dialog.app.answers == ["confirm"]
 
 
@@ -46,24 +46,24 @@ async def test_text_and_code_are_shown_on_demand(size):
 )
 async def test_without_space_for_the_code_the_text_is_complete(glyphs, size, why):
     async with shown(lambda: SheetDialog(read, glyphs), size) as dialog:
-        await dialog.press("s")
+        await dialog.press("y")
         assert shows_letters(dialog)
         assert "▀" not in dialog.text
         assert why in " ".join(dialog.text.split())
-        assert "It is in a safe place" in dialog.text
+        assert "It is kept safe" in dialog.text
 
 
 async def test_the_reason_is_shown_if_there_is_no_sheet():
     why = mock.AsyncMock(return_value="this node lacks the secret of epoch 2")
     async with shown(lambda: SheetDialog(why, UNICODE)) as dialog:
-        await dialog.press("s")
+        await dialog.press("y")
         assert "this node lacks the secret of epoch 2" in dialog.text
 
 
 async def test_a_browser_can_only_confirm_it():
     async with shown(lambda: SheetDialog(None, UNICODE)) as dialog:
-        await dialog.press("s")
+        await dialog.press("enter")
         assert "never sent to a browser" in dialog.text
-        assert "Show it here" not in dialog.text
-        await dialog.press("c")
+        assert "Show it" not in dialog.text
+        await dialog.press("y")
         assert dialog.app.answers == ["confirm"]

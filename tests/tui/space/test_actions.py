@@ -10,7 +10,7 @@ async def test_freeing_space_can_be_limited_to_what_loses_no_file_and_the_view_f
     await drive.command("free")
     await drive.sees("Free up space?")
     assert "Old versions: 5 versions, 25.0 MiB. What you lose: files can no longer" in drive.text
-    await drive.press("a", "F")
+    await drive.press("y")
     await drive.sees("will be freed in the background")
     assert drive.cluster.freed == {"deleted"}
     await drive.sees("25.0 MiB freeable")
@@ -20,9 +20,10 @@ async def test_freeing_space_can_be_limited_to_what_loses_no_file_and_the_view_f
 async def test_only_the_selected_row_is_freed(drive):
     await drive.press("u")
     await drive.sees("after 30 d")
-    await drive.press("a", "delete")
+    await drive.act("Free this")
     await drive.sees("This row cannot be freed")
-    await drive.press("j", "a", "delete")
+    await drive.press("j")
+    await drive.act("Free this")
     await drive.sees("Purge 5 old versions permanently?")
     await drive.enter("purge")
     await drive.sees("will be freed in the background")
@@ -32,7 +33,7 @@ async def test_only_the_selected_row_is_freed(drive):
 async def test_old_versions_are_purged_only_after_a_typed_confirmation(drive):
     await drive.command("free")
     await drive.sees("Free up space?")
-    await drive.press("A", "A", "y", "enter")
+    await drive.press("tab", "y", "y", "enter")
     assert "Purge 5 old versions permanently?" in drive.text
     assert not drive.cluster.freed
     await drive.enter("purge", instead=True)
@@ -50,7 +51,7 @@ async def test_the_view_says_that_it_measures_and_that_its_figures_are_out_of_da
         return found
 
     drive.answer(space=space)
-    await drive.press("a", "F")
+    await drive.act("Free up")
     assert "Measuring what can be freed" in drive.message
     assert "measuring again" in drive.text
     drive.cluster.hold("new", 1 << 30, "")

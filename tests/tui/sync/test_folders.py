@@ -44,9 +44,9 @@ async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed
     await drive.press("3")
     await drive.until(lambda: "/srv/letters: is empty" in drive.text)
     await drive.press("enter")
+    await drive.press("enter")
+    assert "remove 3 files" in drive.text, "enter is no answer to this question"
     await drive.press("y")
-    assert "remove 3 files from letters/" in drive.text, "y is no answer to this question"
-    await drive.press("B")
     await drive.until(lambda: load_folders()[0].wish.act == "keep")
     await drive.press("P")
     await drive.until(lambda: load_folders()[0].paused)
@@ -60,7 +60,7 @@ async def test_the_question_about_a_restored_folder_offers_versions_instead_of_a
     await drive.until(lambda: "3 files went back" in drive.text)
     await drive.press("enter")
     assert "Undo the change" in drive.text and "Delete everywhere" not in drive.text
-    await drive.press("A")
+    await drive.press("y")
     await drive.until(lambda: load_folders()[0].wish.act == "remove")
 
 
@@ -78,9 +78,9 @@ async def test_what_is_pending_and_each_conflict_are_shown_with_both_versions_si
         await drive.until(lambda: "1 conflict" in drive.text)
         assert "5.00 MiB" in drive.text
         await drive.press("enter", "enter")
-        await drive.until(lambda: "Keep the right one" in drive.text)
+        await drive.until(lambda: "Keep right" in drive.text)
         assert any("lemon" in line and "milk" in line for line in drive.text.splitlines())
-        await drive.press("2")
+        await drive.press("left", "y")
         await drive.until(lambda: not copy.exists())
     assert (home / "letters/tea.txt").read_text() == "tea\nmilk\nsugar\n"
 
@@ -130,9 +130,8 @@ async def test_a_conflict_marks_the_tab_and_a_download_only_folder_cannot_keep_t
         await drive.sees("3 Sync ▲1")
         await drive.press("3", "enter", "enter")
         await drive.sees("the cluster's version keeps the name")
-        await drive.press("2")
-        assert "Keep both" in drive.text and "Keep the right one" not in drive.text
-        await drive.press("1")
+        assert "Keep both" in drive.text and "Keep right" not in drive.text
+        await drive.press("tab", "y")
         await drive.until(lambda: not copy.exists())
         write_state(FolderState(made.id, "same"), default_config_dir())
         await drive.sees("[3 Sync]  4 Files")

@@ -71,7 +71,7 @@ async def test_a_transfer_that_is_under_way_is_selected_and_can_be_cancelled_and
     await drive.press("R")
     await drive.until(lambda: drive.text.count("✓ stored") == 2, seconds=0.5)
     assert "big.raw" in drive.cluster.keys
-    await drive.press("a", "c")
+    await drive.act("Clear")
     assert "✓ stored" not in drive.text
 
 
@@ -157,7 +157,8 @@ async def test_enter_opens_a_retrieved_file_but_a_program_only_after_a_question(
     await drive.enter(f"{tmp_path}/", instead=True)
     path = tmp_path / drive.app.pane.main_table().cursor_id.rpartition("/")[2]
     await drive.sees("✓ Retrieved")
-    await drive.press("y", "p")
+    await drive.press("y")
+    await drive.choose("Path")
     await drive.look()
     assert drive.app.clipboard == str(path)
     await drive.press("5")
@@ -175,7 +176,7 @@ async def test_enter_opens_a_retrieved_file_but_a_program_only_after_a_question(
     assert len(opened) == 2
     await drive.press("enter")
     await drive.sees("Open this program?")
-    await drive.press("o")
+    await drive.press("y")
     await drive.until(lambda: len(opened) == 3)
     path.unlink()
     await drive.press("enter")

@@ -61,7 +61,8 @@ async def test_a_text_that_arrives_as_a_burst_and_names_no_file_does_nothing(dri
     await drive.sees("Not a file on this machine: awk is gone")
     assert len(drive.app.screen_stack) == 1
     await drive.home()
-    await drive.press("2", "j", "a", "s")
+    await drive.press("2", "j")
+    await drive.act("Stop")
     await drive.sees("Stop n2?")
     await drive.burst("stty sane")
     await drive.sees("Not a file on this machine: stty sane")
@@ -119,6 +120,10 @@ async def test_a_small_dropped_file_is_stored_immediately_unless_its_key_exists_
     await drive.paste(str(path))
     await drive.sees("1 file exists")
     await drive.press("escape", "z")
+    await drive.sees("Undoing it deletes 1 file")
+    await drive.press("z", "enter")
+    assert "note.md" in drive.cluster.keys
+    await drive.press("y")
     await drive.sees("Undid the upload of note.md; Z redoes it")
     assert "note.md" not in drive.cluster.keys
 

@@ -2,36 +2,42 @@
 
 import pytest
 
+from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import UNICODE, MenuItem
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog, MenuDialog, ask_name
 from tests.tui.dialog_host import shown
 
-CHOICES = [("k", "Keep running"), ("s", "Stop them")]
+KEEP = Answer("Keep running", list, harmless=True)
+STOP = Answer("Stop them", list)
 
 
 def question(text: str = "what now?") -> ConfirmDialog:
-    return ConfirmDialog("Quit [b]?", [text, "", "and more"], CHOICES, UNICODE, danger=True)
-
-
-async def test_a_question_is_answered_by_its_letter_and_not_by_enter():
-    async with shown(question) as dialog:
-        assert "Quit [b]?" in dialog.text
-        assert "k Keep running" in dialog.text
-        assert "esc Cancel" in dialog.text
-        await dialog.press("enter", "space", "x")
-        assert dialog.app.answers == []
-        await dialog.press("s")
-        assert dialog.app.answers == ["s"]
+    return ConfirmDialog("Quit [b]?", [text, "", "and more"], [KEEP, STOP], UNICODE, danger=True)
 
 
 @pytest.mark.parametrize(
-    ("key", "accepts_yes", "answers"), [("y", True, ["k"]), ("n", True, [None]), ("y", False, []), ("n", False, [])]
+    ("answers", "opened_by", "keys", "results"),
+    [
+        ([STOP], "z", "z s enter space", []),
+        ([STOP], "z", "y", [STOP]),
+        ([STOP], "z", "n", [None]),
+        ([STOP], "y", "y y enter", []),
+        ([STOP], "y", "right y", [STOP]),
+        ([KEEP, STOP], "y", "enter", [KEEP]),
+        ([KEEP, STOP], "q", "tab enter escape", [None]),
+        ([KEEP, STOP], "q", "tab y", [STOP]),
+    ],
 )
-async def test_y_and_n_answer_an_ordinary_question(key, accepts_yes, answers):
-    async with shown(lambda: ConfirmDialog("Quit?", [], CHOICES, UNICODE, accepts_yes=accepts_yes)) as dialog:
-        assert ("y/k Keep running" in dialog.text) == accepts_yes
-        await dialog.press(key)
-        assert dialog.app.answers == answers
+async def test_y_confirms_and_enter_or_the_opening_key_only_what_is_harmless(answers, opened_by, keys, results):
+    def opened():
+        made = ConfirmDialog("Quit [b]?", [], answers, UNICODE)
+        made.opened_by = opened_by
+        return made
+
+    async with shown(opened) as dialog:
+        assert "Quit [b]?" in dialog.text
+        await dialog.press(*keys.split())
+        assert dialog.app.answers == results
 
 
 async def test_long_text_is_wrapped_without_control_characters():
@@ -42,7 +48,7 @@ async def test_long_text_is_wrapped_without_control_characters():
 
 
 async def test_in_a_small_window_all_answers_are_in_sight():
-    many = [("k", "Kill all three of them"), ("D", "Drain all three instead"), ("x", "Neither")]
+    many = [Answer(label, list) for label in ("Kill all three of them", "Drain all three instead", "Neither")]
     async with shown(lambda: ConfirmDialog("Kill them?", ["They end."], many, UNICODE), size=(60, 20)) as dialog:
         await dialog.press("enter")
         assert "Enter does not confirm" in dialog.text
@@ -81,9 +87,9 @@ async def test_only_the_name_itself_confirms():
 
 
 ITEMS = (
-    MenuItem("start", "S", "Start", "it", "already running"),
-    MenuItem("kill", "K", "Kill", "abruptly"),
-    MenuItem("log", "l", "Log"),
+    MenuItem("start", "Start", "it", "already running", key="S"),
+    MenuItem("kill", "Kill", "abruptly", key="K"),
+    MenuItem("log", "Log", key="l"),
 )
 
 

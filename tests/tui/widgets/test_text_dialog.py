@@ -111,13 +111,13 @@ async def test_versions_are_listed_without_control_characters_in_the_name():
 
 async def test_a_version_is_compared_with_the_marked_one_or_else_the_newest_other():
     async with shown(dialog_of) as dialog:
-        await dialog.press("c")
+        await dialog.press("enter")
         assert dialog.app.answers == [VersionRequest("compare", VERSIONS[0], VERSIONS[2])], "a deletion has no content"
     async with shown(dialog_of) as dialog:
         await dialog.press("j", "space", "g", "enter")
         assert dialog.app.answers == [VersionRequest("compare", VERSIONS[0], VERSIONS[1])]
     async with shown(dialog_of) as dialog:
-        await dialog.press("G", "c")
+        await dialog.press("G", "enter")
         assert dialog.app.answers == [VersionRequest("compare", VERSIONS[2], VERSIONS[0])]
 
 
