@@ -479,6 +479,13 @@ class CatalogReader:
                 if (version := _read_version(connection, row.key, row.number, heads=heads))
             ]
 
+    def with_latest_keys(self, key: str, versions: Sequence[Version]) -> list[Version]:
+        """Return `versions`, with `renamed_to` set in those whose file now has another key than `key`."""
+        with self._borrowed() as connection:
+            moves = Moves.reading(connection)
+            latest = [(version, moves.current_key(version.key, version.number)) for version in versions]
+        return [version if now == key else replace(version, renamed_to=now) for version, now in latest]
+
     def earlier_keys(self, keys: Sequence[str], limit: int) -> Sequence[str]:
         """Return up to `limit` results of `history_queries.earlier_keys`."""
         with self._borrowed() as connection:

@@ -52,14 +52,15 @@ class HistoryCalls(Calls):
         *,
         follow: bool = False,
         in_bucket: bool = False,
+        latest_keys: bool = False,
     ) -> VersionPage:
         """Return up to `limit` versions of a key with numbers below `before`, newest first.
 
         `hashes` includes hashes and attributes. `follow` follows the file across renames, as `history` does.
-        `in_bucket` follows only the renames of the key's whole S3 bucket. Raises KeyNotFound if the key has no
-        versions.
+        `in_bucket` follows only the renames of the key's whole S3 bucket. With `latest_keys`, each entry whose file
+        now has another key than `key` names it in `renamed_to`. Raises KeyNotFound if the key has no versions.
         """
-        request = GetHistory(key, before, limit, hashes, follow, in_bucket)
+        request = GetHistory(key, before, limit, hashes, follow, in_bucket, latest_keys)
         return await self._call(request, VersionPage)
 
     async def history(self, key: str, *, follow: bool = True) -> AsyncGenerator[KeyEntry, None]:

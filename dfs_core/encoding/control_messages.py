@@ -470,7 +470,8 @@ class GetHistory(ClientRequest, frozen=True, tag="get_history"):
 
     With `hashes`, the response includes their hashes and attributes. With `follow`, it also includes the versions that
     a renamed file had under other keys. Nodes before 0.9.0 do not track renames, and ignore `follow`. With `in_bucket`,
-    it includes those from before a rename of the key's bucket, as S3 shows them.
+    it includes those from before a rename of the key's bucket, as S3 shows them. With `latest_keys`, every row that a
+    move has taken to another key has `renamed_to`; nodes before 0.12.0 ignore this.
     """
 
     key: str
@@ -479,6 +480,7 @@ class GetHistory(ClientRequest, frozen=True, tag="get_history"):
     hashes: bool = False
     follow: bool = False
     in_bucket: bool = False
+    latest_keys: bool = False
     reply = VersionPage
     right = "read"
 

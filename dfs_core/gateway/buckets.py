@@ -23,6 +23,7 @@ from dfs_core.gateway.lifecycle_config import check_lifecycle
 from dfs_core.gateway.metadata import check_supported
 from dfs_core.gateway.operation_table import ABSENT, SETTABLE
 from dfs_core.gateway.request import S3Request, S3Response, page_of, with_failover
+from dfs_core.gateway.request_object_scope import without_taken_away
 from dfs_core.gateway.s3_xml import Element, Value, element_to_xml, read, to_xml
 from dfs_core.gateway.tags import read_tags
 from dfs_core.model.bucket_settings import FORMER_NAMES
@@ -338,7 +339,10 @@ class Buckets:
         while True:
             page = await page_of(self._client, f"{bucket.name}/", after=after, removed=True)
             for entry in page.entries:
-                if bucket.has_id(entry.version):
+                if not bucket.has_id(entry.version):
+                    continue
+                history = await self._client.page_history(entry.key, latest_keys=True)
+                if any(bucket.has_id(row.version) for row in await without_taken_away(history.entries)):
                     return [entry.key]
             if not page.after:
                 return []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dfs_core.client import Client, KeyEntry, NotFound
 from dfs_core.gateway.buckets import Bucket
+from dfs_core.gateway.request_object_scope import without_taken_away
 
 
 async def delete_version(client: Client, bucket: Bucket, entry: KeyEntry, *, bypass: bool = False) -> None:
@@ -17,8 +18,9 @@ async def delete_version(client: Client, bucket: Bucket, entry: KeyEntry, *, byp
     if not bucket.has_id(entry.version):
         before = entry.version
         while before:
-            page = await client.page_history(entry.key, before, in_bucket=bucket.is_renamed)
-            numbers[:0] = [each.version for each in reversed(page.entries) if not bucket.has_id(each.version)]
+            page = await client.page_history(entry.key, before, in_bucket=bucket.is_renamed, latest_keys=True)
+            older = await without_taken_away(page.entries)
+            numbers[:0] = [each.version for each in reversed(older) if not bucket.has_id(each.version)]
             before = page.before
         if "object-lock" in bucket.documents:
             lock = await client.find_lock(entry.version)

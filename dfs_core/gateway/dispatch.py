@@ -5,6 +5,7 @@ For each request, find the operation and the keys that it may touch, authorize i
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -15,7 +16,7 @@ from dfs_core.gateway.authorization import Authorizer
 from dfs_core.gateway.bucket_stubs import BucketStubs
 from dfs_core.gateway.buckets import READABLE, Buckets
 from dfs_core.gateway.errors import S3Error, not_implemented
-from dfs_core.gateway.key_mapping import SIGNER, TOP_LEVEL
+from dfs_core.gateway.key_mapping import SIGNER, TOP_LEVEL, object_key
 from dfs_core.gateway.lifecycle import Lifecycle
 from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.multipart import MultipartUploads
@@ -132,7 +133,9 @@ class S3Dispatcher:
             raise not_implemented(f"{method} {kind}{subresource and '?' + subresource}")
         if kind == BUCKET and (method == "HEAD" or subresource not in _FROM_CACHE):
             self.buckets.invalidate(request.bucket)  # the bucket itself is the subject, so its state must be current
-        set_scope(scope_of(request))
+        scope = scope_of(request)
+        scope.may_read = partial(self._may_read, request)
+        set_scope(scope)
         if subresource != "acl" and asks_for_grants(request.headers) and await self._ignores_acl_headers(request):
             request = dataclasses.replace(request, headers=as_private(request.headers))
         if (headers := with_acl(request.headers)) is not request.headers:
@@ -146,6 +149,18 @@ class S3Dispatcher:
         """
         set_scope(scope_of(request))
         return await self._authorizer.authorize(request, request.subresource)
+
+    async def _may_read(self, request: S3Request, key: str) -> bool:
+        """Return whether the sender of `request` may read the dfs key `key`."""
+        bucket = key.partition("/")[0]
+        reading = dataclasses.replace(request, method="GET", bucket=bucket, key=object_key(key), query={})
+        try:
+            allowed = await asyncio.create_task(self.authorize(reading))  # a task, so that the caller keeps its scope
+        except S3Error as error:
+            if error.status not in (403, 404):
+                raise
+            return False
+        return allowed.public_kinds is None or "READ" in allowed.public_kinds
 
     def visible_buckets(self, request: S3Request) -> Callable[[str], Awaitable[bool]]:
         """Return the test for the buckets that ListBuckets shows. Raises S3Error if the access key may not list any."""

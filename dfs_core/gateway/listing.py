@@ -21,6 +21,7 @@ from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import FOLDER_PART, dfs_key, dfs_prefix, object_key, sorts_differently
 from dfs_core.gateway.metadata import etag_of, listed_class, modified_ms
 from dfs_core.gateway.request import S3Request, S3Response, page_of
+from dfs_core.gateway.request_object_scope import without_taken_away
 from dfs_core.gateway.s3_xml import RawXml, Value, text
 from dfs_core.model.s3_versioning import visible
 
@@ -257,7 +258,7 @@ class Listings:
         while True:
             try:
                 page = await self._client.page_history(
-                    dfs_key(bucket.name, key), before, hashes=True, in_bucket=bucket.is_renamed
+                    dfs_key(bucket.name, key), before, hashes=True, in_bucket=bucket.is_renamed, latest_keys=True
                 )
             except KeyNotFound:
                 break
@@ -266,7 +267,7 @@ class Listings:
             if not before:
                 break
         numbers = visible(bucket.spans, [(entry.version, entry.removed) for entry in entries])
-        return [entry for entry in entries if entry.version in numbers]
+        return await without_taken_away([entry for entry in entries if entry.version in numbers])
 
     async def _versions_after(self, bucket: Bucket, key: str, marker: str) -> list[tuple[str, KeyEntry | None, bool]]:
         """Return the versions of `key` that follow the version id `marker`, at which the previous page ended."""

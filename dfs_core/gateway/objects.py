@@ -34,7 +34,7 @@ from dfs_core.gateway.null_markers import NullMarkers
 from dfs_core.gateway.object_lock import ObjectLocks, may_bypass, permitted_lock
 from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.gateway.request import S3Request, S3Response, access_denied, s3_error, with_failover
-from dfs_core.gateway.request_object_scope import extend_scope
+from dfs_core.gateway.request_object_scope import extend_scope, without_taken_away
 from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
 from dfs_core.gateway.upload_retry_buffer import ReplayBuffer
@@ -92,12 +92,12 @@ class Objects:
             try:
                 entries = (
                     await self._client.page_history(
-                        stored, int(version_id) + 1, 1, hashes=True, in_bucket=bucket.is_renamed
+                        stored, int(version_id) + 1, 1, hashes=True, in_bucket=bucket.is_renamed, latest_keys=True
                     )
                 ).entries
             except KeyNotFound:
                 entries = []
-            if entries and entries[0].version == int(version_id):
+            if entries and entries[0].version == int(version_id) and await without_taken_away(entries):
                 return entries[0]
         raise S3Error("NoSuchVersion", "The specified version does not exist", {"Key": key, "VersionId": version_id})
 

@@ -7,11 +7,11 @@ key that was not authorized.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextvars import ContextVar
 from typing import Any, cast
 
-from dfs_core.client import Client, FileVersion
+from dfs_core.client import Client, FileVersion, KeyEntry
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.key_mapping import dfs_key, dfs_prefix, is_upload_into, uploads_prefix
 from dfs_core.gateway.request import S3Request, access_denied
@@ -22,6 +22,7 @@ class Scope:
 
     The keys in `writes` may be read and written. The keys in `reads`, and all keys under the prefix `lists`, may only
     be read. `uploads` is the bucket whose multipart uploads may be read, and also written if `writes_uploads` is set.
+    `may_read` tells whether the requester may read another key; see `without_taken_away`.
     """
 
     def __init__(
@@ -36,6 +37,7 @@ class Scope:
         self._reads, self._writes = set(map(to_nfc, reads)), set(map(to_nfc, writes))
         self._lists = None if lists is None else to_nfc(lists)
         self._uploads, self._writes_uploads = to_nfc(uploads), writes_uploads
+        self.may_read: Callable[[str], Awaitable[bool]] | None = None
 
     def add(self, keys: Iterable[str]) -> None:
         """Add writable keys to the scope. The caller must have authorized each of them."""
@@ -67,6 +69,18 @@ def set_scope(scope: Scope) -> None:
 def extend_scope(keys: Iterable[str]) -> None:
     """Add dfs keys from the request body to the current scope as writable. The caller must have authorized them."""
     _current_scope.get().add(keys)
+
+
+async def without_taken_away(entries: Sequence[KeyEntry]) -> list[KeyEntry]:
+    """Drop the rows of files that were moved to a key which the requester may not read.
+
+    `entries` is a history with `latest_keys`. The delete marker of such a move is dropped too, as deleting it would
+    bring the file back. Work without a requester, such as that of lifecycle rules, gets all rows.
+    """
+    may_read = _current_scope.get(_EMPTY_SCOPE).may_read
+    latest_keys = {entry.renamed_to for entry in entries if entry.renamed_to}
+    denied = {key for key in latest_keys if may_read and not await may_read(key)}
+    return [entry for entry in entries if entry.renamed_to not in denied]
 
 
 def scope_of(request: S3Request) -> Scope:

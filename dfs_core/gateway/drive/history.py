@@ -2,7 +2,8 @@
 
 S3 hides the history of an unversioned bucket, so this is the one right that the drive adds: a key that may read and
 delete a file may also use its history. A history follows renames, so each version is authorized under the name that it
-had. Otherwise a file that is moved to a shared folder would bring its private drafts along.
+had. Otherwise a file that is moved to a shared folder would bring its private drafts along. It is also authorized under
+the file's latest name, so that a file which is taken back into a private folder leaves nothing readable behind.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import aclosing
 from functools import partial
 
-from dfs_core.client import KeyEntry
+from dfs_core.client import KeyEntry, VersionPage
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Files, is_file
 from dfs_core.gateway.drive.paths import parent_of
@@ -48,8 +49,7 @@ class History:
     async def version(self, path: str, number: int) -> KeyEntry:
         """Return a version of a file. Raises DriveError if it is missing, or has a name that the key may not use."""
         await self._require_name(path)
-        read = partial(self._client.page_history, path, number + 1, 1, hashes=True, follow=True)
-        for row in (await with_failover(read)).entries:
+        for row in (await self._page(path, number + 1, 1)).entries:
             if row.version == number and is_file(row) and await is_allowed(self._require(row)):
                 return row
         raise DriveError(404)
@@ -93,17 +93,23 @@ class History:
     async def _rows(self, path: str) -> AsyncIterator[KeyEntry]:
         before = 0
         while True:
-            page = await with_failover(partial(self._client.page_history, path, before, hashes=True, follow=True))
+            page = await self._page(path, before, LISTED_MAX)
             for row in page.entries:
                 yield row
             if not (before := page.before):
                 return
+
+    async def _page(self, path: str, before: int, limit: int) -> VersionPage:
+        read = partial(self._client.page_history, path, before, limit, hashes=True, follow=True, latest_keys=True)
+        return await with_failover(read)
 
     async def _require_name(self, key: str) -> None:
         await self._permissions.require("DELETE", key)
         await self._permissions.require("GET", key)
 
     async def _require(self, row: KeyEntry, method: str = "GET", headers: Mapping[str, str] | None = None) -> S3Request:
+        if row.renamed_to:
+            await self._permissions.require("GET", row.renamed_to)
         await self._require_name(row.key)
         request = await self._permissions.require(method, row.key, headers, query={"versionId": str(row.version)})
         try:

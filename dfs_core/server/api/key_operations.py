@@ -560,6 +560,8 @@ class KeyListings:
         found = await asyncio.to_thread(query, key, request.limit, request.before, heads=request.hashes)
         if not found and not request.before:
             raise KeyNotFound(key).set_stale(stale)
+        if request.latest_keys:
+            found = await asyncio.to_thread(self._catalog.with_latest_keys, key, found)
         versions, more = _page_of(found, request.limit, {})
         entries = (
             await asyncio.to_thread(self._with_hashes, versions, {})

@@ -10,7 +10,7 @@ from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import KeyStatement
 from dfs_core.gateway.server import S3Gateway
-from tests.support.drive import LOCK, windows_date
+from tests.support.drive import LOCK, Answer, windows_date
 from tests.support.pictures import photo
 from tests.support.rights_model import signed
 from tests.unit.gateway.conftest import policy
@@ -70,18 +70,29 @@ def statements(kind, box, user):
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def s3(world_of_file, visitor):
-    """A function that returns whether the S3 gateway allows a request by an access key."""
+async def s3_answer(world_of_file, visitor):
+    """A function that returns the S3 gateway's answer to a request by an access key."""
     async with RawTestServer(S3Gateway(world_of_file.client).handle) as gateway, aiohttp.ClientSession() as http:
 
-        async def allows(key, method, target, body=b"", headers=None):
+        async def answer(key, method, target, body=b"", headers=None):
             headers = {"host": "localhost", **(headers or {})}
             sent = signed(method, f"/{target}", body, headers, key.access_key_id, key.secret_access_key)
             async with http.request(method, gateway.make_url(f"/{target}"), data=body, headers=sent) as got:
-                assert got.status in (200, 204, 403, 404, 412), await got.read()
-                return got.status != 403
+                return Answer(got.status, got.headers, await got.read())
 
-        yield allows
+        yield answer
+
+
+@pytest.fixture
+def s3(s3_answer):
+    """A function that returns whether the S3 gateway allows a request by an access key."""
+
+    async def allows(*request):
+        got = await s3_answer(*request)
+        assert got.status in (200, 204, 403, 412), got
+        return got.status != 403
+
+    return allows
 
 
 @pytest.mark.parametrize(("kind", "rules"), [*product(KEYS, ("denied folder", "conditions", "granted"))])
@@ -169,3 +180,32 @@ async def test_a_key_sees_the_way_to_its_folders(world, visitor, box, kind, show
     assert (await dav("PROPFIND", "", depth="1")).paths == [f"/{box}/"] * (shown is not None)
     inside = await dav("PROPFIND", box, depth="1")
     assert inside.status == 404 if shown is None else inside.paths == [f"/{box}/{name}" for name in shown]
+
+
+@pytest.mark.parametrize("later", ["Enabled", "Suspended"])
+async def test_s3_has_no_versions_of_a_file_that_moved_out_of_reach(world, s3_answer, box, later):
+    owner = await world.client.create_access(f"{box}-owner")
+    member = await world.client.create_access(box, bucket=box)
+    shared = f"{box}/first"
+
+    async def set_versioning(status):
+        document = f"<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>"
+        assert (await s3_answer(owner, "PUT", f"{box}?versioning", document.encode())).status == 200
+
+    await set_versioning("Enabled")
+    version = f"{shared}?versionId={(await world.client.store(shared, b'secret')).version}"
+    await set_versioning(later)
+    await world.client.move(shared, f"{box}/renamed")
+    marker = (await world.client.page_history(shared)).entries[0].version
+    assert (await s3_answer(member, "GET", version)).body == b"secret"
+    await world.client.move(f"{box}/renamed", f"{box}-private/a")
+
+    assert b"<Key>" not in (await s3_answer(member, "GET", f"{box}?versions")).body
+    another = await s3_answer(member, "PUT", shared, b"another")
+    for deleted in (another.headers.get("x-amz-version-id", "null"), marker):
+        assert (await s3_answer(member, "DELETE", f"{shared}?versionId={deleted}")).status == 204
+    for target in (shared, version, f"{shared}?versionId=null"):
+        assert (await s3_answer(member, "GET", target)).status == 404
+        assert (await s3_answer(member, "PUT", f"{box}/copy", b"", {"x-amz-copy-source": target})).status == 404
+    assert (await s3_answer(owner, "GET", version)).body == b"secret"
+    assert (await s3_answer(member, "DELETE", box)).status == 204

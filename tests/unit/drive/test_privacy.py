@@ -93,14 +93,32 @@ async def test_a_file_that_moves_to_a_shared_folder_leaves_its_drafts_private(wo
     assert (await one("GET", shared)).body == b"final"
 
 
-async def test_a_file_that_leaves_a_shared_folder_takes_its_later_versions_along(people, box):
-    (one, two), private, shared = people, f"{box}/home/two/a", f"{box}/shared/a"
-    await two("PUT", shared, b"open")
-    await two("MOVE", shared, to=private)
+@pytest.mark.parametrize("earlier", ["none", "deleted", "replaced"])
+async def test_a_file_that_is_taken_back_cannot_be_read_under_its_shared_name(world, people, box, earlier):
+    one, two = people
+    private = f"{box}/home/two/a"
+    shared = f"{box}/shared/a"
+    if earlier != "none":
+        await one("PUT", shared, b"old")
+    if earlier == "deleted":
+        await one("DELETE", shared)
     await two("PUT", private, b"secret")
-    await two("DELETE", private)
-    assert [each["size"] for each in (await one("GET", shared, query="versions")).json] == [4]
-    assert (await one("GET", "", query="deleted")).json["entries"] == []
+    await two("MOVE", private, to=shared)
+    version = (await world.client.find(shared))[0].version
+    await two("MOVE", shared, to=f"{shared}2")
+    assert (await one("GET", f"{shared}2", query=f"version={version}")).body == b"secret"
+    await two("MOVE", f"{shared}2", to=shared)
+    await two("MOVE", shared, to=private)
+    assert (await two("GET", private, query=f"version={version}")).body == b"secret"
+
+    for step in (("HEAD", private), ("DELETE", private), ("PUT", shared, b"open")):
+        await two(*step)
+        assert await one.status("GET", f"{shared}2", query="versions") == 404
+        assert await one.status("GET", shared, query=f"version={version}") == 404
+        assert await one.status("POST", shared, query=f"restore={version}") == 404
+        assert 6 not in [each["size"] for each in (await one("GET", "", query="deleted")).json["entries"]]
+    sizes = [each["size"] for each in (await one("GET", shared, query="versions")).json]
+    assert sizes == {"none": [4], "deleted": [4, 3], "replaced": [4]}[earlier]
 
 
 async def test_a_save_with_a_backup_in_a_shared_subfolder_keeps_the_new_content_private(world, visitor, people, box):
@@ -111,7 +129,7 @@ async def test_a_save_with_a_backup_in_a_shared_subfolder_keeps_the_new_content_
     await owner("PUT", document, b"secret")
     await owner("DELETE", backup)
     assert [each["size"] for each in (await owner("GET", document, query="versions")).json] == [6, 4]
-    assert [each["size"] for each in (await one("GET", backup, query="versions")).json] == [4]
+    assert await one.status("GET", backup, query="versions") == 404
 
 
 async def test_a_key_that_may_not_delete_gets_no_history(world, visitor, dav, box):
