@@ -546,10 +546,13 @@ class CatalogReader:
         return found
 
     def deleted(
-        self, prefix: str, before: int, limit: int, *, flat: bool = False
+        self, prefix: str, before: int, limit: int, *, flat: bool = False, by_subfolder: bool = False
     ) -> Sequence[tuple[trash.DeletedRow, Version | None]]:
         """Return up to `limit` results of `trash.deleted`, each with the file's last version (None for a folder)."""
-        with self._borrowed() as connection, closing(trash.deleted(connection, prefix, before, flat=flat)) as rows:
+        with (
+            self._borrowed() as connection,
+            closing(trash.deleted(connection, prefix, before, flat=flat, by_subfolder=by_subfolder)) as rows,
+        ):
             return [(row, _read_version(connection, row.key, row.version, heads=False)) for row in islice(rows, limit)]
 
     def has_deleted(self, path: str) -> bool:

@@ -36,10 +36,13 @@ class DeletedRow(NamedTuple):
     files: int = 1
 
 
-def deleted(connection: Connection, prefix: str, before: int, *, flat: bool) -> Generator[DeletedRow, None, None]:
+def deleted(
+    connection: Connection, prefix: str, before: int, *, flat: bool, by_subfolder: bool = False
+) -> Generator[DeletedRow, None, None]:
     """Yield the deleted files that start with `prefix` and have a tombstone below `before` (0 for all), newest first.
 
-    Unless `flat` is set, a deleted folder that is longer than `prefix` is yielded instead of its files.
+    Unless `flat` is set, a deleted folder that is longer than `prefix` is yielded instead of its files. With
+    `by_subfolder`, so is any other folder that has several deleted files.
     """
     has_moves = Moves.reading(connection).exist
     folders: dict[str, DeletedRow | None] = {}
@@ -50,7 +53,7 @@ def deleted(connection: Connection, prefix: str, before: int, *, flat: bool) -> 
             folder, end = None, len(prefix) - 1
             while not flat and folder is None and (end := key.find("/", end + 1)) >= 0:
                 if (name := key[: end + 1]) not in folders:
-                    folders[name] = _deleted_folder(connection, name, has_moves)
+                    folders[name] = _deleted_folder(connection, name, has_moves, by_subfolder)
                 folder = folders[name]
             if folder is None:
                 size = connection.execute("SELECT size FROM version WHERE key = ? AND number = ?", (key, version))
@@ -80,10 +83,11 @@ def _select_deleted(where: str, has_moves: bool) -> str:
     )
 
 
-def _deleted_folder(connection: Connection, folder: str, has_moves: bool) -> DeletedRow | None:
-    """Return the entry of `folder`, which contains a deleted file, or None if the folder itself is not deleted."""
+def _deleted_folder(connection: Connection, folder: str, has_moves: bool, by_subfolder: bool) -> DeletedRow | None:
+    """Return the entry of `folder`, which contains a deleted file, or None if its files are listed instead."""
     where, values = key_range(folder, "")
-    if connection.execute(f"SELECT 1 FROM current WHERE {where} LIMIT 1", values).fetchone():
+    exists = connection.execute(f"SELECT 1 FROM current WHERE {where} LIMIT 1", values).fetchone()
+    if exists and not by_subfolder:
         return None
     number, deleted_ms, size, files = connection.execute(  # SQLite takes `stored_ms` from the row with the maximum
         f"SELECT max(each.number), each.stored_ms, total(version.size), count(*) FROM"
@@ -91,7 +95,10 @@ def _deleted_folder(connection: Connection, folder: str, has_moves: bool) -> Del
         " AND version.number = each.content",
         values,
     ).fetchone()
+    row = DeletedRow(folder, number, deleted_ms, int(size), 0, files)
+    if by_subfolder and files > 1:
+        return row
     moved_later = f"SELECT 1 FROM move WHERE {where} AND number > ? LIMIT 1"
-    if has_moves and connection.execute(moved_later, (*values, number)).fetchone():
+    if exists or (has_moves and connection.execute(moved_later, (*values, number)).fetchone()):
         return None
-    return DeletedRow(folder, number, deleted_ms, int(size), 0, files)
+    return row

@@ -243,10 +243,16 @@ class SyncClient:
     ) -> KeyPage: ...
     def keys(self, prefix: str = "", copies: bool = False, *, at: datetime | None = None) -> Iterator[KeyEntry]: ...
     def page_names(
-        self, prefix: str = "", after: str = "", limit: int = LIST_PAGE_MAX, *, at: datetime | None = None
+        self,
+        prefix: str = "",
+        after: str = "",
+        limit: int = LIST_PAGE_MAX,
+        *,
+        at: datetime | None = None,
+        folders: bool = False,
     ) -> NamePage: ...
     def page_deleted(
-        self, prefix: str = "", before: int = 0, limit: int = 1000, *, flat: bool = False
+        self, prefix: str = "", before: int = 0, limit: int = 1000, *, flat: bool = False, by_subfolder: bool = False
     ) -> DeletedPage: ...
     def list_level(
         self,
@@ -283,6 +289,7 @@ class SyncClient:
         *,
         follow: bool = False,
         in_bucket: bool = False,
+        latest_keys: bool = False,
     ) -> VersionPage: ...
     def history(self, key: str, *, follow: bool = True) -> Iterator[KeyEntry]: ...
     def version_at(self, key: str, at: datetime) -> KeyEntry: ...

@@ -935,30 +935,40 @@ class Client(HistoryCalls, AdministrationCalls):
             page = await self.page_keys(prefix, page.after, copies=copies, at=at)
 
     async def page_names(
-        self, prefix: str = "", after: str = "", limit: int = LIST_PAGE_MAX, *, at: datetime | None = None
+        self,
+        prefix: str = "",
+        after: str = "",
+        limit: int = LIST_PAGE_MAX,
+        *,
+        at: datetime | None = None,
+        folders: bool = False,
     ) -> NamePage:
-        """Return a page of key names without their metadata. This is several times faster than `page_keys`."""
+        """Return a page of key names without their metadata. This is several times faster than `page_keys`.
+
+        See `page_keys` for `at` and `folders`.
+        """
         request = ListKeys(prefix, after, limit, names=True, at_ms=wall_ms(at))
         page = await self._call(request, KeyPage)
         names = [entry.key for entry in page.entries] or (page.names.split("\0") if page.names else [])
-        if FOLDER_PART in page.names or page.entries:
+        if not folders and (FOLDER_PART in page.names or page.entries):
             names = [name for name in names if not is_folder_key(name)]
         return NamePage(names, page.after, page.stale)
 
     async def page_deleted(
-        self, prefix: str = "", before: int = 0, limit: int = 1000, *, flat: bool = False
+        self, prefix: str = "", before: int = 0, limit: int = 1000, *, flat: bool = False, by_subfolder: bool = False
     ) -> DeletedPage:
         """Return up to `limit` deleted files that start with `prefix` and can still be restored, newest first.
 
         Renamed files are not included. A deleted folder is one entry, unless `flat` is set; pass the folder's key as
-        `prefix` to list its files. To get the next page, pass the field `before` of the previous page. A node older
-        than release 0.9.0 returns everything in one page.
+        `prefix` to list its files. With `by_subfolder`, an existing subfolder with several deleted files is one entry
+        too. To get the next page, pass the field `before` of the previous page. A node older than release 0.9.0 returns
+        everything in one page.
         """
         if not (await self._open_link()).supports(ListDeleted):
             from dfs_core.client.trash_fallback import list_deleted  # imported late: only older nodes need it
 
             return await list_deleted(self, prefix, flat=flat)
-        return await self._call(ListDeleted(prefix, before, limit, flat), DeletedPage)
+        return await self._call(ListDeleted(prefix, before, limit, flat, by_subfolder), DeletedPage)
 
     async def list_level(
         self,

@@ -33,14 +33,16 @@ class DeletedPage(Message, frozen=True, tag="deleted_page"):
 class ListDeleted(ClientRequest, frozen=True, tag="list_deleted"):
     """A request for up to `limit` deleted files whose keys begin with `prefix`. Renamed files are not included.
 
-    A deleted folder below `prefix` is one entry, unless `flat` is set. To get the next page, copy `before` from the
-    previous response.
+    A deleted folder below `prefix` is one entry, unless `flat` is set. With `by_subfolder`, so is a subfolder that
+    still exists, if it has several deleted files; nodes before 0.12.0 ignore this. To get the next page, copy `before`
+    from the previous response.
     """
 
     prefix: str = ""
     before: int = 0
     limit: int = 1000
     flat: bool = False
+    by_subfolder: bool = False
     reply = DeletedPage
     right = "read"
     protocol = 11

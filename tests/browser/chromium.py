@@ -30,6 +30,7 @@ class Browser:
         self._socket = socket
         self._serial = 0
         self._page = ""
+        self.download_states: set[str] = set()  # as reported during calls
 
     async def call(self, method: str, **parameters: object) -> dict[str, Any]:
         self._serial += 1
@@ -40,6 +41,8 @@ class Browser:
         async with asyncio.timeout(DEADLINE_S):
             while True:
                 answer = await self._socket.receive_json()
+                if answer.get("method") == "Browser.downloadProgress":
+                    self.download_states.add(answer["params"]["state"])
                 if answer.get("id") == self._serial:
                     assert "error" not in answer, answer
                     result: dict[str, Any] = answer["result"]
@@ -64,7 +67,7 @@ class Browser:
 
     async def save_downloads_in(self, folder: Path) -> None:
         page, self._page = self._page, ""
-        await self.call("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(folder))
+        await self.call("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(folder), eventsEnabled=True)
         self._page = page
 
     async def go(self, url: str) -> None:

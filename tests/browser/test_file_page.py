@@ -4,7 +4,9 @@ import asyncio
 import io
 import json
 import os
+import random
 import struct
+import zipfile
 from urllib.parse import quote
 
 import pytest
@@ -13,6 +15,7 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from PIL import Image
 
+from dfs_core.gateway.drive import page_routes
 from dfs_core.gateway.drive.login_token import login_link
 from dfs_core.model.ids import FOLDER_PART
 from tests.support.drive import serving
@@ -304,6 +307,78 @@ async def test_a_deleted_folder_is_one_row_and_is_restored_whole(world, page, ke
     await page.click("Restore box")
     await page.shows("No deleted files")
     assert await contents(world) == before
+
+
+async def test_older_deletions_are_reached_and_a_repository_is_left_alone(world, page, key, monkeypatch):
+    monkeypatch.setattr(page_routes, "DELETED_PER_PAGE", 1)
+    deleted = ("contract.pdf", "thesis/.git/refs/heads/main", "thesis/notes.txt")
+    await world.put("thesis/.git/HEAD", *deleted)
+    for name in deleted:
+        await world.client.remove(world.key(name))
+    await page.load(login_link(page.url, key))
+    await page.click("Deleted files")
+    await page.lists("thesis")
+    await page.click("Filter by name")
+    await page.write("CONTR")
+    await page.lists("contract.pdf")
+    await page.press("Escape")
+    await page.lists("thesis")
+    await page.click("Show older")
+    await page.shows("contract")
+    await page.click("Restore thesis")
+    await page.shows("Restored 1 item. Left out 1 old file")
+    assert [*await contents(world)] == ["thesis/.git/HEAD", "thesis/notes.txt"]
+
+
+async def test_a_search_shows_paths_and_its_results_can_be_used(world, page, key):
+    await world.put("a/Ärzte 1.txt", "b/deep/Ärzte 2.txt", "b/Ärzte/list.txt")
+    before = await contents(world)
+    results = ("b/Ärzte", "a/Ärzte 1.txt", "b/deep/Ärzte 2.txt")
+    await page.load(login_link(page.url, key))
+    await page.shows("3 bytes used in your folders")
+    await page.click("Filter by name")
+    await page.write("ärzte")
+    await page.click("Search subfolders")
+    await page.lists(*results)
+    await page.click(results[2], "Close", results[0])
+    await page.lists("list.txt")
+    await page.value("history.back()")
+    await page.click(f"Select {results[1]}", f"Select {results[2]}", "Move", "Back to the enclosing folder", "b")
+    await page.shows("deep")
+    await page.click("Move here", "Undo")
+    await page.shows("Moved 2 items back.")
+    await page.lists(*results)
+    assert await contents(world) == before
+    await page.click(f"Actions for {results[1]}", "Delete", "Delete")
+    await page.shows("2 bytes used in your folders")
+    await page.press("Escape")
+    await page.lists("a", "b")
+
+
+async def test_a_folder_or_a_selection_is_one_archive_and_a_lost_chunk_fails_it(world, page, key, tmp_path):
+    async def unpacked(name: str) -> dict[str, bytes]:
+        with zipfile.ZipFile(io.BytesIO(await downloaded(tmp_path / "downloads" / name))) as archive:
+            return {member: archive.read(member) for member in archive.namelist()}
+
+    tree = {"Köln/a.txt": b"a", "Köln/leer/": b"", "Köln/Süd/film": random.randbytes(300_000)}
+    for name, data in tree.items():
+        await world.put(name + FOLDER_PART * name.endswith("/"), data=data)
+    await world.put("b.txt", "c.txt")
+    await page.load(login_link(page.url, key))
+    await page.click("Actions for Köln", "Download")
+    assert await unpacked("Köln.zip") == tree
+    await page.click("Select Köln", "Select b.txt", "Download")
+    assert await unpacked(f"{world.folder}.zip") == tree | {"b.txt": b"x"}
+
+    await world.put("Köln/unread", data=random.randbytes(300_000))
+    chunk = (await world.client.stat(world.key("Köln/unread"), chunk_list=True)).chunks[-1]
+    world.lose(chunk.address, str(world.node.node_id))
+    page.browser.download_states.clear()
+    await page.click("Download")
+    async with asyncio.timeout(DEADLINE_S):
+        while "canceled" not in page.browser.download_states:
+            await page.value("new Promise(resolve => setTimeout(resolve, 30))")
+    assert len([*(tmp_path / "downloads").glob("*.zip")]) == 2
 
 
 async def test_previews_follow_the_order_and_an_earlier_version_can_be_seen_and_restored(world, page, key):

@@ -108,6 +108,9 @@ async def test_no_damaged_request_is_a_server_error(own_world):
     }
     bodies = [*DOCUMENTS.items(), ("PROPPATCH", windows_date(2020).decode()), ("PUT", "1")]
     bodies += [(method, "") for method in ("GET", "GET", "HEAD", "POST", "MKCOL", "COPY", "MOVE", "DELETE", "UNLOCK")]
+    bodies += [("POST", '["a", "b/"]')]
+    queries = ["", "", "", "", "list", "deleted", "versions", "version=1", "restore=1"]
+    queries += ["trash=1&name=a", "undelete&after=1", "search=a", "space", "zip"]
 
     def printable(text):
         return "".join(char for char in damaged(random, text) if char.isascii() and char.isprintable()).strip()
@@ -118,7 +121,7 @@ async def test_no_damaged_request_is_a_server_error(own_world):
             await own_world.client.store("box/a", b"1")
             method, body = random.choice(bodies)
             url = printable(random.choice(URLS[:3])[1:]).replace(" ", "") if random.random() < 0.4 else "box/a"
-            query = random.choice(("", "", "", "list", "deleted", "versions", "version=1", "restore=1"))
+            query = random.choice(queries)
             sent = {name: printable(headers[name]) for name in random.sample([*headers], random.randint(0, 2))}
             data = damaged(random, body).encode("utf-8", "surrogateescape") if body else None
             query, to = printable(query).replace(" ", ""), printable(random.choice(URLS))

@@ -107,6 +107,12 @@ async def stored_parts(client: Client, bucket: str) -> list[str]:
     return [entry.key for entry in (await page_of(client, uploads_prefix(bucket))).entries]
 
 
+async def zip_of(visitor: Visitor, folder: str, selection: bytes | None) -> Answer:
+    """Download a selection as the page does, and return the last answer."""
+    kept = await visitor("POST", folder, selection, query="zip")
+    return await visitor("GET", folder, query=f"zip={kept.json['selection']}") if kept.status == 200 else kept
+
+
 @asynccontextmanager
 async def visiting(world) -> AsyncIterator:
     """Serve a `World`, and yield a function that returns the `Visitor` for an access key."""

@@ -72,6 +72,11 @@ class DriveRequest:
                 return data
         raise DriveError(413, f"An XML body can have at most {dav_xml.BYTES_MAX} bytes.")
 
+    def check_connected(self) -> None:
+        """Raise ConnectionError if the client has left, so that a long listing ends early."""
+        if self.http.transport is None:
+            raise ConnectionError("the client disconnected")
+
     async def find(self, *, small: bool = False) -> Item | None:
         """Return the item at the path. A trailing slash selects the folder if S3 has given a file the same name."""
         return await (self.files.folder(self.path) if self._names_folder else self.files.find(self.path, small=small))

@@ -8,12 +8,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
-from typing import TypeVar
 
 from dfs_core.client import DfsError, KeyEntry, NotEnoughCopies, StoreFull, VersionChanged
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.operations.conditional_removal import Remover
-from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.folder_transfer import target_keys, transfer_folder, unfinished_move
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal
 from dfs_core.client.operations.transfer import KeyTransfer, Pair, Transfer, TransferPlan, plan_transfer
@@ -24,7 +22,6 @@ from dfs_core.gateway.drive.paths import parent_of
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import page_of
 
-T = TypeVar("T")
 _FOLDER_MODE = 0o755
 _SAVE_FOLDER_KEYS_MAX = 8  # a larger folder is not an editor's temporary one
 
@@ -122,11 +119,7 @@ class FileChanges:
             await self._permissions.require("DELETE", entry.key)
 
     async def _execute(self, plan: RemovalPlan | TransferPlan) -> None:
-        async def call(use: Callable[..., Awaitable[T]], /) -> T:
-            return await use(self._client)
-
-        await plan.execute(call, outcome := Outcome())
-        outcome.raise_first_error()
+        (await self._files.execute(plan)).raise_first_error()
 
     @asynccontextmanager
     async def _keeping_parent(self, item: Item, *, is_needed: bool = True) -> AsyncIterator[None]:

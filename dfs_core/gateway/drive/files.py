@@ -7,12 +7,16 @@ from __future__ import annotations
 
 import dataclasses
 import stat
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from dfs_core.client import Client, DfsError, KeyEntry, KeyNotFound, LevelPage
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key, to_nfc
+from dfs_core.client.operations.execution import Outcome
+from dfs_core.client.operations.removal import RemovalPlan
+from dfs_core.client.operations.restore_plan import RestorePlan
+from dfs_core.client.operations.transfer import TransferPlan
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.drive.errors import DriveError
@@ -21,6 +25,7 @@ from dfs_core.gateway.drive.permissions import Permissions
 from dfs_core.gateway.request import S3Response, page_of, with_failover
 from dfs_core.gateway.server import EmptyContent
 
+T = TypeVar("T")
 PROPERTIES = "dfs-dav-properties"  # the attribute with the properties that WebDAV clients have set
 _LOOKUPS_MAX = 64  # of one `find_files`
 
@@ -135,12 +140,16 @@ class Files:
     async def folder_times(self, items: list[Item]) -> dict[str, int]:
         """Return the modification times of those folders among `items` that have one, in nanoseconds."""
         keys = [item.key for item in items if not item.entry and await self.permissions.may_list(f"{item.path}/")]
-        times: dict[str, int] = {}
+        return {parent_of(key): entry.mtime_ns for key, entry in (await self.entries_of(keys)).items()}
+
+    async def entries_of(self, keys: Sequence[str]) -> dict[str, KeyEntry]:
+        """Return the current versions of those `keys` that exist. The caller has authorized this."""
+        entries: dict[str, KeyEntry] = {}
         for start in range(0, len(keys), _LOOKUPS_MAX):
             batch = keys[start : start + _LOOKUPS_MAX]
             found = zip(batch, await with_failover(partial(self.client.find_files, batch)), strict=True)
-            times |= {parent_of(key): each[0].mtime_ns for key, each in found if not isinstance(each, DfsError)}
-        return times
+            entries |= {key: each[0] for key, each in found if not isinstance(each, DfsError)}
+        return entries
 
     async def space(self, folder: str) -> tuple[int, int]:
         """Return the free bytes of the cluster, and the bytes of the files in `folder` that the key may list."""
@@ -164,6 +173,16 @@ class Files:
         """Store a file or a folder entry, with the properties of the file `replaced`, and return its ETag."""
         request = await self.permissions.require("PUT", key, headers, body=body or Body(EmptyContent(), {}))
         return (await self.objects.put(request, properties_of(replaced))).headers["etag"]
+
+    async def execute(self, plan: RemovalPlan | RestorePlan | TransferPlan) -> Outcome:
+        """Execute a plan of which the caller has authorized each key."""
+
+        async def call(use: Callable[[Client], Awaitable[T]], /) -> T:
+            return await use(self.client)
+
+        outcome = Outcome()
+        await plan.execute(call, outcome)
+        return outcome
 
     async def change(self, entry: KeyEntry, attributes: Mapping[str, str]) -> None:
         """Change attributes of the current version `entry`. An empty value removes one."""

@@ -1,4 +1,4 @@
-"""The earlier versions and the deleted files that one access key may see and restore.
+"""The earlier versions that one access key may see and restore.
 
 S3 hides the history of an unversioned bucket, so this is the one right that the drive adds: a key that may read and
 delete a file may also use its history. A history follows renames, so each version is authorized under the name that it
@@ -8,14 +8,13 @@ the file's latest name, so that a file which is taken back into a private folder
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing
 from functools import partial
 
 from dfs_core.client import KeyEntry, VersionPage
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Files, is_file
-from dfs_core.gateway.drive.paths import parent_of
 from dfs_core.gateway.drive.permissions import is_allowed
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import S3Request, S3Response, access_denied, with_failover
@@ -40,7 +39,7 @@ class History:
                 if known is None and len(found) == LISTED_MAX:
                     break
                 is_better = known is None or bool(known.renamed_from)  # a rename does not tell when it was written
-                if is_better and is_file(row) and (row.size or not found) and await is_allowed(self._require(row)):
+                if is_better and is_file(row) and (row.size or not found) and await self.may_see(row):
                     found[row.hash] = row
         if not found:
             raise DriveError(404)
@@ -50,7 +49,7 @@ class History:
         """Return a version of a file. Raises DriveError if it is missing, or has a name that the key may not use."""
         await self._require_name(path)
         for row in (await self._page(path, number + 1, 1)).entries:
-            if row.version == number and is_file(row) and await is_allowed(self._require(row)):
+            if row.version == number and is_file(row) and await self.may_see(row):
                 return row
         raise DriveError(404)
 
@@ -66,29 +65,8 @@ class History:
         key = (await self._client.page_history(path, limit=1)).entries[0].key  # it may be in another normal form
         await self._client.copy(key, key, entry.version, expects=expects)
 
-    async def deleted(self, folder: str, is_wanted: Callable[[str], bool]) -> list[tuple[int, KeyEntry]]:
-        """Return the time of deletion and the last version of the files below `folder`, newest first.
-
-        The result has one file more than LISTED_MAX if there are more.
-        """
-        found: list[tuple[int, KeyEntry]] = []
-        for prefix in await self._files.listable_prefixes(folder):
-            before, enough = 0, len(found) + LISTED_MAX
-            while True:
-                page = await with_failover(partial(self._client.page_deleted, prefix, before, flat=True))
-                found += [
-                    (each.deleted_ms, each.last)
-                    for each in page.entries
-                    if each.last and is_wanted(each.key) and await self._shows_deleted(prefix, each.last)
-                ]
-                if not (before := page.before) or len(found) > enough:
-                    break
-            found = sorted(found, key=lambda each: -each[0])[: LISTED_MAX + 1]
-        return found
-
-    async def _shows_deleted(self, prefix: str, last: KeyEntry) -> bool:
-        may_list = await self._permissions.may_list(max(prefix, f"{parent_of(last.key)}/", key=len))
-        return may_list and is_file(last) and await is_allowed(self._require(last))
+    async def may_see(self, row: KeyEntry) -> bool:
+        return await is_allowed(self._require(row))
 
     async def _rows(self, path: str) -> AsyncIterator[KeyEntry]:
         before = 0

@@ -1,26 +1,33 @@
-"""What the file page needs besides WebDAV: its static files, listings as JSON, earlier versions and deleted files."""
+"""What the file page needs besides WebDAV: its static files, listings as JSON, history and archives."""
 
 from __future__ import annotations
 
 import hashlib
 import json
-import re
 from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
 from importlib import resources
 
 from aiohttp import web
 
+from dfs_core.client import DeletedEntry
 from dfs_core.gateway.drive import part_uploads
+from dfs_core.gateway.drive.archive import Archive
+from dfs_core.gateway.drive.deleted_files import DeletedFiles
 from dfs_core.gateway.drive.drive_request import READ_HEADERS, DriveRequest, unchanged
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Item
 from dfs_core.gateway.drive.history import LISTED_MAX, History
-from dfs_core.gateway.drive.paths import name_of, parent_of
+from dfs_core.gateway.drive.name_search import Words, search
+from dfs_core.gateway.drive.paths import is_shown, name_of, parent_of
 from dfs_core.gateway.drive.permissions import Permissions
 from dfs_core.gateway.drive.picture_route import picture
-from dfs_core.gateway.drive.responses import CSP, JSON, PROTECTION, reply, send_file, send_texts
+from dfs_core.gateway.drive.responses import CSP, JSON, PROTECTION, reply, send_file, send_texts, send_zip
+from dfs_core.gateway.drive.selections import Selections, read_selection, selected_paths
+from dfs_core.gateway.drive.undeletion import Undeletion
 from dfs_core.gateway.metadata import etag_of, matches
 
+DELETED_PER_PAGE = 500
 _PAGE_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; connect-src 'self';"
     " frame-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
@@ -31,7 +38,6 @@ _STATIC_TYPES = {
     "js": "text/javascript; charset=utf-8",
     "svg": "image/svg+xml",
 }
-_CLUTTER = re.compile(r"\._|~\$|\.DS_Store\Z")  # Finder and Office store these beside the user's files
 
 
 class StaticFiles:
@@ -76,7 +82,7 @@ async def _list(request: DriveRequest) -> web.StreamResponse:
         yield json.dumps({**head, "entries": []}).removesuffix("]}")
         separator = ""
         async for page in request.files.children(folder.path):
-            if rows := [_row(item) for item in page if _is_shown(item.path)]:
+            if rows := [_row(item) for item in page if is_shown(item.path)]:
                 yield separator + json.dumps(rows)[1:-1]
                 separator = ","
         yield "]}"
@@ -114,13 +120,56 @@ async def _version(request: DriveRequest) -> web.StreamResponse:
     return await send_file(request.http, request.path, entry, result)
 
 
+async def _search(request: DriveRequest) -> web.StreamResponse:
+    items, more = await search(request, Words(request.http.query["search"]))
+    return _json({"entries": [_row(item) | {"path": item.path} for item in items], "more": more})
+
+
+async def _space(request: DriveRequest) -> web.StreamResponse:
+    free, used = await request.files.space(request.path)
+    return _json({"used": used, "free": free})
+
+
+async def _keep_selection(request: DriveRequest, selections: Selections) -> web.StreamResponse:
+    selection = await read_selection(request)
+    selected_paths(request.path, selection)  # the page can show an error now, but not during the download
+    return _json({"selection": selections.keep(request.user, selection)})
+
+
+async def _zip(request: DriveRequest, selections: Selections) -> web.StreamResponse:
+    if token := request.http.query["zip"]:
+        archive = Archive(request, request.path)
+        paths = selected_paths(request.path, selections.find(request.user, token))
+    else:
+        archive = Archive(request, parent_of(request.path))
+        paths = [f"{request.path}/"]
+    size = await archive.collect(paths)
+    return await send_zip(request.http, name_of(request.path) or "files", size, archive.blocks())
+
+
 async def _deleted(request: DriveRequest) -> web.StreamResponse:
-    found = await History(request.files).deleted(request.path, _is_shown)
-    entries = [
-        {"path": last.key, "version": last.version, "size": last.size, "deleted_ms": deleted_ms}
-        for deleted_ms, last in found[:LISTED_MAX]
-    ]
-    return _json({"entries": entries, "more": len(found) > LISTED_MAX})
+    """List the newest deleted files one by one, for the page of release 0.11."""
+    found, _ = await DeletedFiles(request).page("", Words(""), limit=LISTED_MAX + 1)
+    return _json({"entries": [*map(_deleted_row, found[:LISTED_MAX])], "more": len(found) > LISTED_MAX})
+
+
+async def _trash(request: DriveRequest) -> web.StreamResponse:
+    query = request.http.query
+    words = Words(query["name"]) if query.get("name") else None
+    found, cursor = await DeletedFiles(request).page(query["trash"], words, limit=DELETED_PER_PAGE)
+    return _json({"entries": [*map(_deleted_row, found)], "next": cursor})
+
+
+def _deleted_row(entry: DeletedEntry) -> dict[str, object]:
+    detail = {"version": entry.last.version} if entry.last else {"files": entry.files}
+    return {"path": entry.key, "size": entry.size, "deleted_ms": entry.deleted_ms, **detail}
+
+
+async def _undelete(request: DriveRequest) -> web.StreamResponse:
+    selection = await read_selection(request)
+    paths = selected_paths(request.path, selection) if selection else [f"{request.path}/"]
+    after = request.version_number("after") if "after" in request.http.query else 0
+    return _json((await Undeletion(request, after).restore(paths))._asdict())
 
 
 async def _restore(request: DriveRequest) -> web.StreamResponse:
@@ -135,12 +184,17 @@ async def _restore(request: DriveRequest) -> web.StreamResponse:
     return reply(204)
 
 
-def _is_shown(path: str) -> bool:
-    return not _CLUTTER.match(name_of(path))
-
-
 def _json(value: object) -> web.Response:
     return reply(200, json.dumps(value), JSON)
+
+
+def archive_routes() -> dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamResponse]]]:
+    """Return the routes that share the selections of one drive."""
+    selections = Selections()
+    return {
+        ("POST", "zip"): partial(_keep_selection, selections=selections),
+        ("GET", "zip"): partial(_zip, selections=selections),
+    }
 
 
 ROUTES: dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamResponse]]] = {  # by method and parameter
@@ -152,9 +206,13 @@ ROUTES: dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamRespo
     ("GET", "list"): _list,
     ("GET", "picture"): picture,
     ("HEAD", "picture"): picture,
+    ("GET", "search"): _search,
+    ("GET", "space"): _space,
     ("GET", "versions"): _versions,
     ("GET", "version"): _version,
     ("HEAD", "version"): _version,
     ("GET", "deleted"): _deleted,
+    ("GET", "trash"): _trash,
+    ("POST", "undelete"): _undelete,
     ("POST", "restore"): _restore,
 }

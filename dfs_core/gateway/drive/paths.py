@@ -5,12 +5,15 @@ Ambiguous spellings are refused and never normalized, so the path that is author
 
 from __future__ import annotations
 
+import re
 import unicodedata
 from urllib.parse import quote, unquote, urlsplit
 
 from dfs_core.client import InvalidInput
 from dfs_core.client.filename_key_mapping import FOLDER_PART, check_key, to_nfc
 from dfs_core.gateway.drive.errors import DriveError
+
+_CLUTTER = re.compile(r"\._|~\$|\.DS_Store\Z")  # Finder and Office store these beside the user's files
 
 
 def path_of(url: str) -> str:
@@ -36,6 +39,11 @@ def parent_of(path: str) -> str:
 
 def name_of(path: str) -> str:
     return path.rpartition("/")[2]
+
+
+def is_shown(path: str) -> bool:
+    """Return whether the file page lists this name."""
+    return not _CLUTTER.match(name_of(path))
 
 
 def is_within(path: str, folder: str) -> bool:

@@ -13,6 +13,7 @@ from dfs_core.client import KeyEntry
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.dispatch import S3Dispatcher
+from dfs_core.gateway.drive.paths import parent_of
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import can_be_bucket, dfs_key, dfs_prefix, object_key
 from dfs_core.gateway.request import Access, Peer, S3Request, access_denied
@@ -63,6 +64,10 @@ class Permissions:
             return False
         query = {"prefix": names, "delimiter": delimiter} if delimiter else {"prefix": names}
         return await is_allowed(self._authorize(self._request("GET", bucket, "", query)))
+
+    async def may_list_name(self, key: str, prefix: str) -> bool:
+        """Return whether the listing of its folder shows `key`, which begins with the listable `prefix`."""
+        return await self.may_list(max(prefix, f"{parent_of(key)}/", key=len))
 
     def bucket_test(self) -> Callable[[str], Awaitable[bool]]:
         """Return the test for the top-level folders that the key sees."""

@@ -93,6 +93,19 @@ async def send_file(request: web.BaseRequest, path: str, entry: KeyEntry, result
     return await _send_stream(request, web.StreamResponse(status=result.status, headers=headers), result.stream)
 
 
+async def send_zip(
+    request: web.BaseRequest, name: str, size: int, blocks: AsyncIterator[memoryview]
+) -> web.StreamResponse:
+    """Send an archive. With its `size`, a browser notices a missing end even behind a proxy."""
+    headers = PROTECTION | {
+        "cache-control": "no-store",
+        "content-type": "application/zip",
+        "content-disposition": f"attachment; filename*=UTF-8''{quote(name, safe='')}.zip",
+        "content-length": str(size),
+    }
+    return await _send_stream(request, web.StreamResponse(headers=headers), blocks)
+
+
 async def send_texts(request: web.BaseRequest, status: int, kind: str, texts: AsyncIterator[str]) -> web.StreamResponse:
     """Send a document of any length in bounded memory. An error in its first part still gets its own status."""
 

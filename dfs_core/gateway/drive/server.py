@@ -65,6 +65,7 @@ class Drive:
         self._locks, self._static = Locks(), page_routes.StaticFiles()
         self._in_flight, self._failed_uploads = 0, FailedUploads()
         self._thumbnails = Thumbnails(enabled=thumbnails)
+        self._routes = page_routes.ROUTES | page_routes.archive_routes()
         self._methods: dict[str, Callable[[DriveRequest], Awaitable[web.StreamResponse]]] = {
             "GET": webdav.get,
             "HEAD": webdav.get,
@@ -127,7 +128,7 @@ class Drive:
         if signs_in:
             login.set_cookie(request, response := await page_routes.session(permissions), key)
             return response
-        routes = (page_routes.ROUTES.get((method, name)) for name in query)
+        routes = (self._routes.get((method, name)) for name in query)
         if (handler := next(filter(None, routes), self._methods.get(method))) is None:
             raise DriveError(405, "The drive does not support this method.", ALLOW)
         files = Files(self._client, self._dispatcher, permissions)

@@ -13,6 +13,7 @@ from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.failed_uploads import FailedUploads
 from dfs_core.gateway.drive.file_changes import FileChanges
 from dfs_core.gateway.drive.locks import Lock
+from dfs_core.gateway.drive.login import PAGE_HEADER
 from dfs_core.gateway.drive.paths import is_within, path_of, url_of
 from dfs_core.gateway.drive.responses import ALLOW, XML, media_type, reply, send_file
 from dfs_core.gateway.drive.upload_target import committing, upload_target
@@ -62,9 +63,12 @@ async def delete(request: DriveRequest, failed_uploads: FailedUploads) -> web.St
         if item.entry and not request.tests_etag:
             failed_uploads.refuse_clean_up(request.http)
 
+    headers = {}
+    if PAGE_HEADER in request.headers and not item.entry:  # for Undo, which leaves earlier deletions alone
+        headers["x-dfs-after"] = str((await request.files.client.page_removal(item.key)).up_to)
     await FileChanges(request.files, check).delete(item, is_conditional=request.tests_etag)
     request.locks.forget(item.path)
-    return reply(204)
+    return reply(204, headers=headers)
 
 
 async def transfer(request: DriveRequest, *, move: bool) -> web.StreamResponse:

@@ -582,7 +582,9 @@ class KeyListings:
 
     def _deleted(self, request: ListDeleted, stale: bool) -> DeletedPage:
         prefix = known_normal_form(request.prefix, lambda one: self._catalog.names_with_history(one, "", 1))
-        found = self._catalog.deleted(prefix, request.before, request.limit, flat=request.flat)
+        found = self._catalog.deleted(
+            prefix, request.before, request.limit, flat=request.flat, by_subfolder=request.by_subfolder
+        )
         entries: list[DeletedEntry] = []
         before, size = 0, 0
         for row, last in found:

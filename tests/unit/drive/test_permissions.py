@@ -10,7 +10,7 @@ from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import KeyStatement
 from dfs_core.gateway.server import S3Gateway
-from tests.support.drive import LOCK, Answer, windows_date
+from tests.support.drive import LOCK, Answer, windows_date, zip_of
 from tests.support.pictures import photo
 from tests.support.rights_model import signed
 from tests.unit.gateway.conftest import policy
@@ -89,7 +89,7 @@ def s3(s3_answer):
 
     async def allows(*request):
         got = await s3_answer(*request)
-        assert got.status in (200, 204, 403, 412), got
+        assert got.status in (200, 204, 403, 404, 412), got
         return got.status != 403
 
     return allows
@@ -114,6 +114,19 @@ async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, 
         await client.store(path, b"1", attributes=TAGGED)
         listing = await dav("PROPFIND", f"{box}/{folder}/", depth="1")
         assert (listing.status == 207 and f"/{path}" in listing.paths) == lists, folder
+        found = (await dav("GET", box, query="search=a")).json["entries"]
+        assert (path in [each["path"] for each in found]) == lists, folder
+        assert bool((await dav("GET", f"{box}/{folder}", query="space")).json["used"]) == lists, folder
+        assert (await dav.status("GET", f"{box}/{folder}", query="zip") == 200) == (lists and reads), folder
+        assert ((await zip_of(dav, f"{box}/{folder}", b'["a"]')).status == 200) == reads, folder
+        await client.remove(path)
+        has_history = deletes and await s3(key, "GET", path)  # a deleted file has no tags
+        deleted = (await dav("GET", box, query="trash&name=a")).json["entries"]
+        assert (path in [each["path"] for each in deleted]) == (lists and has_history), folder
+        for selection, may_name in ((None, lists), (b'["a"]', True)):
+            await dav("POST", f"{box}/{folder}", selection, query="undelete")
+            is_restored = not (await client.remove(path)).missing
+            assert is_restored == (may_name and has_history and writes), folder
         for allowed, method, body, more in (
             (reads, "GET", None, {}),
             (copies, "COPY", None, {"to": f"{path}3"}),
@@ -155,6 +168,9 @@ async def test_a_denied_file_stops_the_removal_of_its_folder_and_public_access_d
     before, dav = (await world.client.status()).versions, visitor(owner)
     assert await dav.status("DELETE", f"{box}/own") == await dav.status("COPY", f"{box}/other", to=f"{box}/own") == 403
     assert (await world.client.status()).versions == before
+    assert await dav.status("GET", f"{box}/own", query="zip") == 403
+    await world.client.remove(f"{box}/own/denied/b")
+    assert (await dav("GET", f"{box}/own", query="trash")).json["entries"] == []
     await s3(owner, "PUT", f"{box}?acl", b"", {"x-amz-acl": "public-read-write"})
     stranger = await world.client.create_access(f"{box}-stranger", bucket="elsewhere")
     assert await s3(stranger, "GET", f"{box}/first")

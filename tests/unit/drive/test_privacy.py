@@ -3,7 +3,7 @@
 import pytest
 import pytest_asyncio
 
-from tests.support.drive import LOCK, begun, proppatch
+from tests.support.drive import LOCK, begun, proppatch, zip_of
 from tests.support.pictures import photo
 from tests.support.waiting import eventually
 
@@ -31,6 +31,11 @@ async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(peo
             found += [await one("GET", path, query=query) for query in ("picture=320", "picture=320&version=1")]
             found += [await one("LOCK", path, LOCK), await one("PROPPATCH", path, proppatch("<a/>"))]
             found += [await one("POST", path, query="restore=1"), await one("COPY", mine, to=path, overwrite="F")]
+            found += [await one("GET", path, query=query) for query in ("trash", "trash&name=gone", "search=e", "zip")]
+            for selection in (None, b'["gone"]', b'["file"]', b'["d/"]'):
+                found += [await one("POST", path, selection, query="undelete"), await zip_of(one, path, selection)]
+            used = await one("GET", path, query="space")
+            found += [used._replace(body=used.json["used"])]
             found += [await one("PUT", mine, b"mine", If=f"</{path}> ([*])")]
             found += [await one("POST", path, query=step) for step in ("begin", "part=1", "complete", "cancel")]
         return [(each.status, each.body) for each in found]
@@ -111,6 +116,10 @@ async def test_a_file_that_is_taken_back_cannot_be_read_under_its_shared_name(wo
     await two("MOVE", shared, to=private)
     assert (await two("GET", private, query=f"version={version}")).body == b"secret"
 
+    await world.client.mark_removed(f"{shared}2")  # as S3 does in a versioned bucket
+    await one("POST", box, b'["shared/a2"]', query="undelete")
+    await one("POST", box, query="undelete")
+    assert await one.status("GET", f"{shared}2") == 404
     for step in (("HEAD", private), ("DELETE", private), ("PUT", shared, b"open")):
         await two(*step)
         assert await one.status("GET", f"{shared}2", query="versions") == 404
@@ -142,4 +151,8 @@ async def test_a_key_that_may_not_delete_gets_no_history(world, visitor, dav, bo
             403
         ] * 2
         assert await limited.status("POST", path, query=f"restore={version}") == 403
-        assert (await limited("GET", box, query="deleted")).json["entries"] == []
+        for query in ("deleted", "trash", "trash&name=first"):
+            assert (await limited("GET", box, query=query)).json["entries"] == []
+        for selection in (None, b'["first"]'):
+            await limited("POST", box, selection, query="undelete")
+            assert await dav.status("GET", path) == 404

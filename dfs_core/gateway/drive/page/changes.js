@@ -1,11 +1,10 @@
 // Create, rename, move, delete and restore. Each function asks the user, sends the requests and reports the result.
 
-import { filesOf, lastDeletion } from "./deleted_files.js";
-import { ask, askName, notify } from "./dialogs.js";
+import { ask, askName, notify, report } from "./dialogs.js";
 import { icon, make } from "./elements.js";
 import { pickFolder } from "./folder_picker.js";
 import { kindOf } from "./kinds.js";
-import { isFolder, nameOf, parentOf, splitExtension } from "./paths.js";
+import { isFolder, isOneFile, nameOf, parentOf, splitExtension } from "./paths.js";
 import * as server from "./server.js";
 import { counted, described, quoted, titleOf } from "./wording.js";
 
@@ -34,20 +33,18 @@ class Batch {
     }, PROGRESS_MS);
   }
 
-  get isStopped() { return this.#isStopped; }
-
   async run(entries, step) {
     const pending = entries.values();
     const work = async () => {
       for (const entry of pending) {
         if (this.#isStopped) return;
-        await step(entry).then(() => this.done.push(entry), (error) => this.fail(entry, error));
+        await step(entry).then(() => this.done.push(entry), (error) => this.#fail(entry, error));
       }
     };
     await Promise.all(Array.from({ length: AT_ONCE }, work));
   }
 
-  fail(entry, error) {
+  #fail(entry, error) {
     this.#failures.push({ entry, error });
     this.#isStopped ||= Boolean(error.isTemporary);
   }
@@ -87,20 +84,21 @@ export async function rename({ path }) {
 }
 
 export async function move(entries) {
-  const source = parentOf(entries[0].path);
-  const target = await pickFolder(entries, source);
-  if (target === undefined) changed(); // the user may have created a folder meanwhile
-  else await moveInto(target, entries, source);
+  const folder = await pickFolder(entries, parentOf(entries[0].path));
+  if (folder === undefined) return changed(); // the user may have created a folder meanwhile
+  const batch = await moveAll(entries.map(({ path }) => ({ path, target: sibling(path, folder, nameOf(path)) })));
+  // The results of a search come from several folders, and each returns to its own.
+  const back = batch.done.map(({ path, target }) => ({ path: target, target: path }));
+  const undo = async () => (await moveAll(back)).finish("Moved", { where: " back" });
+  batch.finish("Moved", { where: ` to ${quoted(folder)}`, undo });
 }
 
-async function moveInto(target, entries, source) {
-  const moved = ({ path }) => sibling(path, target, nameOf(path));
+async function moveAll(moves) {
   const batch = new Batch("Moving");
-  await batch.run(entries, (entry) => server.move(entry.path, moved(entry)).catch((error) => {
-    throw error.isNameTaken ? new Error(`Something in ${quoted(target)} already has this name.`) : error;
+  await batch.run(moves, ({ path, target }) => server.move(path, target).catch((error) => {
+    throw error.isNameTaken ? new Error(`Something in ${quoted(parentOf(target))} already has this name.`) : error;
   }));
-  const undo = source && (() => moveInto(source, batch.done.map((entry) => ({ path: moved(entry) }))));
-  batch.finish("Moved", { where: ` to ${quoted(target)}`, undo });
+  return batch;
 }
 
 export async function remove(entries) {
@@ -114,31 +112,26 @@ export async function remove(entries) {
   ];
   if (!(await ask(`Delete ${described(entries)}?`, content, [{ label: "Delete", style: "danger", value: true }]))) return;
   const batch = new Batch("Deleting");
-  await batch.run(entries.map(({ path, etag }) => ({ path, etag })), async (entry) => {
-    if (isFolder(entry.path)) entry.after = await lastDeletion(entry.path); // Undo leaves earlier deletions alone
-    await server.remove(entry);
-  });
-  batch.finish("Deleted", { undo: () => restore(batch.done) });
+  const starts = [];
+  await batch.run(entries, async (entry) => starts.push(await server.remove(entry)));
+  const earliest = starts.filter(Boolean).sort((a, b) => a - b)[0];
+  batch.finish("Deleted", { undo: () => restore(batch.done, earliest) });
 }
 
-/** Restore deleted files and folders. A file without a `version` gets its newest one. */
-export async function restore(entries) {
-  const batch = new Batch("Restoring");
-  const restoreFile = async (file) => server.restore(file.version ? file : (await server.versions(file.path))[0]);
-  await batch.run(entries.filter(({ path }) => !isFolder(path)), restoreFile);
-  for (const folder of entries.filter(({ path }) => isFolder(path))) {
-    let count = 0;
-    try {
-      for await (const files of filesOf(folder)) {
-        count += files.length;
-        await batch.run(files, restoreFile);
-        if (batch.isStopped) break;
-      }
-      if (!count) await batch.run([folder], ({ path }) => server.createFolder(path));
-    } catch (error) {
-      batch.fail(folder, error);
-    }
-    if (batch.isStopped) break;
+/** Restore deleted files and folders. The drive decides which files of a folder return. */
+export async function restore(entries, after = 0) {
+  notify("Restoring…", { lasting: true });
+  try {
+    const { files, folders, left_out: leftOut, failed, reason } = await server.undelete(entries, after);
+    const what = isOneFile(entries) ? described(entries) : counted(files || folders, "item");
+    const sentences = [
+      files + folders ? `Restored ${what}.` : "Nothing was restored.",
+      leftOut && `Left out ${counted(leftOut, "old file")} that could damage or block a document, a database or a repository.`,
+      failed && `${counted(failed, "item")} could not be restored. ${reason}`,
+    ];
+    notify(sentences.filter(Boolean).join(" "), { problem: failed > 0, lasting: failed + leftOut > 0 });
+  } catch (error) {
+    report(error);
   }
-  batch.finish("Restored");
+  changed();
 }

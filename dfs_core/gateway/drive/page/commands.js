@@ -2,20 +2,13 @@
 // A command is {label, icon, run}, perhaps with a `key` and a `style`. A `view` is {folder, deleted, origin, mayWrite, mayDelete}.
 
 import * as changes from "./changes.js";
-import { showMenu } from "./dialogs.js";
+import { report, showMenu } from "./dialogs.js";
 import { byId } from "./elements.js";
-import { isFolder, linkTo } from "./paths.js";
+import { isOneFile, linkTo } from "./paths.js";
 import * as server from "./server.js";
 import { showVersions } from "./versions.js";
 
-const DOWNLOAD_GAP_MS = 300; // browsers drop downloads that start at the same moment
-
-async function download(files) {
-  for (const file of files) {
-    server.download(file);
-    await new Promise((resolve) => setTimeout(resolve, DOWNLOAD_GAP_MS));
-  }
-}
+const download = (entries, folder) => (isOneFile(entries) ? server.download(entries[0]) : server.downloadArchive(folder, entries).catch(report));
 
 async function versions(file, mayRestore) {
   if (await showVersions(file, mayRestore)) changes.changed();
@@ -23,14 +16,13 @@ async function versions(file, mayRestore) {
 
 export function commandsFor(entries, view) {
   const single = entries.length === 1 && entries[0];
-  const onlyFiles = !entries.some(({ path }) => isFolder(path));
   const mayChange = !view.deleted && view.mayDelete;
   return [
     view.deleted && { label: "Restore", icon: "restore", key: "r", run: () => changes.restore(entries) },
-    onlyFiles && { label: "Download", icon: "download", key: "d", run: () => download(entries) },
+    (!view.deleted || isOneFile(entries)) && { label: "Download", icon: "download", key: "d", run: () => download(entries, view.folder) },
     single && mayChange && view.mayWrite && { label: "Rename", icon: "rename", key: "F2", run: () => changes.rename(single) },
     mayChange && { label: "Move", icon: "move", key: "m", run: () => changes.move(entries) },
-    single && onlyFiles && (view.deleted || view.mayDelete) && {
+    isOneFile(entries) && (view.deleted || view.mayDelete) && {
       label: "Versions", icon: "versions", key: "v", run: () => versions(single, view.deleted || view.mayWrite),
     },
     mayChange && { label: "Delete", icon: "trash", key: "Delete", style: "danger", run: () => changes.remove(entries) },

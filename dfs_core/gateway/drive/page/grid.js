@@ -231,7 +231,7 @@ function makeRow(entry, index) {
     // A long name is cut before its extension.
     cell("name", make("a", { href: entry.link, title: label, "aria-label": spoken, draggable: "false" },
       make("span", {}, stem), extension && make("span", {}, extension))),
-    cell("size", entry.files ? `${entry.isCut ? "≥ " : ""}${counted(entry.files.length, "file")}` : entry.size !== undefined && sizeText(entry.size)),
+    cell("size", entry.files ? counted(entry.files, "file") : entry.size !== undefined && sizeText(entry.size)),
     cell("time", entry.time && make("span", { title: exactTimeText(entry.time) }, timeText(entry.time))),
     cell("more", entry.isDeleted
       ? make("button", { class: "plain", "aria-label": `Restore ${label}` }, make("span", {}, "Restore"))

@@ -2,7 +2,6 @@
 
 import * as changes from "./changes.js";
 import { commandsFor, placeCommands } from "./commands.js";
-import { groupDeleted } from "./deleted_files.js";
 import { closeDialogs, notify, report, showMenu } from "./dialogs.js";
 import { button, byId, icon, iconButton, make, setText } from "./elements.js";
 import { Grid } from "./grid.js";
@@ -11,16 +10,23 @@ import { filtered, sorted, watchHeadings } from "./order.js";
 import { foldersTo, isFolder, linkTo, parentOf, placeOf } from "./paths.js";
 import { openPreview } from "./preview.js";
 import * as server from "./server.js";
+import { loadDeleted, loadFound } from "./subfolders.js";
 import { counted, printable, quoted, sizeText, timeText, titleOf } from "./wording.js";
 
-const [filter, tools, placeholder] = ["filter", "tools", "placeholder"].map(byId);
+const TYPING_MS = 250;
+const [filter, further, tools, placeholder] = ["filter", "further", "tools", "placeholder"].map(byId);
 const positions = new Map(); // by link, so that going back returns to the same row
 let ownFolders = [];
 let loads = 0;
+let searching = new AbortController();
+let typing;
 let preview;
 let goingBack; // the browser goes back a moment later, and would then undo a step that was taken meanwhile
 
-/** The place and what is known about it: `entries` once it is loaded, or else perhaps an `error`. */
+/**
+ * The place and what is known about it: `entries` once it is loaded, or else perhaps an `error`.
+ * With `isDeep`, the filter searches the subfolders. `searched` is the text for which the drive has chosen the entries.
+ */
 export let view = {};
 export const grid = new Grid({ onOpen: open, onMenu: showRowMenu, onRestore: (entry) => changes.restore([entry]), onSelect: drawTools });
 
@@ -46,11 +52,12 @@ export async function followAddress() {
   preview = undefined;
   closeDialogs();
   if (isElsewhere) {
-    if (view.entries) positions.set(linkTo(view.folder, view.deleted), { ...grid.position, filter: filter.value });
-    const position = positions.get(linkTo(folder, deleted)) ?? { top: 0, filter: "" };
+    if (view.entries) positions.set(linkTo(view.folder, view.deleted), { ...grid.position, filter: filter.value, isDeep: view.isDeep, pages: view.pages });
+    const position = positions.get(linkTo(folder, deleted)) ?? { top: 0, filter: "", pages: 1 };
     // The folders among the deleted files may not exist, so the way back leads to the one in which they were opened.
     const origin = deleted && view.deleted && folder.startsWith(view.origin) ? view.origin : folder;
-    const entered = (view = { folder, deleted, origin });
+    stopSearch();
+    const entered = (view = { folder, deleted, origin, isDeep: position.isDeep, pages: position.pages });
     filter.value = position.filter;
     drawHeading();
     draw();
@@ -72,16 +79,34 @@ export async function followAddress() {
 export async function refresh(position) {
   const [place, load] = [view, ++loads];
   if (place.folder === undefined) return;
+  const searched = searchText();
+  const { signal } = searching;
   try {
-    const loaded = await (place.deleted ? loadDeleted : loadFolder)(place.folder);
+    const loaded = await loadEntries(place, searched, signal);
     if (place !== view || load < place.load) return;
-    Object.assign(place, loaded, { load, error: undefined });
+    Object.assign(place, loaded, { load, searched, error: undefined });
     sort();
   } catch (error) {
-    if (place !== view || load < place.load || (place.entries && error.isTemporary)) return;
-    Object.assign(place, { error, entries: undefined, rows: undefined, mayWrite: false, mayDelete: false });
+    if (place !== view || load < place.load || signal.aborted) return;
+    if (place.entries && error.isTemporary && searched === place.searched) return;
+    Object.assign(place, { error, entries: undefined, mayWrite: false, mayDelete: false });
   }
   draw(position);
+}
+
+const searchText = () => (view.deleted || view.isDeep ? filter.value.trim() : "");
+
+function stopSearch() {
+  clearTimeout(typing);
+  searching.abort();
+  searching = new AbortController();
+}
+
+async function loadEntries(place, text, signal) {
+  if (place.deleted) return loadDeleted(place, text, signal);
+  if (!text) return { ...(await loadFolder(place.folder)), more: false };
+  const rights = place.entries ? {} : await loadFolder(place.folder);
+  return { ...rights, ...(await loadFound(place.folder, text, signal)) };
 }
 
 async function loadFolder(folder) {
@@ -96,18 +121,8 @@ async function loadFolder(folder) {
   return { ...listing, entries };
 }
 
-async function loadDeleted(folder) {
-  const { files, more } = await server.deleted(folder);
-  const link = linkTo(folder, true);
-  return { entries: files.map((file) => ({ ...file, label: file.path.slice(folder.length), link, isDeleted: true })), more };
-}
-
 function sort() {
-  if (!view.entries) return;
-  // Grouping needs the newest first, and a filter looks at the single files.
-  const groups = view.deleted && groupDeleted(view.folder, [...view.entries].sort((a, b) => b.time - a.time), view.more);
-  view.entries = sorted(view.entries, view.deleted);
-  view.rows = groups ? sorted(groups.map((row) => ({ link: linkTo(row.path, true), isDeleted: true, ...row })), true) : view.entries;
+  if (view.entries) view.entries = sorted(view.entries, view.deleted);
 }
 
 function drawHeading() {
@@ -126,13 +141,16 @@ function drawHeading() {
 }
 
 function draw(position) {
-  const isFiltered = Boolean(filter.value.trim());
-  const shown = isFiltered ? filtered(view.entries ?? [], filter.value) : (view.rows ?? []);
+  const isFiltered = Boolean(filter.value.trim()) && !view.searched;
+  const shown = isFiltered ? filtered(view.entries ?? [], filter.value) : (view.entries ?? []);
   grid.show(shown, position, chooseLayout(view, draw));
   byId("grid").classList.toggle("empty", !shown.length);
   const total = view.entries?.length;
-  const all = view.more ? `newest ${total?.toLocaleString()}` : total && counted(total, view.deleted ? "file" : "item");
+  const cut = view.deleted ? "newest" : "only the first";
+  const all = view.more ? `${cut} ${total?.toLocaleString()}` : total && counted(total, view.searched ? "result" : "item");
   setText(byId("count"), !total ? "" : isFiltered ? `${shown.length.toLocaleString()} of ${total.toLocaleString()}` : all);
+  further.hidden = !view.entries || !(view.deleted ? view.more : isFiltered);
+  setText(further, view.deleted ? "Show older" : "Search subfolders");
   placeholder.replaceChildren(...(shown.length ? [] : explainEmptiness().filter(Boolean)));
 }
 
@@ -143,7 +161,8 @@ function explainEmptiness() {
     return [...lines("warning", "This folder cannot be shown", view.error.message), again];
   }
   if (!view.entries) return [make("p", { class: "late" }, "Loading…")];
-  if (view.entries.length) return lines("search", `No name here contains “${printable(filter.value.trim())}”`, !view.deleted && "The filter does not look into subfolders.");
+  if (view.searched) return lines("search", `No name here or in a subfolder contains “${printable(view.searched)}”`);
+  if (view.entries.length) return lines("search", `No name here contains “${printable(filter.value.trim())}”`);
   if (view.deleted) return lines("restore", "No deleted files", "Files that are deleted from this folder appear here for a while.");
   if (!view.folder) return lines("folder", "No folder is shared with you yet", "Ask the person who runs dfs for one.");
   const hint = matchMedia("(pointer: coarse)").matches ? "Add photos and files with Upload." : "Drop files or folders here, or choose Upload.";
@@ -176,7 +195,6 @@ function showRowMenu(entry, anchor) {
   const { selection } = grid;
   if (selection.length > 1 && selection.includes(entry)) return showMenu(`${selection.length.toLocaleString()} selected`, commandsFor(selection, view), anchor);
   const commands = commandsFor([entry], view);
-  if (!commands.length) return notify(`You can open ${quoted(entry.path)}, but not rename, move or delete it.`);
   const select = !selection.includes(entry) && { label: "Select", icon: "select", run: () => grid.toggle(entry) };
   return showMenu(printable(entry.label), [select, ...commands].filter(Boolean), anchor);
 }
@@ -221,7 +239,7 @@ function showFile(entry) {
 async function afterChange({ detail: path }) {
   await refresh();
   if (path) {
-    if (!grid.entries.some((entry) => entry.path === path) && filter.value) clearFilter();
+    if (!grid.entries.some((entry) => entry.path === path) && filter.value) await clearFilter();
     grid.reveal({ path });
   }
   const last = preview;
@@ -234,14 +252,30 @@ async function afterChange({ detail: path }) {
 }
 
 /** Show all rows again, and stay with the one that the user has found. */
-export function clearFilter() {
+export async function clearFilter() {
   const { current } = grid;
   filter.value = "";
-  draw();
+  view.isDeep = false;
+  stopSearch();
+  if (view.searched || !view.entries) await refresh();
+  else draw();
   grid.reveal(current);
 }
 
-filter.oninput = () => draw({ top: 0 });
+filter.oninput = () => {
+  view.isDeep &&= Boolean(filter.value.trim());
+  view.pages = 1;
+  stopSearch();
+  if (searchText() === view.searched) draw({ top: 0 });
+  else typing = setTimeout(() => refresh({ top: 0 }), TYPING_MS);
+};
+further.onclick = async () => {
+  if (view.deleted) view.pages++;
+  else view.isDeep = true;
+  setText(byId("count"), "Searching…");
+  await refresh(view.deleted ? undefined : { top: 0 });
+  if (document.activeElement !== filter) grid.focus();
+};
 changes.events.addEventListener("change", (event) => afterChange(event).catch(report));
 watchHeadings(() => view.deleted, () => {
   sort();

@@ -1,10 +1,12 @@
 // Start the page: sign in, and connect the listing with the address, the uploads and the account's menu.
 
+import * as changes from "./changes.js";
 import { clearNotice, notify, report, showMenu } from "./dialogs.js";
 import { byId, icon, make } from "./elements.js";
 import { showKeys } from "./keyboard.js";
 import * as listing from "./listing.js";
 import * as server from "./server.js";
+import { clearSpace, showSpace } from "./space.js";
 import { forgetParts } from "./upload_parts.js";
 import { retryNow } from "./upload_retries.js";
 import { chosenSources, droppedSources } from "./upload_sources.js";
@@ -18,6 +20,7 @@ let user; // the name of the last login, whose uploads may still be in the queue
 function showLogin(problem = "") {
   listing.reset();
   clearNotice();
+  clearSpace();
   byId("files").hidden = true;
   byId("login").hidden = false;
   form.querySelector(".problem").textContent = problem;
@@ -31,6 +34,7 @@ function showFiles({ name, folders }) {
   form.secret.type = "password";
   byId("user").textContent = printable(name);
   byId("account").setAttribute("aria-label", `Signed in as ${printable(name)}`);
+  showSpace();
   byId("login").hidden = true;
   byId("files").hidden = false;
   listing.reset(folders);
@@ -110,6 +114,7 @@ function watchUploads() {
       await new Promise((resolve) => setTimeout(resolve, REFRESH_MS * factor));
     }
     isRunning = false;
+    showSpace();
   });
 }
 
@@ -132,6 +137,7 @@ server.events.addEventListener("signedout", () => {
   showLogin("Your login has ended. Please sign in again.");
 });
 addEventListener("hashchange", () => (location.hash.startsWith("#login=") ? start() : byId("files").hidden || listing.followAddress()));
+changes.events.addEventListener("change", showSpace);
 addEventListener("online", () => listing.refresh());
 document.addEventListener("visibilitychange", () => document.hidden || listing.refresh());
 watchDrops();

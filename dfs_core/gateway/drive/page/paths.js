@@ -1,9 +1,13 @@
 // Paths of the cluster, and their addresses. A path has no leading slash; that of a folder ends with one, and the top is "".
 
 export const isFolder = (path) => path === "" || path.endsWith("/");
+export const isOneFile = (entries) => entries.length === 1 && !isFolder(entries[0].path);
 export const partsOf = (path) => path.split("/").filter(Boolean);
 export const nameOf = (path) => partsOf(path).at(-1) ?? "";
 export const parentOf = (path) => path.replace(/[^/]+\/?$/, "");
+
+/** Return the rest of `path` below `folder`, whose accents may be stored in another form. */
+export const pathIn = (folder, path) => path.split("/").slice(partsOf(folder).length).join("/");
 
 /** Return the folders from the top down to `folder`, without the top. */
 export const foldersTo = (folder) => partsOf(folder).map((_, at, parts) => `${parts.slice(0, at + 1).join("/")}/`);

@@ -2,7 +2,7 @@
 
 import { make } from "./elements.js";
 import { extensionOf } from "./kinds.js";
-import { isAddressable, isFolder, nameOf, parentOf, urlOf } from "./paths.js";
+import { isAddressable, isFolder, nameOf, parentOf, pathIn, urlOf } from "./paths.js";
 
 export const PAGE_HEADER = { "X-Dfs-Page": "1" };
 const CHANGED = "Somebody has changed this file meanwhile. Look at it again first.";
@@ -37,9 +37,10 @@ export class RequestError extends Error {
 // A proxy in front of the drive sends its errors as HTML, which is no sentence to show.
 export const sentenceOf = (type, text) => (type?.startsWith("text/plain") ? text : "");
 
-async function send(method, url, { headers, reasons, read = "text" } = {}) {
+async function send(method, url, { headers, body, signal, reasons, read = "text" } = {}) {
   const lost = () => Promise.reject(new RequestError(0));
-  const response = await fetch(url, { method, headers: { ...PAGE_HEADER, ...headers }, cache: "no-store" }).catch(lost);
+  const response = await fetch(url, { method, body, signal, headers: { ...PAGE_HEADER, ...headers }, cache: "no-store" }).catch(lost);
+  if (response.ok && read === "headers") return response.headers;
   if (response.ok) return response[read]().catch(lost);
   throw new RequestError(response.status, sentenceOf(response.headers.get("Content-Type"), await response.text().catch(lost)), reasons);
 }
@@ -73,12 +74,29 @@ export async function list(folder) {
   return { entries: entries.filter(({ path }) => isAddressable(path)), mayWrite: listing.may_write, mayDelete: listing.may_delete };
 }
 
-/** Return the deleted files in a folder and its subfolders, newest first, and whether there are `more`. */
-export async function deleted(folder) {
-  const { entries, more } = await json(urlOf(folder, "deleted"));
-  const files = entries.map(({ path, version, size, deleted_ms: time }) => ({ path, version, size, time }));
-  return { files: files.filter(({ path }) => isAddressable(path)), more };
+/** Return the first entries in a folder and its subfolders whose names match `text`, and whether there are `more`. */
+export async function search(folder, text, signal) {
+  const found = await send("GET", urlOf(folder, `search=${encodeURIComponent(text)}`), { signal, read: "json" });
+  const entries = found.entries.map(({ path, folder: holdsFiles, size, modified_ms: time, etag }) =>
+    (holdsFiles ? { path: `${path}/` } : { path, size, time, etag }));
+  return { entries: entries.filter(({ path }) => isAddressable(path)), more: found.more };
 }
+
+/** Return a page of what was deleted below a folder, and the cursor of the `next`. With `text`, the single files that match. */
+export async function deleted(folder, text, cursor, signal) {
+  const page = await send("GET", urlOf(folder, `trash=${cursor}&name=${encodeURIComponent(text)}`), { signal, read: "json" });
+  const entries = page.entries.map(({ path, version, files, size, deleted_ms: time }) => ({ path, version, files, size, time }));
+  return { entries: entries.filter(({ path }) => isAddressable(path)), next: page.next };
+}
+
+const sendSelection = (folder, entries, query) =>
+  send("POST", urlOf(folder, query), { body: JSON.stringify(entries.map((entry) => pathIn(folder, entry.path))), read: "json" });
+
+/** Restore deleted files and folders. With the result of `remove` as `after`, earlier deletions stay deleted. */
+export const undelete = (entries, after) => sendSelection("", entries, `undelete&after=${after}`);
+
+/** Return the bytes that the login's files have `used`, and those that are `free`. */
+export const space = () => json("/?space");
 
 export async function versions(path) {
   const found = await json(urlOf(path, "versions"));
@@ -94,7 +112,11 @@ export const createFolder = (path) => send("MKCOL", urlOf(path), { reasons: { 40
 export const move = (path, target) =>
   send("MOVE", urlOf(path), { headers: { Destination: urlOf(target), Overwrite: "F" }, reasons: { 412: TAKEN } });
 
-export const remove = ({ path, etag }) => send("DELETE", urlOf(path), { headers: isFolder(path) ? {} : expecting(etag) });
+/** Delete a file or folder. For a folder, return a number that separates this deletion from earlier ones. */
+export async function remove({ path, etag }) {
+  const headers = await send("DELETE", urlOf(path), { headers: isFolder(path) ? {} : expecting(etag), read: "headers" });
+  return Number(headers.get("X-Dfs-After"));
+}
 
 /** The drive ignores `etag`. It is there because a browser reuses any picture that the page has had under the same URL. */
 export const contentUrl = ({ path, version, etag }) => urlOf(path, version ? `version=${version}` : `etag=${encodeURIComponent(etag)}`);
@@ -104,6 +126,13 @@ export const tileUrl = (file) => pictureUrl(file, 320);
 export const previewUrl = (file) => pictureUrl(file, 1600);
 
 export const download = (file) => make("a", { href: contentUrl(file), download: nameOf(file.path) }).click();
+
+/** Download entries that lie below `folder` as one ZIP archive. */
+export async function downloadArchive(folder, entries) {
+  let href = urlOf(entries[0].path, "zip");
+  if (entries.length > 1) href = urlOf(folder, `zip=${(await sendSelection(folder, entries, "zip")).selection}`);
+  make("a", { href, download: "" }).click();
+}
 
 export const firstBytes = async (file, count) =>
   new Uint8Array(await send("GET", contentUrl(file), { headers: { Range: `bytes=0-${count - 1}` }, read: "arrayBuffer" }));

@@ -1,0 +1,100 @@
+"""List the deleted files that one access key may see. The node groups them by subfolder, and into pages."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from functools import partial
+from itertools import compress
+
+from dfs_core.client import DeletedEntry, KeyEntry
+from dfs_core.client.operations.execution import gather_each
+from dfs_core.gateway.drive.drive_request import DriveRequest
+from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.files import is_file
+from dfs_core.gateway.drive.history import History
+from dfs_core.gateway.drive.name_search import Words
+from dfs_core.gateway.drive.paths import is_shown
+from dfs_core.gateway.request import with_failover
+
+_FIRST_PAGE = 10  # most callers of `last_versions` need only one
+_LATER_PAGES = 1000
+
+
+class DeletedFiles:
+    def __init__(self, request: DriveRequest) -> None:
+        self._request = request
+        self._client = request.files.client
+        self._history = History(request.files)
+
+    async def page(self, cursor: str, words: Words | None, *, limit: int) -> tuple[list[DeletedEntry], str]:
+        """Return about `limit` entries of each listable prefix, newest first, and the next cursor ("" at the end).
+
+        With `words`, the entries are the single files whose paths below the request's folder match. A cursor has the
+        node's position in each prefix, or 0 if that one has ended.
+        """
+        prefixes = await self._request.files.listable_prefixes(self._request.path)
+        positions = _positions(cursor, len(prefixes))
+        found = []
+        for at, prefix in enumerate(prefixes):
+            if positions[at] or not cursor:
+                entries, positions[at] = await self._page_of(prefix, positions[at], words, limit)
+                found += entries
+        found.sort(key=lambda entry: -entry.deleted_ms)
+        return found, "-".join(map(str, positions)) if any(positions) else ""
+
+    async def last_versions(self, prefix: str) -> AsyncGenerator[KeyEntry, None]:
+        """Yield the last version of each deleted file that begins with `prefix`, without authorizing it."""
+        before = 0
+        while True:
+            limit = _LATER_PAGES if before else _FIRST_PAGE
+            page = await with_failover(partial(self._client.page_deleted, prefix, before, limit, flat=True))
+            for entry in page.entries:
+                assert entry.last is not None
+                yield entry.last
+            if not (before := page.before):
+                return
+
+    async def may_see(self, last: KeyEntry, prefix: str) -> bool:
+        """Return whether the key may know of a deleted file that begins with the listable `prefix`."""
+        return await self._request.permissions.may_list_name(last.key, prefix) and await self._history.may_see(last)
+
+    async def _page_of(
+        self, prefix: str, before: int, words: Words | None, limit: int
+    ) -> tuple[list[DeletedEntry], int]:
+        # The entry of a folder counts all its files, so it is only for a key that may list them all.
+        is_grouped = words is None and await self._request.permissions.may_list(prefix, "")
+        read = partial(self._client.page_deleted, prefix, limit=limit, flat=not is_grouped, by_subfolder=is_grouped)
+        start = len(self._request.path)
+        found: list[DeletedEntry] = []
+        while True:
+            self._request.check_connected()
+            page = await with_failover(partial(read, before))
+            entries = [entry for entry in page.entries if words is None or words.match(entry.key[start:])]
+            shown = await gather_each(entries, partial(self._shows, prefix))
+            found += compress(entries, shown)
+            before = page.before
+            if not before or len(found) >= limit:
+                return found, before
+
+    async def _shows(self, prefix: str, entry: DeletedEntry) -> bool:
+        if entry.last:
+            return await self._shows_file(prefix, entry.last)
+        async with aclosing(self.last_versions(entry.key)) as versions:
+            async for last in versions:
+                if await self._shows_file(prefix, last):
+                    return True
+        return False
+
+    async def _shows_file(self, prefix: str, last: KeyEntry) -> bool:
+        return is_file(last) and is_shown(last.key) and await self.may_see(last, prefix)
+
+
+def _positions(cursor: str, count: int) -> list[int]:
+    if not cursor:
+        return [0] * count
+    numbers = cursor.split("-")
+    if len(numbers) != count or not all(re.fullmatch(r"[0-9]{1,18}", number) for number in numbers):
+        raise DriveError(400, "The list of deleted files cannot be continued. Open it again.")
+    return [*map(int, numbers)]

@@ -1,0 +1,148 @@
+"""The requests of the file page that reach into subfolders: deleted files, their restore, search and archives."""
+
+import asyncio
+import io
+import json
+import stat
+import unicodedata
+import zipfile
+from urllib.parse import quote
+
+import pytest
+
+from dfs_core.gateway.drive import name_search, page_routes
+from dfs_core.gateway.drive.archive import Archive
+from dfs_core.gateway.drive.zip_format import Directory, Member
+from tests.support.drive import LOCK, zip_of
+
+
+async def store(world, folder, *names):
+    await asyncio.gather(*(world.client.store(f"{folder}/{name}", name.encode()) for name in names))
+
+
+async def names_in(world, folder):
+    return [key.removeprefix(f"{folder}/") for key in (await world.client.page_names(f"{folder}/", folders=True)).names]
+
+
+def members(answer):
+    assert answer.status == 200, answer
+    with zipfile.ZipFile(io.BytesIO(answer.body)) as archive:
+        assert len(set(archive.namelist())) == len(archive.namelist())
+        return {name: archive.read(name) for name in archive.namelist()}
+
+
+async def test_a_folder_returns_as_with_the_command(world, dav, box):
+    kept = [".git/HEAD", "text.odt"]
+    harmful = [".git/refs/heads/main", ".~lock.text.odt#"]
+    wanted = [".DS_Store", "empty/‛folder", "notes.txt"]
+    for folder in (f"{box}/page", f"{box}/command"):
+        await store(world, folder, *kept, *harmful, *wanted, "old/name", "old/‛folder")
+        await world.client.store(f"{folder}/link", b"notes.txt", mode=stat.S_IFLNK | 0o777)
+        await world.client.move(f"{folder}/old/name", f"{folder}/new")
+        await world.client.remove([f"{folder}/{name}" for name in (*harmful, *wanted, "link", "old/‛folder")])
+    await world.run("restore", "-r", f"{box}/command")
+    result = (await dav("POST", f"{box}/page/", query="undelete")).json
+    assert result == {"files": 3, "folders": 1, "left_out": 2, "failed": 0, "reason": ""}
+    assert await names_in(world, f"{box}/page") == await names_in(world, f"{box}/command")
+
+
+async def test_a_restore_respects_locks_and_names_that_are_taken(world, dav, box):
+    await store(world, box, "a", "b", "c", "locked/d", "locked/e")
+    await world.client.remove([f"{box}/{name}" for name in ("a", "b", "c", "locked/d")])
+    await store(world, box, "a", "b/inside")
+    await dav("LOCK", f"{box}/locked/", LOCK)
+    assert await dav.status("POST", box, b'["c", "locked/"]', query="undelete") == 423
+    result = (await dav("POST", box, b'["a", "b", "c"]', query="undelete")).json
+    assert (result["files"], result["failed"]) == (1, 2)
+    assert await names_in(world, box) == ["a", "b/inside", "c", "first", "locked/e"]
+
+
+async def test_the_pages_of_deleted_files_have_each_subfolder_once(world, visitor, box, monkeypatch):
+    monkeypatch.setattr(page_routes, "DELETED_PER_PAGE", 1)
+    deleted = ["a/busy/1", "a/old", "b/calm/1", "a/gone/1", "a/busy/deep/2", "b/new", "c/foreign", "a/mac/.DS_Store"]
+    await store(world, box, "a/busy/stays", "b/calm/stays", *deleted)
+    for name in deleted:
+        await world.client.remove(f"{box}/{name}")
+    dav = visitor(await world.client.create_access(box, buckets=[f"{box}/a/", f"{box}/b/"]))
+    pages = [(await dav("GET", box, query="trash")).json]
+    while pages[-1]["next"]:
+        pages.append((await dav("GET", box, query=f"trash={pages[-1]['next']}")).json)
+    rows = [(row["path"].removeprefix(f"{box}/"), row.get("files")) for page in pages for row in page["entries"]]
+    assert len(pages[0]["entries"]) == 2
+    assert sorted(rows) == [("a/busy/", 2), ("a/gone/", 1), ("a/old", None), ("b/calm/1", None), ("b/new", None)]
+    assert await dav.status("GET", box, query="trash=1") == await dav.status("GET", box, query="trash=x-1") == 400
+
+
+@pytest.mark.parametrize("text", ["ärzte", "a\u0308rzte", "TE arz"])
+async def test_a_search_finds_files_and_folders_whatever_the_case_and_the_accents(world, dav, box, text):
+    decomposed = unicodedata.normalize("NFD", "b/Zahnärzte.txt")
+    await store(world, box, "a/Ärzte/1", "a/Ärzte/2", "a/ÄRZTE 2/‛folder", decomposed, "b/._Ärzte", "arz/te")
+    found = (await dav("GET", box, query=f"search={quote(text)}")).json["entries"]
+    rows = [(row["path"].removeprefix(f"{box}/"), row["folder"]) for row in found]
+    assert rows == [("a/ÄRZTE 2", True), ("a/Ärzte", True), (decomposed, False)]
+
+
+async def test_only_the_own_matches_cut_a_search(world, visitor, box, monkeypatch):
+    monkeypatch.setattr(name_search, "RESULTS_MAX", 2)
+    dav = visitor(await world.client.create_access(box, bucket=box, prefix="own/"))
+    await store(world, box, "foreign/z1", "foreign/z2", "foreign/z3", "own/z1", "own/z2")
+    for more in (False, True):
+        found = (await dav("GET", "", query="search=z")).json
+        assert [row["path"] for row in found["entries"]] == [f"{box}/own/z1", f"{box}/own/z2"]
+        assert found["more"] == more
+        await store(world, box, "own/z3")
+
+
+async def test_an_archive_has_the_own_files_under_safe_names(world, visitor, dav, box):
+    await store(world, box, "own/..\\a", "own/deep/b", "foreign/c")
+    await world.client.store(f"{box}/own/old", b"", mtime_ns=1)
+    await world.client.store(f"{box}/own/link", b"old", mode=stat.S_IFLNK | 0o777)
+    limited = visitor(await world.client.create_access(box, bucket=box, prefix="own/"))
+    names = [*members(await limited("GET", box, query="zip"))]
+    assert names == [f"{box}/own/..%5Ca", f"{box}/own/deep/b", f"{box}/own/old"]
+    selection = b'["deep/", "deep/b", "old"]'
+    assert members(await zip_of(limited, f"{box}/own", selection)) == {"deep/b": b"own/deep/b", "old": b""}
+    token = (await limited("POST", f"{box}/own", selection, query="zip")).json["selection"]
+    assert await dav.status("GET", f"{box}/own", query=f"zip={token}") == 404
+
+
+async def test_a_selection_with_a_missing_or_malformed_name_gives_no_archive(dav, box):
+    for name, status in (
+        ("gone", 404),
+        ("gone/", 404),
+        ("../a", 400),
+        ("/", 400),
+        ("", 400),
+        (1, 400),
+        ("\ud800", 400),
+    ):
+        assert (await zip_of(dav, box, json.dumps(["first", name]).encode())).status == status, name
+
+
+async def test_an_archive_has_the_files_as_they_were_when_it_began(world, dav, box, monkeypatch):
+    await world.client.store(f"{box}/large", large := bytes(300_000))
+    collect = Archive.collect
+
+    async def collect_and_change(archive, paths):
+        size = await collect(archive, paths)
+        await world.client.store(f"{box}/first", b"changed")
+        await world.client.move(f"{box}/large", f"{box}/moved")
+        return size
+
+    monkeypatch.setattr(Archive, "collect", collect_and_change)
+    assert members(await dav("GET", box, query="zip")) == {f"{box}/first": b"first", f"{box}/large": large}
+
+
+def test_a_member_is_found_behind_one_of_more_than_4_gib(tmp_path):
+    directory = Directory()
+    with (tmp_path / "sparse.zip").open("w+b") as file:
+        for member in (Member(b"large", 5 << 30, 0o100644, 0), Member(b"empty", 0, 0o100644, 2**40)):
+            file.write(member.header())
+            file.seek(member.size, io.SEEK_CUR)
+            file.write(member.descriptor(0))
+            directory.add(member, 0)
+        file.write(directory.records + directory.end())
+        assert file.tell() == directory.archive_size
+        with zipfile.ZipFile(file) as archive:
+            assert archive.getinfo("large").file_size == 5 << 30
+            assert archive.read("empty") == b""
