@@ -30,8 +30,8 @@ SURPLUS = 255  # the priority of surplus copies in RepairsDue and AskRepairs
 class Stored(Message, frozen=True, tag="stored"):
     """The response to StoreChunk: the node now has the chunk.
 
-    `had` is true if it already had the chunk. `durable` is false if the fsync was deferred, as `StoreChunk.later`
-    allows.
+    `had` is true if it already had the chunk. `durable` is false only if a node before 0.12.0 has deferred the fsync,
+    as `StoreChunk.later` allows.
     """
 
     had: bool
@@ -41,10 +41,10 @@ class Stored(Message, frozen=True, tag="stored"):
 class StoreChunk(Message, frozen=True, tag="store_chunk"):
     """A request to store an encrypted chunk of `size` bytes, which follow on the request's stream.
 
-    `as_of` is a log index; the receiver first carries out all deletions up to it. `later` allows the receiver to
-    respond first and fsync within ten seconds, because the upload does not wait for this copy. With `pass_on`, the
-    receiver forwards the chunk to the other nodes that should hold it, after responding. `copies` is the chunk's target
-    number of copies, or 0 for the cluster's setting.
+    `as_of` is a log index; the receiver first carries out all deletions up to it. With `pass_on`, the receiver
+    forwards the chunk to the other nodes that should hold it, after responding. `copies` is the chunk's target number
+    of copies, or 0 for the cluster's setting. Only nodes before 0.12.0 send and obey `later`, which allows the receiver
+    to respond before its fsync.
     """
 
     address: bytes
@@ -123,7 +123,7 @@ class ChunksHeld(Message, frozen=True, tag="chunks_held"):
 class AskChunks(Message, frozen=True, tag="ask_chunks"):
     """A query for which of these chunks the receiver holds. `addresses` are 32 bytes each, concatenated.
 
-    `as_of` is as in StoreChunk. With `settle`, the receiver first flushes those chunks whose fsync was deferred
+    `as_of` is as in StoreChunk. With `settle`, a node before 0.12.0 first flushes the chunks whose fsync it deferred
     (`StoreChunk.later`). With `verify`, it reads each copy and reports only intact ones, as for CheckChunk.
     """
 

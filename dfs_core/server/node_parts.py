@@ -217,7 +217,6 @@ async def build_node_parts(
         broadcast_name=peer_events.broadcast_name,
         pass_on=chunk_service.forward_chunks,
     )
-    stack.push_async_callback(peer_api.close)
 
     parts = NodeParts(
         local=local,

@@ -53,7 +53,6 @@ from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.placement import holders
 from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.chunks.arrivals import Arrivals
-from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.local_copies import reread, which_intact
@@ -106,7 +105,6 @@ class PeerApi:
         self._report_damage, self._count_bytes, self._fence = report_damage, count_bytes, fence
         self.window, self._buffers = PeerShares(windows.peers, windows.peer), BufferPool()
         self._failed_window = PeerShares(windows.peers, windows.peer)
-        self._unsynced = DeferredFsyncQueue(store)
 
     @answers(StoreChunk)
     async def _store_chunk(self, exchange: Exchange, request: StoreChunk) -> None:
@@ -116,10 +114,7 @@ class PeerApi:
                 f"malformed request: an encrypted chunk must have 1 to {SEALED_BYTES_MAX} bytes, not {request.size}"
             )
         async with self._receive(exchange, [address], request) as data:
-            if request.later:
-                stored = await self._unsynced.put(address, data)
-            else:
-                stored = Stored(had=not await self._store.put(address, data))
+            stored = Stored(had=not await self._store.put(address, data))
         self._count_bytes(request.size, 0)
         if request.pass_on:
             self._pass_on([address], exchange.link.peer, request.copies)
@@ -230,8 +225,6 @@ class PeerApi:
         if exchange.link.role != RECOVERY:
             _refuse_if_failed(self._context)
         await self._fence.wait_for(request.as_of)
-        if request.settle:
-            await self._unsynced.settle(addresses)
         if request.verify:
             await exchange.respond(ChunksHeld(bytes(await which_intact(self._store, addresses, self._report_damage))))
             return
@@ -290,10 +283,6 @@ class PeerApi:
         if request.name:
             self._broadcast_name(request.name)
         await exchange.respond(await asyncio.to_thread(self._admission.welcome, record))
-
-    async def close(self) -> None:
-        """Stop the background task that fsyncs chunks after the response was sent."""
-        await self._unsynced.close()
 
 
 class CopiesApi:

@@ -21,7 +21,7 @@ CHUNKS = 40
 CONTENT = Random(5).randbytes(CHUNKS * CHUNK_BYTES_MIN)
 WINDOW_CHUNKS = 6
 WINDOW_BYTES = WINDOW_CHUNKS * (CHUNK_BYTES_MIN + 16)
-WRITES, READS = ("put", "put_unsynced", "settle"), ("get", "get_many", "which", "has")
+WRITES, READS = ("put",), ("get", "get_many", "which", "has")
 BEFORE_TIMEOUTS_S = 25  # no request times out and no node counts as failed this early
 
 
@@ -31,7 +31,7 @@ def simulated(tmp_path, work, **options):
             await cluster.pause_worker(worker)
         await work(cluster)
 
-    windows = WindowSizes(upload=WINDOW_BYTES, uploads=2 * WINDOW_BYTES, defer_fsync_after=8 * CHUNK_BYTES_MIN)
+    windows = WindowSizes(upload=WINDOW_BYTES, uploads=2 * WINDOW_BYTES)
     run_scenario(1, tmp_path, main, windows=windows, **options)
 
 

@@ -4,18 +4,13 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
-import msgspec
 import pytest
 
 from dfs_core.encoding.commands import SetSetting
-from dfs_core.encoding.peer_messages import Stored
 from dfs_core.errors import ChunkNotFound, NotEnoughCopies
-from dfs_core.model.ids import Address
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
-from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from tests.cluster.gc_scenarios import RaceSteps
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import SimChunkStore, SimCluster
 from tests.simulation.scenarios import run_scenario
 from tests.support.real_disks import in_simulation
 
@@ -178,16 +173,16 @@ def store_with_slow_disks_and_lose_the_power_and_one_disk(folder: Path) -> bytes
             await cluster.start(node)
         return await cluster.ask(first, first.ready.retrieve("key"))
 
-    return run_scenario(1, folder, work, windows=WindowSizes(defer_fsync_after=0))
+    return run_scenario(1, folder, work)
 
 
 def test_an_upload_that_counts_copies_before_fsync_is_lost_with_the_power_and_one_disk(tmp_path, monkeypatch):
     assert store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "with the rule") == FILE_CONTENT
-    take = DeferredFsyncQueue.put
+    put = SimChunkStore.put
 
-    async def counted_before_fsync(unsynced: DeferredFsyncQueue, address: Address, data: memoryview) -> Stored:
-        return msgspec.structs.replace(await take(unsynced, address, data), durable=True)
+    async def return_before_fsync(store: SimChunkStore, *chunk, **options) -> bool:
+        return bool(store.slow_s) or await put(store, *chunk, **options)
 
-    monkeypatch.setattr(DeferredFsyncQueue, "put", counted_before_fsync)
+    monkeypatch.setattr(SimChunkStore, "put", return_before_fsync)
     with pytest.raises(ChunkNotFound):
         store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "without the rule")

@@ -144,25 +144,11 @@ class SimChunkStore(MemoryChunkStore):
         super().__init__(capacity_bytes=CAPACITY_BYTES)
         if packs is not None:
             self.chunks = PackedChunks(packs)
-        self.unsynced: dict[Address, bytes] = {}  # lost in a crash
 
     async def put(self, address: Address, data: Buffer, *, verify: bool = True) -> bool:
         await self._simulate_latency()
         self._fail_if("I/O errors", "read-only", "full", "unmounted")
         return await super().put(address, data, verify=verify)
-
-    async def put_unsynced(self, address: Address, data: Buffer) -> bool:
-        self._fail_if("I/O errors", "read-only", "full", "unmounted")
-        if address in self.chunks:
-            return False
-        self.unsynced[address] = bytes(data)
-        return True
-
-    async def settle(self, addresses: Sequence[Address]) -> None:
-        for address in addresses:
-            if address in self.unsynced:
-                await self.put(address, self.unsynced[address])
-                self.unsynced.pop(address, None)
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
         await self._simulate_latency()
@@ -190,8 +176,7 @@ class SimChunkStore(MemoryChunkStore):
             raise (StoreFull if self.failure == "full" else StoreError)(f"the simulated disk: {self.failure}")
 
     def crash(self) -> None:
-        """Simulate a crash of the process: drop chunks that were not fsynced, and reopen the packs."""
-        self.unsynced.clear()
+        """Simulate a crash of the process: reopen the packs."""
         if isinstance(self.chunks, PackedChunks):
             self.chunks.crash()
 

@@ -155,7 +155,6 @@ WINDOWS = WindowSizes(
     downloads=3 * SEALED_BYTES,
     peer=ASSUMED_CHUNK_BYTES + SEALED_BYTES,
     peers=2 * ASSUMED_CHUNK_BYTES + SEALED_BYTES,
-    defer_fsync_after=CHUNK_BYTES_MIN,
 )
 LINK_QUEUE_BYTES = 256 * KIB
 LINK_REQUESTS = 64

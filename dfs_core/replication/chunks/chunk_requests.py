@@ -10,6 +10,7 @@ from collections.abc import (
 )
 from typing import Any, TypeVar
 
+from dfs_core.encoding.peer_messages import AskChunks, CheckChunk, ChunkChecked, ChunksHeld
 from dfs_core.limits import ASK_CHUNKS_MAX, RECONNECT_WAIT_S, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.transport.mesh import Mesh
@@ -26,8 +27,40 @@ CHECK_TIMEOUT_S = 10.0
 
 RECONNECT_POLL_S = 0.2  # between checks whether a node has reconnected
 
+_CONCURRENT_CHECKS = 16  # on a node whose release verifies one chunk per request
+
 
 DamagedCallback = Callable[[NodeId, Address, str], None]
+
+
+async def query_held(
+    peers: Mesh,
+    node: NodeId,
+    addresses: Sequence[Address],
+    as_of: int,
+    *,
+    settle: bool = False,
+    verify: bool = False,
+    timeout_s: float,
+) -> list[bool]:
+    """Ask `node` which of these chunks it has durably on disk, and return one flag for each of `addresses`.
+
+    `settle` and `verify` are as in AskChunks. Raises PeerError if it does not respond.
+    """
+    checks_singly = verify and not peers.supports(node, AskChunks, "verify")
+    request = AskChunks(b"".join(each.digest for each in addresses), as_of, settle, verify and not checks_singly)
+    reply = await peers.call(node, request, timeout_s=timeout_s)
+    assert isinstance(reply, ChunksHeld)
+    held = [flag == 1 for flag in reply.held]
+    if checks_singly:
+        unchecked = [at for at, is_held in enumerate(held[: len(addresses)]) if is_held]
+        for start in range(0, len(unchecked), _CONCURRENT_CHECKS):
+            part = unchecked[start : start + _CONCURRENT_CHECKS]
+            checks = (peers.call(node, CheckChunk(addresses[at].digest), timeout_s=timeout_s) for at in part)
+            for at, checked in zip(part, await asyncio.gather(*checks), strict=True):
+                assert isinstance(checked, ChunkChecked)
+                held[at] = checked.held
+    return held
 
 
 class ReconnectWait:

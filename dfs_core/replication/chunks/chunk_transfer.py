@@ -31,11 +31,9 @@ from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import (
     StoreChunk,
     StoreChunks,
-    Stored,
 )
 from dfs_core.errors import (
     NO_ROOM,
-    ChunkNotFound,
     DfsError,
     NotEnoughCopies,
     PeerUnreachable,
@@ -58,8 +56,8 @@ from dfs_core.replication.chunks.chunk_requests import (
     DamagedCallback,
     ReconnectWait,
     message_batches,
+    query_held,
 )
-from dfs_core.replication.chunks.deferred_fsync import DeferredCopyTracker, query_held
 from dfs_core.replication.chunks.gc_fence import FencePatience, GcFence
 from dfs_core.replication.chunks.lagging_holders import SAMPLE_S, LaggingHolders, Urgency
 from dfs_core.replication.chunks.local_copies import which_intact
@@ -75,10 +73,6 @@ Item = TypeVar("Item")
 # Up to this size, chunks that are new to this node are sent without first querying a high-latency holder, because the
 # round trip costs more than sending the data twice.
 SKIP_QUERY_BYTES = 64 * KIB
-
-# If a chunk still lacks its write quorum and no send has finished for this long, holders that deferred its fsync are
-# requested to flush it now. A slow disk needs about a second to write a full window.
-FORCE_FSYNC_AFTER_S = 2.0
 
 
 def _may_receive(quorum: WriteQuorum, node: NodeId) -> bool:
@@ -98,7 +92,6 @@ class ChunkPlacement:
     holders: set[NodeId] = field(default_factory=set)
     sent_bytes: int = 0
     as_of: int = 0  # the log index as of which the holders confirmed their copies
-    deferred: frozenset[NodeId] = frozenset()  # nodes that have a copy but deferred its fsync
     fully_replicated: bool = False  # whether the target number of copies is reached
 
 
@@ -134,7 +127,6 @@ class ChunkManager:
         self._context, self.node, self.peers = context, context.node, context.peers
         self.store, self.fence, self.space = store, fence, space or ReportedSpace(dict, int)
         self.on_missing, self._on_damaged = on_missing, on_damaged
-        self.deferred = DeferredCopyTracker(self.peers, on_missing)
         self.pins, self.target_copies = ChunkPins(), TargetCopies(self.layout)
         self.patience = FencePatience(context.clock)
         self.arrivals = Arrivals(self.peers.alive)
@@ -172,9 +164,8 @@ class ChunkManager:
     ) -> dict[NodeId, set[Address]]:
         """Query each of `nodes`, and return for each the subset of `addresses` of which it has a durable copy.
 
-        A node is omitted if it does not respond, or if its GC fence stalls before the log index `as_of`. With
-        `settle`, peers first flush copies that an interrupted upload left without fsync, so that these count and are
-        not sent again. With `verify`, each node reads its copies, and a damaged one is replaced instead of counted.
+        A node is omitted if it does not respond, or if its GC fence stalls before the log index `as_of`. `settle` is
+        as in AskChunks. With `verify`, each node reads its copies, and a damaged one is replaced instead of counted.
         """
         held: dict[NodeId, set[Address]] = {}
 
@@ -350,8 +341,7 @@ class ChunkManager:
         *,
         copies: int = 0,
         contiguous: memoryview | None = None,
-        fsync_all: bool = True,
-        left_behind: Callable[[asyncio.Task[bool]], None] = lambda _: None,
+        left_behind: Callable[[asyncio.Task[None]], None] = lambda _: None,
     ) -> None:
         """Send distinct chunks to their holders in parallel, and return when the sends have ended or were given up.
 
@@ -366,10 +356,8 @@ class ChunkManager:
         - `as_of` is the log index with which `known` was queried. It is sent with each chunk (see `gc_fence.py`).
         - `copies` is the target number of copies, or 0 for the cluster's setting.
         - `contiguous` is the data of all chunks in order, if it is already in one buffer. This saves a copy.
-        - If `fsync_all` is false, holders may defer the fsync of copies beyond `needed`. `ChunkPlacement.deferred`
-          names these holders, and the caller must pass them to `self.deferred.expect`.
         """
-        await _Replication(self, outgoing, known, needed, as_of, copies, contiguous).run(fsync_all, left_behind)
+        await _Replication(self, outgoing, known, needed, as_of, copies, contiguous).run(left_behind)
 
     async def replicate_one(
         self, address: Address, data: memoryview | bytes, needed: int, as_of: int, *, copies: int = 0
@@ -397,7 +385,6 @@ class ChunkManager:
     async def close(self) -> None:
         """Cancel the requests that continue in the background, and finish writing kept chunks."""
         await self.fetcher.close()
-        await self.deferred.close()
         await self.lagging.close()
         await self._background.close()
 
@@ -409,10 +396,8 @@ class _ChunkTransfer:
         self.address, self.data, self.durable = chunk
         self.quorum = quorum
         self.placement = ChunkPlacement(self.address, len(self.data), as_of=as_of)
-        self.deferred: set[NodeId] = set()  # holders that deferred the fsync of their copy
         self.forwarder: NodeId | None = None  # the holder that forwards the chunk to the remaining holders
         self.postponed: set[NodeId] = set()  # holders that were not sent the chunk because they are behind
-        self.lacks_a_holder = False  # one of its holders is or was behind
 
     @property
     def has_quorum(self) -> bool:
@@ -422,14 +407,11 @@ class _ChunkTransfer:
         """Return how much the chunk needs one more durable copy."""
         if self.has_quorum:
             return Urgency.EXTRA
-        if len(self.quorum.holding) + len(self.deferred) >= self.quorum.needed:
-            return Urgency.COVERED
         return Urgency.REPLACEABLE if self.quorum.has_spare_node else Urgency.REQUIRED
 
     def replace(self, node: NodeId) -> None:
         """Let the next node take the place of a holder that is behind. Its copy counts if it still arrives."""
         self.quorum.fail(node, PeerUnreachable(str(node), "it has not completed its earlier writes"))
-        self.lacks_a_holder = True
 
     def count_copies(self) -> None:
         """Update the set of durable holders, and resolve the chunk's future once the write quorum is reached."""
@@ -464,9 +446,8 @@ class _Replication:
             if full := [node for node in order if node in full_nodes]:
                 self._pass_over(full, chunk, quorum, spare_nodes=len(order) - needed)
             self._transfers.append(_ChunkTransfer(chunk, quorum, as_of))
-        self._sends: dict[asyncio.Task[bool], tuple[NodeId, Sequence[_ChunkTransfer]]] = {}
-        self._replaced: set[asyncio.Task[bool]] = set()  # the sends to holders that have fallen behind
-        self._responded_at = asyncio.get_running_loop().time()
+        self._sends: dict[asyncio.Task[None], tuple[NodeId, Sequence[_ChunkTransfer]]] = {}
+        self._replaced: set[asyncio.Task[None]] = set()  # the sends to holders that have fallen behind
         self._has_ended = False
 
     def _pass_over(self, full: Sequence[NodeId], chunk: OutgoingChunk, quorum: WriteQuorum, spare_nodes: int) -> None:
@@ -483,22 +464,17 @@ class _Replication:
             for node in lacking:
                 quorum.fail(node, StoreFull(f"{node.short} has reported no room for the chunk"))
 
-    async def run(self, fsync_all: bool, left_behind: Callable[[asyncio.Task[bool]], None]) -> None:
+    async def run(self, left_behind: Callable[[asyncio.Task[None]], None]) -> None:
         """Send until each chunk has its write quorum or no node is left to try, and only lagging holders are busy."""
         chunks = self._chunks
         reconnect = ReconnectWait(chunks.peers)
         try:
             while True:
                 self._replace_lagging_holders()
-                self._send(fsync_all=fsync_all)
-                fsync_all = True  # later sends replace failed ones, so they may be needed for the quorum
+                self._send()
                 for each in self._transfers:
                     each.count_copies()
                 below_quorum = [each for each in self._transfers if not each.has_quorum]
-                is_stalled = asyncio.get_running_loop().time() - self._responded_at >= FORCE_FSYNC_AFTER_S
-                self._force_fsync(
-                    [each for each in below_quorum if is_stalled or not self._sends or each.lacks_a_holder]
-                )
                 if self._sends.keys() - self._replaced or self._needs_lagging_holder(below_quorum):
                     await self._process_responses()
                 elif not below_quorum:
@@ -554,36 +530,31 @@ class _Replication:
 
     def _finish(self, transfer: _ChunkTransfer) -> None:
         placed = transfer.placement
-        placed.deferred = frozenset(transfer.deferred)
         placed.fully_replicated = len(placed.holders) >= self._copies
         if not transfer.durable.done():
             transfer.durable.set_exception(self._chunks.quorum_error(transfer.quorum, self._layout))
         if placed.holders:
             forwarded = transfer.forwarder in placed.holders  # it forwards the chunk to every holder except this node
             for node in holders(transfer.address.digest, self._layout, self._requested_copies):
-                if node not in placed.holders | placed.deferred and (not forwarded or node == self._chunks.node):
+                if node not in placed.holders and (not forwarded or node == self._chunks.node):
                     self._chunks.on_missing(transfer.address, node)
 
-    def _send(self, *, fsync_all: bool) -> None:
-        """Start sending each chunk to the nodes that its `WriteQuorum` selects next.
-
-        If `fsync_all` is false, only a write quorum of nodes, preferably including this one, must fsync immediately.
-        """
-        by_target: dict[tuple[NodeId, bool, bool], list[_ChunkTransfer]] = {}
+    def _send(self) -> None:
+        """Start sending each chunk to the nodes that its `WriteQuorum` selects next."""
+        by_target: dict[tuple[NodeId, bool], list[_ChunkTransfer]] = {}
         for each in self._transfers:
             taken = self._take_prompt_nodes(each)
             if taken and each.quorum.copies < self._copies:
                 each.forwarder = next((node for node in reversed(taken) if self._can_forward(node, each)), None)
-            later = () if fsync_all else sorted(taken, key=lambda node: node != self._chunks.node)[self._needed :]
             for node in taken:
                 if each.address in self._known.get(node, ()):
                     each.quorum.succeed(node)
                 else:
                     each.placement.sent_bytes += len(each.data)
-                    by_target.setdefault((node, node in later, node == each.forwarder), []).append(each)
-        for (node, is_later, forwards), transfers in by_target.items():
-            for part in self._batches_for(node, transfers, later=is_later):
-                put = partial(self._put, node, part, later=is_later, pass_on=forwards)
+                    by_target.setdefault((node, node == each.forwarder), []).append(each)
+        for (node, forwards), transfers in by_target.items():
+            for part in self._batches_for(node, transfers):
+                put = partial(self._put, node, part, pass_on=forwards)
                 self._start(node, part, self._chunks.patience.request(node, put))
 
     def _take_prompt_nodes(self, transfer: _ChunkTransfer) -> list[NodeId]:
@@ -598,7 +569,7 @@ class _Replication:
                     prompt.append(node)
         return prompt
 
-    def _start(self, node: NodeId, transfers: Sequence[_ChunkTransfer], request: Coroutine[Any, Any, bool]) -> None:
+    def _start(self, node: NodeId, transfers: Sequence[_ChunkTransfer], request: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(request)
         self._sends[task] = node, transfers
         self._chunks.lagging.track(
@@ -610,15 +581,13 @@ class _Replication:
         has_chunk = node == self._chunks.node or transfer.address in self._known.get(node, ())
         return not has_chunk and peers.supports(node, StoreChunk, "pass_on")
 
-    def _batches_for(
-        self, node: NodeId, transfers: Sequence[_ChunkTransfer], *, later: bool
-    ) -> Iterable[Sequence[_ChunkTransfer]]:
+    def _batches_for(self, node: NodeId, transfers: Sequence[_ChunkTransfer]) -> Iterable[Sequence[_ChunkTransfer]]:
         """Split the chunks for `node` into batches, each of which is one message or one write to the local chunk
         store.
         """
         if node == self._chunks.node:
             return [transfers]
-        if later or not self._chunks.peers.supports(node, StoreChunks):
+        if not self._chunks.peers.supports(node, StoreChunks):
             return [[transfer] for transfer in transfers]
         return message_batches(transfers, lambda transfer: len(transfer.data))
 
@@ -629,7 +598,6 @@ class _Replication:
             return
         done, _ = await asyncio.wait(self._sends, return_when=asyncio.FIRST_COMPLETED, timeout=SAMPLE_S)
         for task in done:
-            self._responded_at = asyncio.get_running_loop().time()
             node, transfers = self._sends.pop(task)
             error = task.exception()
             if error is not None and not isinstance(error, DfsError):
@@ -637,13 +605,11 @@ class _Replication:
             for transfer in transfers:
                 if isinstance(error, DfsError):
                     transfer.quorum.fail(node, error)
-                elif task.result():
-                    transfer.quorum.succeed(node)
                 else:
-                    transfer.deferred.add(node)
+                    transfer.quorum.succeed(node)
 
-    async def _put(self, node: NodeId, transfers: Sequence[_ChunkTransfer], *, later: bool, pass_on: bool) -> bool:
-        """Store chunks on `node`. Return True if they are durable there, or False if the node deferred the fsync.
+    async def _put(self, node: NodeId, transfers: Sequence[_ChunkTransfer], *, pass_on: bool) -> None:
+        """Store chunks durably on `node`.
 
         Raises PeerError if the node cannot be reached, and StoreError if it cannot write the chunks.
         """
@@ -654,13 +620,13 @@ class _Replication:
             else:
                 batch = [(transfer.address, transfer.data) for transfer in transfers]
                 await self._chunks.store.put_many(batch, verify=False)
-            return True
+            return
         request: Message
         data: Buffer
         if len(transfers) == 1:
             data = transfers[0].data
             request = StoreChunk(
-                transfers[0].address.digest, len(data), self._as_of, later, pass_on, self._requested_copies
+                transfers[0].address.digest, len(data), self._as_of, pass_on=pass_on, copies=self._requested_copies
             )
         else:
             if self._contiguous is not None and len(transfers) == len(self._transfers):
@@ -670,21 +636,7 @@ class _Replication:
             addresses = b"".join(transfer.address.digest for transfer in transfers)
             sizes = [len(transfer.data) for transfer in transfers]
             request = StoreChunks(addresses, sizes, len(data), self._as_of, pass_on, self._requested_copies)
-        reply = await self._chunks.peers.send_bytes(node, request, data, timeout_s=SEND_TIMEOUT_S)
-        return not isinstance(reply, Stored) or reply.durable
-
-    def _force_fsync(self, transfers: Sequence[_ChunkTransfer]) -> None:
-        """Ask the holders that deferred the fsync of these chunks to flush them now, to reach the write quorum."""
-
-        async def settle(node: NodeId, transfer: _ChunkTransfer) -> bool:
-            if not await self._chunks.deferred.settle(node, transfer.address, self._as_of):
-                raise ChunkNotFound(str(transfer.address), f"{node.short} lost the chunk before flushing it to disk")
-            return True
-
-        for transfer in transfers:
-            for node in sorted(transfer.deferred):
-                self._start(node, [transfer], settle(node, transfer))
-            transfer.deferred.clear()
+        await self._chunks.peers.send_bytes(node, request, data, timeout_s=SEND_TIMEOUT_S)
 
     def _retry_candidates(self, transfer: _ChunkTransfer) -> frozenset[NodeId]:
         """Return the storing nodes to which the chunk could still be sent, including those whose connection failed."""

@@ -73,7 +73,6 @@ class Condemnation:
         )
         unpinned = [*compress(addresses, (flag for flags in await asyncio.gather(*queries) for flag in flags))]
         if unpinned:
-            self._chunks.deferred.forget([*map(Address, unpinned)])  # or their copies would be reported as missing
             command = Condemn(self._context.token(ID_BYTES), b"".join(unpinned), [sizes[each] for each in unpinned])
             outcome = await self.consensus.propose(command)
             if outcome.reason not in ("", "referenced"):

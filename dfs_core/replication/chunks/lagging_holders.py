@@ -33,9 +33,8 @@ class Urgency(IntEnum):
     """How much an upload needs the response to a request."""
 
     EXTRA = 0  # the write quorum is reached
-    COVERED = 1  # the quorum would be reached if other holders flushed their deferred copies
-    REPLACEABLE = 2  # other nodes could make up the quorum
-    REQUIRED = 3
+    REPLACEABLE = 1  # other nodes could make up the quorum
+    REQUIRED = 2
 
 
 class _Request(NamedTuple):
@@ -106,7 +105,7 @@ class LaggingHolders:
         working = {node for node, of_node in needs.items() if any(need > Urgency.EXTRA for _, need in of_node)}
         for node, of_node in needs.items():
             holder, others_s = prompt[node], self._response_s_of_others(node, reachable, now)
-            is_optional = any(need <= Urgency.COVERED and age_s > SAMPLE_S for age_s, need in of_node)
+            is_optional = any(need == Urgency.EXTRA and age_s > SAMPLE_S for age_s, need in of_node)
             if self._waiting and is_optional and working <= {node}:
                 holder.delay_s += SAMPLE_S  # not `elapsed_s`, which is long if this process was suspended
                 holder.is_behind = holder.delay_s > PATIENCE_S + others_s

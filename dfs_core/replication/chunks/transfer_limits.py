@@ -11,7 +11,6 @@ from mmap import MAP_ANONYMOUS, MAP_PRIVATE, mmap
 
 from dfs_core.clock import Clock
 from dfs_core.limits import (
-    DEFER_FSYNC_AFTER_BYTES,
     DOWNLOAD_WINDOW_BYTES,
     DOWNLOADS_WINDOW_BYTES,
     MIB,
@@ -28,8 +27,7 @@ class WindowSizes:
     """Limits on how many bytes of chunk data a node holds in memory at a time. Each limit is called a window.
 
     `upload`, `download` and `peer` limit a single upload, download or peer. `uploads`, `downloads` and `peers` limit
-    all of that kind together. Once an upload has read more than `defer_fsync_after` bytes, holders may defer the fsync
-    of copies beyond the write quorum.
+    all of that kind together.
     """
 
     upload: int = UPLOAD_WINDOW_BYTES
@@ -38,7 +36,6 @@ class WindowSizes:
     downloads: int = DOWNLOADS_WINDOW_BYTES
     peer: int = PEER_WINDOW_BYTES
     peers: int = PEERS_WINDOW_BYTES
-    defer_fsync_after: int = DEFER_FSYNC_AFTER_BYTES
 
 
 class Budget:

@@ -107,7 +107,7 @@ class ChunkBatch:
         self._placements: dict[Address, asyncio.Future[ChunkPlacement]] = {}
         self._followers: list[ChunkBatch] = []  # other batches that wait for a chunk that this batch sends
         self._sending: set[asyncio.Task[None]] = set()
-        self._left_behind: set[asyncio.Task[bool]] = set()  # the sends that nothing waits for any more
+        self._left_behind: set[asyncio.Task[None]] = set()  # the sends that nothing waits for any more
         self._is_released = False
         self.refs: list[ChunkRef] = []  # one for each call of `seal`, in order
         self.own_addresses: list[Address] = []  # the chunks that this batch sends itself; set by `send`
@@ -139,11 +139,8 @@ class ChunkBatch:
         self.refs.append(ref)
         return ref
 
-    def send(self, *, fsync_all: bool = True) -> asyncio.Task[None]:
-        """Start sending all chunks to their holders, and return the task that does so. Cancel it to stop.
-
-        If `fsync_all` is false, holders may defer the fsync of copies beyond the write quorum.
-        """
+    def send(self) -> asyncio.Task[None]:
+        """Start sending all chunks to their holders, and return the task that does so. Cancel it to stop."""
         for address in self._data:
             sender = self._in_flight.setdefault(address, self)
             if sender is self:
@@ -158,7 +155,7 @@ class ChunkBatch:
                 self._placements[address].set_result(placed)
         all_settled = asyncio.gather(*self._placements.values(), return_exceptions=True)
         all_settled.add_done_callback(lambda _: self._report_progress())
-        return self._start_sending(self.own_addresses, fsync_all=fsync_all)
+        return self._start_sending(self.own_addresses)
 
     async def wait_settled(self) -> dict[Address, DfsError]:
         """Wait until every chunk has reached its write quorum or failed, and return the errors by address."""
@@ -236,18 +233,16 @@ class ChunkBatch:
         found = (_placement_if_durable(self._placements[address]) for address in addresses)
         return [placed for placed in found if placed is not None]
 
-    def _start_sending(
-        self, addresses: Iterable[Address], *, fsync_all: bool = True, newest: bool = False
-    ) -> asyncio.Task[None]:
+    def _start_sending(self, addresses: Iterable[Address], *, newest: bool = False) -> asyncio.Task[None]:
         outgoing = [OutgoingChunk(address, self._data[address], self._placements[address]) for address in addresses]
         self._writer.chunks.pins.pin(self, addresses)
-        sending = asyncio.create_task(self._replicate(outgoing, fsync_all=fsync_all, newest=newest), name="spread")
+        sending = asyncio.create_task(self._replicate(outgoing, newest=newest), name="spread")
         self._sending.add(sending)
         sending.add_done_callback(lambda _: self._on_sent(sending, outgoing))
         self._writer.finish_in_background(sending)
         return sending
 
-    async def _replicate(self, outgoing: Sequence[OutgoingChunk], *, fsync_all: bool, newest: bool) -> None:
+    async def _replicate(self, outgoing: Sequence[OutgoingChunk], *, newest: bool) -> None:
         if not outgoing:
             return
         chunks, needed = self._writer.chunks, self.needed
@@ -264,28 +259,12 @@ class ChunkBatch:
                 as_of,
                 copies=self._copies,
                 contiguous=whole,
-                fsync_all=fsync_all,
                 left_behind=self._keep_buffer_for,
             )
         except DfsError as error:
             for chunk in outgoing:
                 if not chunk.durable.done():
                     chunk.durable.set_exception(error)
-        for chunk in outgoing:
-            if (placed := _placement_if_durable(chunk.durable)) is not None:
-                self._track_deferred(placed)
-
-    def _track_deferred(self, placed: ChunkPlacement) -> None:
-        """Track the copies in `placed` whose fsync was deferred, and report progress when each becomes durable."""
-        chunks = self._writer.chunks
-
-        def on_durable(node: NodeId) -> None:
-            placed.holders.add(node)
-            placed.fully_replicated = len(placed.holders) >= chunks.layout().target_copies(self._copies)
-            self._report_with_followers()
-
-        for node in placed.deferred:
-            chunks.deferred.expect(node, placed.address, placed.as_of, on_durable)
 
     def _on_sent(self, sending: asyncio.Task[None], outgoing: Iterable[OutgoingChunk]) -> None:
         self._sending.discard(sending)
@@ -293,14 +272,15 @@ class ChunkBatch:
             future.cancel()  # has an effect only if the task ended before the chunk had a result
             if self._in_flight.get(address) is self:
                 del self._in_flight[address]
-        self._report_with_followers()
+        for batch in (self, *self._followers):
+            batch._report_progress()
         self._free_if_done()
 
-    def _keep_buffer_for(self, send: asyncio.Task[bool]) -> None:
+    def _keep_buffer_for(self, send: asyncio.Task[None]) -> None:
         self._left_behind.add(send)
         send.add_done_callback(self._on_late_send_ended)
 
-    def _on_late_send_ended(self, send: asyncio.Task[bool]) -> None:
+    def _on_late_send_ended(self, send: asyncio.Task[None]) -> None:
         self._left_behind.discard(send)
         self._free_if_done()
 
@@ -314,10 +294,6 @@ class ChunkBatch:
         on_freed, self._on_freed = self._on_freed, None
         if on_freed is not None:
             on_freed()
-
-    def _report_with_followers(self) -> None:
-        for batch in (self, *self._followers):
-            batch._report_progress()
 
     def _report_progress(self) -> None:
         """Call the progress callback of each file with what has changed since its last call."""

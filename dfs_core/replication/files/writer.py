@@ -307,7 +307,7 @@ class Upload:
         batch, self._open_batch = self._open_batch, None
         self._page.append(batch)
         self._unreferenced.append(batch)
-        sending = batch.send(fsync_all=self.size <= self._writer.windows.defer_fsync_after)
+        sending = batch.send()
         self._sending.add(sending)
         sending.add_done_callback(lambda _: self._on_sent(sending, batch))
         batch.release()

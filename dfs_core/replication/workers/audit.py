@@ -32,7 +32,6 @@ from dfs_core.encoding.admin_messages import SEARCHING
 from dfs_core.encoding.control_messages import Repair
 from dfs_core.encoding.peer_messages import AskRepairs, RepairsListed
 from dfs_core.errors import DfsError, NotLeader, Refused
-from dfs_core.limits import UNSYNCED_S
 from dfs_core.model.expected_summary import NOTHING_EXPECTED, ExpectedSummary, audit_summary
 from dfs_core.model.health import (
     NO_EXPECTED_COPIES,
@@ -76,7 +75,7 @@ IDLE_PULL_S = 15.0  # while nothing is left to audit, and the nodes' reports sho
 
 SETTLE_S = 2.0  # the delay before a changed partition is checked: an upload's last copies may follow its commit
 
-LATE_S = 2 * UNSYNCED_S  # the grace period for deferred fsyncs, which holders start within UNSYNCED_S
+LATE_S = 20.0  # the grace period for the copies that an upload completes after its commit
 
 AWAIT_S = 10.0  # how long to wait for the inventory of a node that came up, before checking without it
 
@@ -254,7 +253,7 @@ class Audit:
         self._copies_in_use = await asyncio.to_thread(self._catalog.copies_in_use)
         if counting != self._counting or layout.revision != self._layout.revision or self._unchecked == _ALL:
             self._counting, self._layout = counting, layout
-            self._stored_at.clear()  # copies that are missing now are not just waiting for a deferred fsync
+            self._stored_at.clear()  # copies that are missing now are not just still on their way
             self.recheck_all()
             return
         if self._truncated and self._items < ITEMS_MAX and self._copyless < ITEMS_MAX:

@@ -118,7 +118,6 @@ class Peers:
         self.messages: list[tuple[NodeId, Message]] = []  # with chunks, or for them
         self.sent: list[tuple[NodeId, Address]] = []
         self.checks: list[tuple[NodeId, Address]] = []
-        self.unsynced: dict[NodeId, dict[Address, bytes]] = {}  # chunks that came with `later`
         self.asked_as_of: list[int] = []
 
     def alive(self) -> frozenset[NodeId]:
@@ -157,10 +156,6 @@ class Peers:
         self.asked_as_of.append(request.as_of)
         raw = request.addresses
         addresses = [Address(raw[at : at + 32]) for at in range(0, len(raw), 32)]
-        if request.settle:
-            for address in addresses:
-                if address in self.unsynced.get(node, {}):
-                    await store.put(address, self.unsynced[node].pop(address))
         held = which_intact(store, addresses, AsyncMock()) if request.verify else store.which(addresses)
         return ChunksHeld(bytes(await held))
 
@@ -178,9 +173,6 @@ class Peers:
             return Done()
         assert isinstance(request, StoreChunk)
         self.sent.append((node, Address(request.address)))
-        if request.later:
-            self.unsynced.setdefault(node, {})[Address(request.address)] = bytes(data)
-            return Stored(had=False, durable=False)
         new = await store.put(Address(request.address), data)
         return Stored(had=not new)
 

@@ -9,7 +9,6 @@ from unittest.mock import AsyncMock
 import pytest
 
 from dfs_core.encoding.commands import Commit, Refer
-from dfs_core.encoding.peer_messages import Stored
 from dfs_core.errors import (
     ChunkCorrupt,
     ChunkNotFound,
@@ -25,23 +24,19 @@ from dfs_core.errors import (
     StoreFull,
 )
 from dfs_core.limits import CHUNK_BYTES_MIN
-from dfs_core.model.ids import Address, NodeId, VersionId
+from dfs_core.model.ids import Address, VersionId
 from dfs_core.model.placement import ranked
 from dfs_core.replication.chunks import chunk_fetcher
-from dfs_core.replication.chunks import deferred_fsync as late_module
 from dfs_core.replication.chunks.chunk_transfer import OutgoingChunk
-from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.chunks.transfer_limits import Budget
-from dfs_core.store.local_backend import FileChunkStore
-from tests.support.virtual_time import advance, advance_until, settle
+from tests.support.virtual_time import advance, settle
 
 from .chunk_world import World, node_id
 from .conftest import PAGE
 
 TEA = b"tea" * 1000
 ADDRESS = Address.of(TEA)
-TEA_ADDRESS, MILK_ADDRESS = Address.of(b"tea"), Address.of(b"milk")
 
 
 @pytest.fixture
@@ -143,54 +138,6 @@ async def test_a_distant_holder_is_read_only_if_a_near_one_is_slow_and_is_then_p
         async with asyncio.timeout(20):
             assert await elsewhere.chunks.fetcher.fetch(ADDRESS, remote_only=True) == TEA
     assert [node for node, _ in elsewhere.messages[1:]] == [node_id(2), node_id(3), node_id(3)]
-
-
-async def spread_at_leisure(world):
-    tea = parcel()
-    await world.chunks.replicate([tea], {}, 2, 0, fsync_all=False)
-    return await tea.durable
-
-
-async def test_only_the_write_quorum_is_flushed_immediately_and_a_deferred_copy_counts_once_flushed(world):
-    placed = await spread_at_leisure(world)
-    (late,) = placed.deferred
-    assert not placed.fully_replicated
-    assert await holding(world) == placed.holders == set(world.stores) - {late}
-    came: asyncio.Future[NodeId] = asyncio.get_running_loop().create_future()
-    world.chunks.deferred.expect(late, ADDRESS, placed.as_of, came.set_result)
-    await asyncio.sleep(0)
-    world.chunks.deferred.expect(late, MILK_ADDRESS, placed.as_of, pytest.fail)  # it has lost that one
-    assert await came == late
-    assert await holding(world) == set(world.stores)
-    assert world.missed == [(MILK_ADDRESS, late)]
-
-
-@pytest.mark.parametrize("how", ["forgot it", "is down", "was not asked before the node ends"])
-async def test_a_lost_deferred_copy_is_queued_for_repair(world, how):
-    placed = await spread_at_leisure(world)
-    (late,) = placed.deferred
-    if how == "was not asked before the node ends":
-        world.chunks.deferred.expect(late, ADDRESS, placed.as_of, pytest.fail)
-        await world.chunks.close()
-    else:
-        world.unsynced.clear()
-        world.down = {late} if how == "is down" else set()
-        world.chunks.deferred.expect(late, ADDRESS, placed.as_of, pytest.fail)
-        await advance_until(lambda: bool(world.missed))
-    assert world.missed == [(ADDRESS, late)]
-
-
-@pytest.mark.parametrize("fails", [True, False], ids=["fails", "is slow"])
-async def test_a_deferred_copy_is_flushed_immediately_when_a_needed_holder(world, fails):
-    first = next(node for node in ranked(ADDRESS.digest, world.layout) if node != world.me)
-    world.failing, world.slow = ({first: StoreFull("no room")}, set()) if fails else ({}, {first})
-    tea = parcel()
-    spreading = asyncio.create_task(world.chunks.replicate([tea], {}, 2, 0, fsync_all=False))
-    placed = await tea.durable
-    assert (placed.holders, placed.deferred) == (set(world.stores) - {first}, frozenset())
-    world.going_on.set()
-    await spreading
-    assert await holding(world) == set(world.stores) - set(world.failing)
 
 
 @pytest.mark.parametrize("noticed", [True, False])
@@ -326,68 +273,6 @@ async def test_a_holder_that_cannot_check_its_copy_causes_no_error(elsewhere, mo
     gc.collect()
     assert unhandled == []
     assert elsewhere.missed == [(ADDRESS, elsewhere.me)]
-
-
-@pytest.fixture
-async def store(tmp_path):
-    store = await FileChunkStore.open(tmp_path, packed_bytes=-1)  # copies in packs are flushed immediately
-    yield store
-    await store.close()
-
-
-@pytest.fixture
-async def holder(store):
-    holder = DeferredFsyncQueue(store)
-    yield holder
-    await holder.close()
-
-
-async def test_a_deferred_copy_is_acknowledged_first_and_flushed_on_request(store, holder):
-    assert await holder.put(TEA_ADDRESS, b"tea") == Stored(had=False, durable=False)
-    assert await holder.put(TEA_ADDRESS, b"tea") == Stored(had=True, durable=False)
-    assert await store.which([TEA_ADDRESS]) == [False]
-    await holder.settle([TEA_ADDRESS, MILK_ADDRESS])
-    assert await store.which([TEA_ADDRESS]) == [True]
-    assert await holder.put(TEA_ADDRESS, b"tea") == Stored(had=True, durable=True)
-
-
-async def test_a_deferred_copy_is_not_called_durable_because_a_damaged_one_exists(store, holder, tmp_path):
-    await store.put(TEA_ADDRESS, b"tea")
-    (path,) = tmp_path.glob("chunks/*/*")
-    path.write_bytes(b"tee")
-    assert (await holder.put(TEA_ADDRESS, b"tea")).durable
-    assert path.read_bytes() == b"tea"
-
-
-async def test_a_deferred_copy_is_flushed_without_a_request_too(store, holder):
-    await holder.put(TEA_ADDRESS, b"tea")
-    await advance(late_module.UNSYNCED_S + 1)
-    assert await store.which([TEA_ADDRESS]) == [True]
-
-
-async def test_a_deferred_copy_whose_sender_was_cut_off_counts_only_once_it_is_flushed(store, holder):
-    cut_off = asyncio.create_task(holder.put(TEA_ADDRESS, b"tea"))
-    await asyncio.sleep(0)
-    cut_off.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await cut_off
-    assert await store.get(TEA_ADDRESS) == b"tea"
-    assert await holder.put(TEA_ADDRESS, b"tea") == Stored(had=True, durable=False)
-    await holder.settle([TEA_ADDRESS])
-    assert await store.which([TEA_ADDRESS]) == [True]
-
-
-async def test_a_deferred_copy_that_arrives_while_the_node_stops_leaves_nothing_running(holder):
-    await holder.close()
-    assert await holder.put(TEA_ADDRESS, b"tea") == Stored(had=False, durable=False)
-    assert "sync-late" not in {task.get_name() for task in asyncio.all_tasks()}
-
-
-async def test_unsynced_bytes_are_limited(store, holder, monkeypatch):
-    monkeypatch.setattr(late_module, "UNSYNCED_BYTES_MAX", 4)
-    await holder.put(TEA_ADDRESS, b"tea")
-    assert await holder.put(MILK_ADDRESS, b"milk") == Stored(had=False, durable=True)
-    assert await store.which([TEA_ADDRESS, MILK_ADDRESS]) == [False, True]
 
 
 CHUNK = CHUNK_BYTES_MIN

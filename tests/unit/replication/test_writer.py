@@ -185,18 +185,6 @@ async def test_bytes_count_as_fully_copied_after_the_last_copy(files, windows):
     assert copies_told(files) == {4}
 
 
-async def test_deferred_copies_count_once_they_are_flushed(files):
-    files.writer.windows = WindowSizes(defer_fsync_after=CHUNK)
-    stored = await files.store("key", os.urandom(4 * CHUNK))
-    assert stored.copies == 2
-    await files.settle()
-    assert any(files.world.unsynced.values())
-    assert sum(everywhere for _, _, everywhere in files.told) < 4 * CHUNK
-    await advance_until(lambda: sum(everywhere for _, _, everywhere in files.told) >= 4 * CHUNK)
-    assert copies_told(files) == {4}
-    assert not any(files.world.unsynced.values())
-
-
 async def test_bytes_do_not_count_as_fully_copied_while_a_node_is_unreachable(files):
     files.world.down = {node_id(3)}
     await files.store("key", os.urandom(CHUNK))

@@ -50,7 +50,7 @@ async def test_a_missing_copy_is_reported_to_the_node_that_lacks_it_and_again_if
     await world.store(77, lacking=[lacking])
     await world.rest(SETTLE_S + 2)
     assert world.shelves[lacking].owed == [world.address(77)]
-    assert world.audit.totals().under_chunks == 0  # it may belong to an upload and be waiting for a deferred fsync
+    assert world.audit.totals().under_chunks == 0  # it may belong to an upload that is still sending it
     await world.rest(max(LATE_S, AGAIN_S))
     assert world.shelves[lacking].owed == [world.address(77)] * 2
     assert await world.audit.under_replicated() == {world.address(77).digest: 2}
