@@ -44,7 +44,7 @@ class StoreChunk(Message, frozen=True, tag="store_chunk"):
     `as_of` is a log index; the receiver first carries out all deletions up to it. With `pass_on`, the receiver
     forwards the chunk to the other nodes that should hold it, after responding. `copies` is the chunk's target number
     of copies, or 0 for the cluster's setting. Only nodes before 0.12.0 send and obey `later`, which allows the receiver
-    to respond before its fsync.
+    to respond before its fsync. `keep` announces that another holder will fetch the chunk in a moment (CopyChunks).
     """
 
     address: bytes
@@ -53,6 +53,7 @@ class StoreChunk(Message, frozen=True, tag="store_chunk"):
     later: bool = False
     pass_on: bool = False
     copies: int = 0
+    keep: bool = False
     reply = Stored
     senders = NODES
     field_protocols = {"pass_on": 6}
@@ -61,9 +62,9 @@ class StoreChunk(Message, frozen=True, tag="store_chunk"):
 class StoreChunks(Message, frozen=True, tag="store_chunks"):
     """A request to store several encrypted chunks, whose `size` bytes in total follow on the request's stream.
 
-    `addresses` are 32 bytes each, concatenated, and `sizes` gives the size of each chunk. `as_of`, `pass_on` and
-    `copies` are as in StoreChunk. The response is sent once all chunks are durable. If the request fails, some of them
-    may still have been stored.
+    `addresses` are 32 bytes each, concatenated, and `sizes` gives the size of each chunk. The other fields are as in
+    StoreChunk. The response is sent once all chunks are durable. If the request fails, some of them may still have been
+    stored.
     """
 
     addresses: bytes
@@ -72,10 +73,39 @@ class StoreChunks(Message, frozen=True, tag="store_chunks"):
     as_of: int = 0
     pass_on: bool = False
     copies: int = 0
+    keep: bool = False
     reply = Done
     senders = NODES
     protocol = 5
     field_protocols = {"pass_on": 6}
+
+
+class ChunksCopied(Message, frozen=True, tag="chunks_copied"):
+    """The response to CopyChunks: all chunks are verified and `durable`, or else the source did not deliver them."""
+
+    durable: bool
+    protocol = 15
+
+
+class CopyChunks(Message, frozen=True, tag="copy_chunks"):
+    """A request like StoreChunks, but the receiver fetches the data from the node `source`, within `timeout_ms`.
+
+    With `near_only`, it does so only if `source` is at its own site.
+    """
+
+    addresses: bytes
+    sizes: list[int]
+    size: int
+    source: bytes
+    timeout_ms: int
+    near_only: bool = False
+    as_of: int = 0
+    pass_on: bool = False
+    copies: int = 0
+    keep: bool = False
+    reply = ChunksCopied
+    senders = FULL
+    protocol = 15
 
 
 class ChunkFollows(Message, frozen=True, tag="chunk_follows"):
@@ -105,10 +135,14 @@ class ChunksFollow(Message, frozen=True, tag="chunks_follow"):
 
 
 class FetchChunks(Message, frozen=True, tag="fetch_chunks"):
-    """A request for several chunks, up to `size_max` bytes in total. `addresses` are 32 bytes each, concatenated."""
+    """A request for several chunks, up to `size_max` bytes in total. `addresses` are 32 bytes each, concatenated.
+
+    With `kept`, the receiver may respond from memory with the chunks that it was requested to `keep`.
+    """
 
     addresses: bytes
     size_max: int
+    kept: bool = False
     reply = ChunksFollow
     senders = NODES
     protocol = 5

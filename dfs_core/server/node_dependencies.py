@@ -5,6 +5,7 @@ The defaults use the real machine. Simulations replace them and run the same nod
 
 from __future__ import annotations
 
+import os
 import secrets
 import socket
 from collections.abc import Awaitable, Callable
@@ -36,6 +37,8 @@ class Environment:
     log_kept_bytes: int = LOG_KEPT_BYTES  # how many bytes of applied entries stay in the log
     spared_s: float = 3 * 86_400.0  # how long to keep the extra copies that were made while a node was out
     windows: WindowSizes = field(default_factory=WindowSizes)  # limits on the bytes of chunks in memory
+    # whether even small batches and nodes on one machine use chains, so that tests can exercise them
+    always_chains: bool = field(default_factory=lambda: bool(os.environ.get("DFS_TEST_CHAINS")))
     network: Callable[[Identity], Network] | None = None  # None means TCP with TLS
     open_store: Callable[..., Awaitable[ChunkStore]] = open_store
     # disk space in the data directory that is reserved for the log

@@ -144,6 +144,7 @@ async def build_node_parts(
         capacity_bytes=local.data_dir.marker.capacity,
         reserve=reserve,
         replica=replica,
+        always_chains=environment.always_chains,
     )
     stack.push_async_callback(chunk_service.close)
     compaction = PackCompaction(

@@ -6,9 +6,8 @@ Whether the sender's role may send a request is checked earlier, by the link (`t
 from __future__ import annotations
 
 import asyncio
-import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 
 import msgspec
 
@@ -27,9 +26,11 @@ from dfs_core.encoding.peer_messages import (
     CheckChunk,
     ChunkFollows,
     ChunksConfirmed,
+    ChunksCopied,
     ChunksFollow,
     ChunksHeld,
     ConfirmChunks,
+    CopyChunks,
     FetchChunk,
     FetchChunks,
     HurryRepair,
@@ -53,6 +54,7 @@ from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.placement import holders
 from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.chunks.arrivals import Arrivals
+from dfs_core.replication.chunks.chain_holder import KeptChunks, fetch_from_source, split_chunks
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.local_copies import reread, which_intact
@@ -63,12 +65,13 @@ from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.repair_requests import RepairRequests, check_revision
 from dfs_core.server.api.dispatch import answers
-from dfs_core.store.base import ChunkStore, intact
+from dfs_core.store.base import Buffer, ChunkStore, intact
 from dfs_core.store.snapshot_copies import SnapshotCopies
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.sender_authorization import RECOVERY
 
 Handler = Callable[[Exchange], Awaitable[None]]
+StoreRequest = StoreChunk | StoreChunks | CopyChunks
 
 
 class PeerApi:
@@ -105,6 +108,9 @@ class PeerApi:
         self._report_damage, self._count_bytes, self._fence = report_damage, count_bytes, fence
         self.window, self._buffers = PeerShares(windows.peers, windows.peer), BufferPool()
         self._failed_window = PeerShares(windows.peers, windows.peer)
+        # Separate from `window`, or two holders that copy from each other could wait for each other's memory.
+        self._copy_window = PeerShares(windows.peers, windows.peer)
+        self._kept = KeptChunks(windows.upload)
 
     @answers(StoreChunk)
     async def _store_chunk(self, exchange: Exchange, request: StoreChunk) -> None:
@@ -115,46 +121,61 @@ class PeerApi:
             )
         async with self._receive(exchange, [address], request) as data:
             stored = Stored(had=not await self._store.put(address, data))
-        self._count_bytes(request.size, 0)
-        if request.pass_on:
-            self._pass_on([address], exchange.link.peer, request.copies)
+        self._on_stored(exchange, request, [address], [data])
         await exchange.respond(stored)
 
     @answers(StoreChunks)
     async def _store_chunks(self, exchange: Exchange, request: StoreChunks) -> None:
-        addresses, sizes = addresses_in(request.addresses, ASK_CHUNKS_MAX), request.sizes
-        if not (len(sizes) == len(addresses) and min(sizes, default=0) > 0 and sum(sizes) == request.size):
-            raise RemoteProtocolError(
-                f"malformed request: {len(addresses)} chunks, {len(sizes)} sizes and a total of {request.size} bytes"
-                " are inconsistent"
-            )
-        if request.size > SEALED_BYTES_MAX:
-            raise RemoteProtocolError(
-                f"malformed request: a batch of chunks can have at most {SEALED_BYTES_MAX} bytes, not {request.size}"
-            )
+        addresses = _batch_addresses(request)
         async with self._receive(exchange, addresses, request) as data:
-            ends = itertools.accumulate(sizes)
-            parts = [data[end - size : end] for end, size in zip(ends, sizes, strict=True)]
+            parts = split_chunks(data, request.sizes)
             await self._store.put_many(list(zip(addresses, parts, strict=True)))
+        self._on_stored(exchange, request, addresses, parts)
+
+    @answers(CopyChunks)
+    async def _copy_chunks(self, exchange: Exchange, request: CopyChunks) -> None:
+        addresses = _batch_addresses(request)
+        async with self._admit(exchange, addresses, request, self._copy_window):
+            parts = await fetch_from_source(self._context.peers, request, addresses)
+            if parts is not None:
+                await self._store.put_many(list(zip(addresses, parts, strict=True)), verify=False)
+                self._on_stored(exchange, request, addresses, parts)
+        await exchange.respond(ChunksCopied(durable=parts is not None))
+
+    def _on_stored(
+        self, exchange: Exchange, request: StoreRequest, addresses: Sequence[Address], parts: Sequence[Buffer]
+    ) -> None:
         self._count_bytes(request.size, 0)
+        if request.keep:
+            self._kept.keep(addresses, parts)
         if request.pass_on:
             self._pass_on(addresses, exchange.link.peer, request.copies)
+
+    @asynccontextmanager
+    async def _admit(
+        self, exchange: Exchange, addresses: Sequence[Address], request: StoreRequest, window: PeerShares
+    ) -> AsyncIterator[None]:
+        """Wait until the chunks may be received and written. They count as arriving until the block ends."""
+        _refuse_if_failed(self._context)
+        with self._arrivals.claimed(addresses, exchange.link.peer):
+            # Finish earlier deletions first: one that ran after this write would delete the new copy.
+            await self._fence.wait_for(request.as_of)
+            async with window.reserve(exchange.link.peer, request.size):
+                yield
 
     @asynccontextmanager
     async def _receive(
         self, exchange: Exchange, addresses: Sequence[Address], request: StoreChunk | StoreChunks
     ) -> AsyncIterator[memoryview]:
-        """Yield the bytes that follow `request`. The chunks count as arriving until the block ends."""
-        _refuse_if_failed(self._context)
-        with self._arrivals.claimed(addresses, exchange.link.peer):
-            # Finish earlier deletions first: one that ran after this write would delete the new copy.
-            await self._fence.wait_for(request.as_of)
-            async with self.window.reserve(exchange.link.peer, request.size):
-                with self._buffers.borrow(request.size) as data:
-                    if await exchange.read_into(data) != request.size:
-                        what = "chunk has" if isinstance(request, StoreChunk) else "chunks have"
-                        raise RemoteProtocolError(f"malformed request: the {what} fewer bytes than announced")
-                    yield data
+        """Yield the bytes that follow `request`. They stay valid after the block only with `request.keep`."""
+        size = request.size
+        async with self._admit(exchange, addresses, request, self.window):
+            buffer = nullcontext(memoryview(bytearray(size))) if request.keep else self._buffers.borrow(size)
+            with buffer as data:
+                if await exchange.read_into(data) != size:
+                    what = "chunk has" if isinstance(request, StoreChunk) else "chunks have"
+                    raise RemoteProtocolError(f"malformed request: the {what} fewer bytes than announced")
+                yield data
 
     @answers(OfferChunks)
     async def _offer_chunks(self, exchange: Exchange, request: OfferChunks) -> None:
@@ -207,9 +228,11 @@ class PeerApi:
                 f"malformed request: a peer can fetch 1 to {SEALED_BYTES_MAX} bytes at a time, not {request.size_max}"
             )
         async with self._read_window.reserve(exchange.link.peer, request.size_max):
-            found = await self._store.get_many(addresses, request.size_max)
-            parts = await asyncio.to_thread(intact, addresses, found, request.size_max)
-            data = b"".join(parts)
+            parts = self._kept.take(addresses, request.size_max) if request.kept else None
+            if parts is None:
+                found = await self._store.get_many(addresses, request.size_max)
+                parts = await asyncio.to_thread(intact, addresses, found, request.size_max)
+            data = parts[0] if len(parts) == 1 else b"".join(parts)
             await exchange.respond(ChunksFollow([len(part) for part in parts], len(data)))
             await exchange.send(data, last=True)
         self._count_bytes(0, len(data))
@@ -372,6 +395,22 @@ class CopiesApi:
     @answers(HurryRepair)
     async def _hurry_repair(self, exchange: Exchange, _: HurryRepair) -> None:
         await self._hurry()
+
+
+def _batch_addresses(request: StoreChunks | CopyChunks) -> list[Address]:
+    """Return the addresses of a batch to store. Raises RemoteProtocolError if it is malformed."""
+    addresses = addresses_in(request.addresses, ASK_CHUNKS_MAX)
+    sizes = request.sizes
+    if not (len(sizes) == len(addresses) and min(sizes, default=0) > 0 and sum(sizes) == request.size):
+        raise RemoteProtocolError(
+            f"malformed request: {len(addresses)} chunks, {len(sizes)} sizes and a total of {request.size} bytes"
+            " are inconsistent"
+        )
+    if request.size > SEALED_BYTES_MAX:
+        raise RemoteProtocolError(
+            f"malformed request: a batch of chunks can have at most {SEALED_BYTES_MAX} bytes, not {request.size}"
+        )
+    return addresses
 
 
 def _refuse_if_failed(context: NodeContext) -> None:

@@ -473,6 +473,11 @@ class Mesh:
         link = self.link(node)
         return 0.0 if link is None else link.distance_s
 
+    def is_on_this_machine(self, node: NodeId) -> bool:
+        """Return whether there is a link to `node` that passes no network port."""
+        link = self.link(node)
+        return link is not None and link.wire.is_within_machine
+
     async def call(self, node: NodeId, request: Message, *, timeout_s: float) -> Message:
         """Send a request to `node` and return its reply, of the type `request.reply`.
 

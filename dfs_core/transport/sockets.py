@@ -17,6 +17,8 @@ import ssl
 import struct
 import sys
 from collections.abc import Callable
+from functools import cached_property
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
@@ -62,6 +64,16 @@ class Wire(asyncio.BufferedProtocol):
         self._write_bytes = _WRITE_BYTES
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
+
+    @cached_property
+    def is_within_machine(self) -> bool:
+        """Whether the socket's traffic passes no network port. Valid after `start`."""
+        assert self._transport is not None
+        own = self._transport.get_extra_info("sockname")
+        other = self._transport.get_extra_info("peername")
+        if not isinstance(own, tuple) or not isinstance(other, tuple):  # it leads to a relay
+            return False
+        return own[0] == other[0] or ip_address(other[0]).is_loopback
 
     def start(
         self,

@@ -23,6 +23,7 @@ WINDOW_CHUNKS = 6
 WINDOW_BYTES = WINDOW_CHUNKS * (CHUNK_BYTES_MIN + 16)
 WRITES, READS = ("put",), ("get", "get_many", "which", "has")
 BEFORE_TIMEOUTS_S = 25  # no request times out and no node counts as failed this early
+both_ways = pytest.mark.parametrize("chains", [False, True], ids=["direct", "chain"])
 
 
 def simulated(tmp_path, work, **options):
@@ -92,7 +93,10 @@ def fewest_copies(cluster, key):
 
 @pytest.mark.parametrize("sick", [0, 2], ids=["own disk", "peer"])
 @pytest.mark.parametrize(("copies", "methods"), [(3, WRITES), (3, WRITES + READS), (2, WRITES + READS)])
-def test_uploads_pass_a_hanging_disk_in_bounded_memory_and_report_only_real_copies(tmp_path, sick, copies, methods):
+@both_ways
+def test_uploads_pass_a_hanging_disk_in_bounded_memory_and_report_only_real_copies(
+    tmp_path, sick, copies, methods, chains
+):
     async def work(cluster: SimCluster) -> None:
         with hanging(cluster.nodes[sick], methods) as calls:
             async with asyncio.timeout(BEFORE_TIMEOUTS_S):
@@ -102,7 +106,7 @@ def test_uploads_pass_a_hanging_disk_in_bounded_memory_and_report_only_real_copi
             assert all(fewest_copies(cluster, each.key) >= each.copies == 2 for each in results)
             assert sum(name.startswith("put") for name in calls) <= 2 * WINDOW_CHUNKS
 
-    simulated(tmp_path, work, copies=copies)
+    simulated(tmp_path, work, always_chains=chains, copies=copies)
 
 
 def test_an_upload_that_needs_a_hanging_disk_waits_for_it(tmp_path):
@@ -134,7 +138,8 @@ def test_a_cancelled_upload_does_not_keep_its_memory_while_the_own_disk_hangs(tm
 
 
 @pytest.mark.parametrize("sick", [0, 2], ids=["own disk", "peer"])
-def test_a_slow_holder_falls_behind_and_is_repaired_later(tmp_path, sick):
+@both_ways
+def test_a_slow_holder_falls_behind_and_is_repaired_later(tmp_path, sick, chains):
     async def work(cluster: SimCluster) -> None:
         slow = cluster.nodes[sick]
         slow.store.slow_s = 0.5
@@ -144,11 +149,12 @@ def test_a_slow_holder_falls_behind_and_is_repaired_later(tmp_path, sick):
             await cluster.ask(node, node.ready.chunk_service.worker_pool.set("resync", "resume"))
         await cluster.until(lambda: fewest_copies(cluster, "large") == 3, "all copies are made", 60.0)
 
-    simulated(tmp_path, work)
+    simulated(tmp_path, work, always_chains=chains)
 
 
 @pytest.mark.parametrize("delays", [(0.20, 0.21, 0.24), (0, 2, 2.2), (6, 6.2, 6.4, 6.6)], ids=str)
-def test_holders_that_are_slow_alike_all_get_their_copies_and_no_others_do(tmp_path, delays):
+@both_ways
+def test_holders_that_are_slow_alike_all_get_their_copies_and_no_others_do(tmp_path, delays, chains):
     async def work(cluster: SimCluster) -> None:
         for node, delay in zip(cluster.nodes, delays, strict=True):
             node.store.slow_s = delay
@@ -156,7 +162,7 @@ def test_holders_that_are_slow_alike_all_get_their_copies_and_no_others_do(tmp_p
         await cluster.until(lambda: fewest_copies(cluster, "large") == 3, "all copies are flushed", 120.0)
         assert copy_counts(cluster, "large") == {3}
 
-    simulated(tmp_path, work, nodes=len(delays))
+    simulated(tmp_path, work, always_chains=chains, nodes=len(delays))
 
 
 @pytest.mark.parametrize(("nodes", "sick"), [(3, [0]), (3, [0, 1]), (4, [1])], ids=["own disk", "two disks", "peer"])

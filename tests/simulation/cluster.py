@@ -264,6 +264,7 @@ class SimCluster:
         log_kept_bytes=LOG_KEPT_BYTES,
         windows=None,
         hold="",
+        always_chains=False,
     ):
         """Configure a cluster whose data directories go into the empty directory `directory`.
 
@@ -275,6 +276,7 @@ class SimCluster:
         - A log is compacted when it reaches twice `log_kept_bytes`.
         - `windows` limits the chunk data in each node's memory.
         - `hold` is the deletion hold setting of the vaults.
+        - `always_chains` makes even small batches travel in chains.
         """
         loop = asyncio.get_running_loop()
         assert isinstance(loop, VirtualLoop), "a simulation needs a virtual loop"
@@ -285,6 +287,7 @@ class SimCluster:
         self.copies, self._chunk_bytes, self._directory = copies, chunk_bytes, directory
         self._max_skew_s, self._hold = max_skew_s, hold
         self._always_on_count = nodes
+        self._always_chains = always_chains
         others = [("vault", 0)] * vaults + [(WITNESS, 0)] * witness + [("full", AWAY_MS)] * intermittent
         self._to_join = [("full", 0)] * (nodes - 1) + others
         self._settings, self._log_kept_bytes, self._windows = settings or {}, log_kept_bytes, windows or WindowSizes()
@@ -439,6 +442,7 @@ class SimCluster:
             log_kept_bytes=self._log_kept_bytes,
             spared_s=10.0,
             windows=self._windows,
+            always_chains=self._always_chains,
             reserve=lambda directory: None,
             host_name=str,
             kernel_id=str,

@@ -223,6 +223,7 @@ class Simulation:
             settings=SETTINGS | {"compress": compress},
             log_kept_bytes=self.random.choice((LOG_KEPT_BYTES, 2_000, 10_000)),
             windows=WINDOWS,
+            always_chains=seed % 5 != 0,  # these files are too small for chains otherwise
         )
         self.bounds = MemoryBounds()
         self.faults = FaultInjector(self.cluster, Random(f"luck {seed}"))

@@ -3,7 +3,8 @@
 An upload (`files/chunk_batch.py`) calls `held_by_targets` to find out which chunks their holders already have, and
 then `replicate` to send the rest. `send_plans` chooses the nodes, a `WriteQuorum` counts the copies of each chunk, and
 the future `OutgoingChunk.durable` resolves when the quorum is reached. A holder that is unreachable or has fallen
-behind (`lagging_holders.py`) is replaced by the next node in the chunk's placement order.
+behind (`lagging_holders.py`) is replaced by the next node in the chunk's placement order. Holders that can get a
+chunk from each other take turns (`chain_routes.py`).
 
 A call of the local chunk store does not end when it is cancelled. An upload must not wait for one that it has given up.
 
@@ -22,13 +23,15 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from typing import Any, NamedTuple, TypeVar
 
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import (
+    ChunksCopied,
+    CopyChunks,
     StoreChunk,
     StoreChunks,
 )
@@ -44,9 +47,9 @@ from dfs_core.limits import ASK_CHUNKS_MAX, KIB
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders, ranked
-from dfs_core.model.round_trips import FAR_S
 from dfs_core.model.write_quorum import WriteQuorum
 from dfs_core.replication.chunks.arrivals import Arrivals, ReadCopyWriter
+from dfs_core.replication.chunks.chain_routes import ChainRoutes, step_timeout_s
 from dfs_core.replication.chunks.chunk_fetcher import ChunkFetcher
 from dfs_core.replication.chunks.chunk_requests import (
     ASK_TIMEOUT_S,
@@ -117,6 +120,7 @@ class ChunkManager:
         space: ReportedSpace | None = None,
         referenced: Callable[[Sequence[Address]], Awaitable[list[bool]]] | None = None,
         restored: Callable[[Address, int], None] | None = None,
+        always_chains: bool = False,
     ) -> None:
         """Create the chunk manager of a node.
 
@@ -130,6 +134,8 @@ class ChunkManager:
         self.pins, self.target_copies = ChunkPins(), TargetCopies(self.layout)
         self.patience = FencePatience(context.clock)
         self.arrivals = Arrivals(self.peers.alive)
+        self.routes = ChainRoutes(context, always=always_chains)
+        self.distance = self.routes.distance
         self.lagging = LaggingHolders(self.reachable, self.distance)
         has_room = partial(self.space.has_room, self.node)
         self.fetcher = ChunkFetcher(
@@ -280,12 +286,6 @@ class ChunkManager:
         if count >= len(nodes):
             self.peers.prepare(filter(self.distance, nodes))
 
-    def distance(self, node: NodeId) -> int:
-        """Return the latency class of `node`: 0 for this node or a nearby one, plus 1 for each doubling of the
-        latency.
-        """
-        return 0 if node == self.node else int(self.peers.distance_s(node) / FAR_S).bit_length()
-
     def send_plans(
         self, addresses: Iterable[Address], needed: int, copies: int = 0
     ) -> dict[Address, tuple[list[NodeId], int]]:
@@ -343,7 +343,7 @@ class ChunkManager:
         contiguous: memoryview | None = None,
         left_behind: Callable[[asyncio.Task[None]], None] = lambda _: None,
     ) -> None:
-        """Send distinct chunks to their holders in parallel, and return when the sends have ended or were given up.
+        """Send distinct chunks to their holders, and return when the sends have ended or were given up.
 
         Chunks for the same holder share a message. A holder that fails or falls behind is replaced by the next node in
         placement order. Holders that end up without a copy are reported to `on_missing`. The chunks' data must not
@@ -397,6 +397,9 @@ class _ChunkTransfer:
         self.quorum = quorum
         self.placement = ChunkPlacement(self.address, len(self.data), as_of=as_of)
         self.forwarder: NodeId | None = None  # the holder that forwards the chunk to the remaining holders
+        self.queued: list[NodeId] = []  # holders that wait for their turn in the chain
+        self.began: dict[NodeId, float] = {}  # when each holder that is getting the chunk was requested to store it
+        self.took_s: dict[NodeId, float] = {}  # the response times of the holders that have stored it, in that order
         self.postponed: set[NodeId] = set()  # holders that were not sent the chunk because they are behind
 
     @property
@@ -412,12 +415,22 @@ class _ChunkTransfer:
     def replace(self, node: NodeId) -> None:
         """Let the next node take the place of a holder that is behind. Its copy counts if it still arrives."""
         self.quorum.fail(node, PeerUnreachable(str(node), "it has not completed its earlier writes"))
+        self.began.pop(node, None)
 
     def count_copies(self) -> None:
         """Update the set of durable holders, and resolve the chunk's future once the write quorum is reached."""
         self.placement.holders = set(self.quorum.holding)
         if self.has_quorum and not self.durable.done():
             self.durable.set_result(self.placement)
+
+
+class _Step(NamedTuple):
+    """How `node` gets a chunk: from the holder `source`, or from this node. The flags are as in StoreChunk."""
+
+    node: NodeId
+    source: NodeId | None
+    keep: bool
+    pass_on: bool
 
 
 class _Replication:
@@ -449,6 +462,7 @@ class _Replication:
         self._sends: dict[asyncio.Task[None], tuple[NodeId, Sequence[_ChunkTransfer]]] = {}
         self._replaced: set[asyncio.Task[None]] = set()  # the sends to holders that have fallen behind
         self._has_ended = False
+        self._is_chained = chunks.routes.is_worthwhile(sum(len(chunk.data) for chunk in outgoing))
 
     def _pass_over(self, full: Sequence[NodeId], chunk: OutgoingChunk, quorum: WriteQuorum, spare_nodes: int) -> None:
         """Exclude those of the `full` nodes that have no room for `chunk`, unless the write quorum needs them.
@@ -540,34 +554,69 @@ class _Replication:
                     self._chunks.on_missing(transfer.address, node)
 
     def _send(self) -> None:
-        """Start sending each chunk to the nodes that its `WriteQuorum` selects next."""
-        by_target: dict[tuple[NodeId, bool], list[_ChunkTransfer]] = {}
+        """Start sending each chunk to the nodes that its `WriteQuorum` selects, as soon as it is their turn."""
+        # Cached, because a batch may have hundreds of chunks for the same few nodes.
+        position = cache(self._position_in_chain)
+        allows = cache(self._allows_step)
+        by_step: dict[_Step, list[_ChunkTransfer]] = {}
         for each in self._transfers:
-            taken = self._take_prompt_nodes(each)
-            if taken and each.quorum.copies < self._copies:
-                each.forwarder = next((node for node in reversed(taken) if self._can_forward(node, each)), None)
-            for node in taken:
-                if each.address in self._known.get(node, ()):
-                    each.quorum.succeed(node)
-                else:
-                    each.placement.sent_bytes += len(each.data)
-                    by_target.setdefault((node, node == each.forwarder), []).append(each)
-        for (node, forwards), transfers in by_target.items():
-            for part in self._batches_for(node, transfers):
-                put = partial(self._put, node, part, pass_on=forwards)
-                self._start(node, part, self._chunks.patience.request(node, put))
+            self._queue_prompt_nodes(each)
+            if self._is_chained:
+                each.queued.sort(key=position)
+            for step in self._take_steps(each, allows):
+                by_step.setdefault(step, []).append(each)
+        for step, transfers in by_step.items():
+            if step.keep:
+                self._chunks.routes.mark_busy()
+            for part in self._batches_for(step.node, transfers):
+                self._start(step.node, part, self._chunks.patience.request(step.node, partial(self._put, step, part)))
 
-    def _take_prompt_nodes(self, transfer: _ChunkTransfer) -> list[NodeId]:
-        """Return the next nodes to send the chunk to, after replacing those that are behind."""
-        prompt = []
-        while taken := transfer.quorum.take():
-            for node in taken:
-                if self._chunks.lagging.is_behind(node) and transfer.address not in self._known.get(node, ()):
+    def _position_in_chain(self, node: NodeId) -> tuple[int, bool, tuple[bool, int]]:
+        """Return the sort key of a holder. One that cannot follow another comes first, and a slow or busy one last."""
+        chunks = self._chunks
+        return chunks.distance(node), chunks.routes.can_follow(node), chunks.lagging.load(node)
+
+    def _allows_step(self, source: NodeId, node: NodeId) -> bool:
+        return self._is_chained and self._chunks.routes.allows(source, node)
+
+    def _queue_prompt_nodes(self, transfer: _ChunkTransfer) -> None:
+        """Queue the next nodes that should get the chunk, and replace the queued ones that are behind."""
+        nodes: Sequence[NodeId] = [*transfer.queued, *transfer.quorum.take()]
+        transfer.queued.clear()
+        while nodes:
+            for node in nodes:
+                if transfer.address in self._known.get(node, ()):
+                    transfer.quorum.succeed(node)
+                elif self._chunks.lagging.is_behind(node):
                     transfer.replace(node)
                     transfer.postponed.add(node)
                 else:
-                    prompt.append(node)
-        return prompt
+                    transfer.queued.append(node)
+            nodes = transfer.quorum.take()
+
+    def _take_steps(self, transfer: _ChunkTransfer, allows: Callable[[NodeId, NodeId], bool]) -> list[_Step]:
+        """Take the holders whose turn it is out of the chunk's queue, and return how each gets the chunk.
+
+        A holder waits as long as a possible source is getting the chunk and is not late.
+        """
+        lagging = self._chunks.lagging
+        now = asyncio.get_running_loop().time()
+        due = []
+        for node in list(transfer.queued):
+            ahead = (other for other in transfer.began if allows(other, node))
+            if all(lagging.is_late(other, now - transfer.began[other]) for other in ahead):
+                transfer.queued.remove(node)
+                transfer.began[node] = now
+                transfer.placement.sent_bytes += len(transfer.data)
+                due.append(node)
+        if due and not transfer.queued and transfer.quorum.copies < self._copies:
+            transfer.forwarder = next(filter(self._can_forward, reversed(due)), None)
+        steps = []
+        for node in due:
+            source = next((other for other in reversed(transfer.took_s) if allows(other, node)), None)
+            keep = any(allows(node, other) for other in transfer.queued)
+            steps.append(_Step(node, source, keep, pass_on=node == transfer.forwarder))
+        return steps
 
     def _start(self, node: NodeId, transfers: Sequence[_ChunkTransfer], request: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(request)
@@ -576,10 +625,8 @@ class _Replication:
             node, task, lambda: Urgency.EXTRA if self._has_ended else max(each.need() for each in transfers)
         )
 
-    def _can_forward(self, node: NodeId, transfer: _ChunkTransfer) -> bool:
-        peers = self._chunks.peers
-        has_chunk = node == self._chunks.node or transfer.address in self._known.get(node, ())
-        return not has_chunk and peers.supports(node, StoreChunk, "pass_on")
+    def _can_forward(self, node: NodeId) -> bool:
+        return node != self._chunks.node and self._chunks.peers.supports(node, StoreChunk, "pass_on")
 
     def _batches_for(self, node: NodeId, transfers: Sequence[_ChunkTransfer]) -> Iterable[Sequence[_ChunkTransfer]]:
         """Split the chunks for `node` into batches, each of which is one message or one write to the local chunk
@@ -597,46 +644,80 @@ class _Replication:
             await asyncio.sleep(SAMPLE_S)
             return
         done, _ = await asyncio.wait(self._sends, return_when=asyncio.FIRST_COMPLETED, timeout=SAMPLE_S)
+        now = asyncio.get_running_loop().time()
         for task in done:
             node, transfers = self._sends.pop(task)
             error = task.exception()
             if error is not None and not isinstance(error, DfsError):
                 raise error
             for transfer in transfers:
+                began = transfer.began.pop(node, None)
                 if isinstance(error, DfsError):
                     transfer.quorum.fail(node, error)
                 else:
                     transfer.quorum.succeed(node)
+                    if began is not None:
+                        transfer.took_s[node] = now - began
 
-    async def _put(self, node: NodeId, transfers: Sequence[_ChunkTransfer], *, pass_on: bool) -> None:
-        """Store chunks durably on `node`.
+    async def _put(self, step: _Step, transfers: Sequence[_ChunkTransfer]) -> None:
+        """Store chunks durably on the node of `step`.
 
         Raises PeerError if the node cannot be reached, and StoreError if it cannot write the chunks.
         """
-        if node == self._chunks.node:
-            await self._chunks.fence.wait_for(self._as_of)
-            if len(transfers) == 1:  # no verification is needed, since the data was just hashed
-                await self._chunks.store.put(transfers[0].address, transfers[0].data, verify=False)
-            else:
-                batch = [(transfer.address, transfer.data) for transfer in transfers]
-                await self._chunks.store.put_many(batch, verify=False)
-            return
+        if step.node == self._chunks.node:
+            await self._put_here(transfers)
+        elif step.source is None:
+            await self._send_directly(step, transfers)
+        elif not await self._copy_from(step.source, step, transfers):
+            self._chunks.routes.avoid(step.source, step.node)
+            await self._send_directly(step, transfers)
+
+    async def _put_here(self, transfers: Sequence[_ChunkTransfer]) -> None:
+        await self._chunks.fence.wait_for(self._as_of)
+        if len(transfers) == 1:  # no verification is needed, since the data was just hashed
+            await self._chunks.store.put(transfers[0].address, transfers[0].data, verify=False)
+        else:
+            batch = [(transfer.address, transfer.data) for transfer in transfers]
+            await self._chunks.store.put_many(batch, verify=False)
+
+    async def _copy_from(self, source: NodeId, step: _Step, transfers: Sequence[_ChunkTransfer]) -> bool:
+        """Request the node of `step` to copy the chunks from `source`. Returns False if it did not get them there."""
+        sizes = [len(transfer.data) for transfer in transfers]
+        timeout_s = step_timeout_s(max(transfer.took_s[source] for transfer in transfers))
+        request = CopyChunks(
+            addresses=b"".join(transfer.address.digest for transfer in transfers),
+            sizes=sizes,
+            size=sum(sizes),
+            source=source.digest,
+            timeout_ms=round(1000 * timeout_s),
+            near_only=self._chunks.distance(source) > 0,  # equally distant nodes may be at different sites
+            as_of=self._as_of,
+            pass_on=step.pass_on,
+            copies=self._requested_copies,
+            keep=step.keep,
+        )
+        reply = await self._chunks.peers.call(step.node, request, timeout_s=timeout_s + SEND_TIMEOUT_S)
+        assert isinstance(reply, ChunksCopied)
+        return reply.durable
+
+    async def _send_directly(self, step: _Step, transfers: Sequence[_ChunkTransfer]) -> None:
+        addresses = b"".join(transfer.address.digest for transfer in transfers)
+        copies = self._requested_copies
         request: Message
         data: Buffer
         if len(transfers) == 1:
             data = transfers[0].data
-            request = StoreChunk(
-                transfers[0].address.digest, len(data), self._as_of, pass_on=pass_on, copies=self._requested_copies
-            )
+            request = StoreChunk(addresses, len(data), self._as_of, pass_on=step.pass_on, copies=copies, keep=step.keep)
         else:
             if self._contiguous is not None and len(transfers) == len(self._transfers):
                 data = self._contiguous
             else:
                 data = await asyncio.to_thread(b"".join, [transfer.data for transfer in transfers])
-            addresses = b"".join(transfer.address.digest for transfer in transfers)
             sizes = [len(transfer.data) for transfer in transfers]
-            request = StoreChunks(addresses, sizes, len(data), self._as_of, pass_on, self._requested_copies)
-        await self._chunks.peers.send_bytes(node, request, data, timeout_s=SEND_TIMEOUT_S)
+            request = StoreChunks(addresses, sizes, len(data), self._as_of, step.pass_on, copies, step.keep)
+        turn = self._chunks.routes.first_step(step.node, len(data)) if step.keep else nullcontext()
+        async with turn:
+            await self._chunks.peers.send_bytes(step.node, request, data, timeout_s=SEND_TIMEOUT_S)
 
     def _retry_candidates(self, transfer: _ChunkTransfer) -> frozenset[NodeId]:
         """Return the storing nodes to which the chunk could still be sent, including those whose connection failed."""

@@ -26,6 +26,7 @@ SAMPLE_S = 0.1  # between two looks at the open requests
 PATIENCE_S = 0.5  # the delay that one holder may cause at once
 TOLERATED_SHARE = 0.2  # of the time, for which it may keep uploads waiting in the long run
 OVERDUE_S, OVERDUE_FACTOR = 5.0, 4  # a request is overdue after this time plus a multiple of what the others need
+LATE_FACTOR = 2  # a chain waits for a holder for PATIENCE_S plus this multiple of what the others need
 RECENT_S, FORGOTTEN_S = 10.0, 600.0  # a long response time is replaced by a shorter one, or expires, after these
 
 
@@ -49,6 +50,7 @@ class _Holder:
     delay_s: float = 0.0  # the waiting time that it has caused, beyond the tolerated share
     response_s: float = 0.0  # its longest recent response time
     responded_at: float = 0.0
+    last_s: float = 0.0  # the duration of its last request
 
 
 class LaggingHolders:
@@ -64,6 +66,22 @@ class LaggingHolders:
 
     def is_behind(self, node: NodeId) -> bool:
         return node in self._holders and self._holders[node].is_behind
+
+    def is_late(self, node: NodeId, took_s: float) -> bool:
+        """Return whether a request to `node` that takes `took_s` is much slower than those to the other holders."""
+        if took_s <= PATIENCE_S:
+            return False
+        now = asyncio.get_running_loop().time()
+        others = (holder for other, holder in self._holders.items() if other != node and not holder.is_behind)
+        began = min((request.began for holder in others for request in holder.requests.values()), default=now)
+        others_s = max(now - began, self._response_s_of_others(node, self._reachable(), now))
+        return took_s > PATIENCE_S + LATE_FACTOR * others_s
+
+    def load(self, node: NodeId) -> tuple[bool, int]:
+        """Return whether `node` was late last time, and for how many of its responses write quorums are waiting."""
+        holder = self._holders.get(node, _Holder())
+        awaited = sum(request.need() > Urgency.EXTRA for request in holder.requests.values())
+        return self.is_late(node, holder.last_s), awaited
 
     def track(self, node: NodeId, request: asyncio.Task[Any], need: Callable[[], Urgency]) -> None:
         """Watch a request to `node` until it ends. The caller may abandon it: its error is not logged."""
@@ -85,6 +103,7 @@ class LaggingHolders:
     def _on_ended(self, holder: _Holder, request: asyncio.Task[Any]) -> None:
         now = asyncio.get_running_loop().time()
         took_s = now - holder.requests.pop(request).began
+        holder.last_s = took_s
         is_typical = not request.cancelled() and request.exception() is None and not holder.is_behind
         if is_typical and (took_s > holder.response_s or now - holder.responded_at > RECENT_S):
             holder.response_s, holder.responded_at = took_s, now

@@ -85,6 +85,7 @@ class ChunkService:
         capacity_bytes: int,
         reserve: DiskReserve | None,
         replica: LogReplica | None,
+        always_chains: bool,
     ) -> None:
         """`capacity_bytes` is the capacity that the chunk store was opened with; the layout may have changed it since.
 
@@ -124,6 +125,7 @@ class ChunkService:
             space=ReportedSpace(info.all_reports, lambda: self.agreed.chunk_bytes),
             referenced=self._referenced,
             restored=self._restored,
+            always_chains=always_chains,
         )
         self.worker_pool = WorkerPool(context, state)
         self._add_workers()

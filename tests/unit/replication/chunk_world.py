@@ -138,6 +138,9 @@ class Peers:
     def distance_s(self, node: NodeId) -> float:
         return self.distances.get(node, 0.0)
 
+    def is_on_this_machine(self, node: NodeId) -> bool:
+        return True
+
     def reach(self, node: NodeId) -> MemoryChunkStore:
         if node in self.down:
             raise PeerUnreachable(str(node), "switched off")
