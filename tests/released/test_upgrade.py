@@ -6,6 +6,7 @@ The old nodes and clients run version 0.1.0. One node runs 0.9.0, the last relea
 
 import asyncio
 import contextlib
+import os
 import sqlite3
 from pathlib import Path
 from random import Random
@@ -16,13 +17,13 @@ import pytest
 from dfs_core import __version__
 from dfs_core.client import Client, FileVersion, MemberChange, Refused, VersionChanged
 from dfs_core.errors import NodeFailed
-from dfs_core.limits import CHUNK_BYTES_MIN
+from dfs_core.limits import CHUNK_BYTES_MIN, MIB
 from dfs_core.local import LocalCluster
 from dfs_core.model.layout import LEVEL_PERMISSIONS
 from tests.support.cli import Cli, draw_base_port
 from tests.support.contents import inserted, text
 
-from ..process.helpers import clients_of, eventually
+from ..process.helpers import clients_of, copies_are, eventually
 from .archives import node_running
 from .client_workload import act
 from .program import EIGHTH_COMMIT, LAST_RELEASE, NINTH_COMMIT, RELEASES, run
@@ -164,6 +165,37 @@ async def test_a_node_that_compresses_is_upgraded_and_downgraded_next_to_another
         await change(new, "n2")
         await change(last, "n1")
         await work("downgraded", release, __version__)
+    finally:
+        await new.down()
+
+
+@pytest.mark.needs("history")
+async def test_a_node_without_chains_uploads_to_newer_ones_and_starts_their_chains(tmp_path):
+    old = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(RELEASES["0.11.0"]))})
+    new = LocalCluster(tmp_path / "local", environment={"DFS_TEST_CHAINS": "1"})
+
+    async def upload(name: str, size: int, min_copies: int) -> None:
+        content = os.urandom(size)
+        async with clients_of(new, name, "n2") as (writer, reader):
+            await writer.store("key", content, min_copies=min_copies)
+            await copies_are(new, "key", 3)
+            assert await reader.retrieve("key") == content
+
+    async def is_passed_on() -> bool:
+        async with clients_of(new, "n3") as (holder,):
+            before = (await holder.status()).served_bytes
+            await upload("n1", MIB, 3)
+            return (await holder.status()).served_bytes - before >= MIB
+
+    try:
+        await old.up(3, base_port=draw_base_port())
+        await new.restart("n1")
+        await new.wait_ready()
+        await upload("n1", MIB, 3)
+        await new.restart("n2")
+        await new.wait_ready()
+        await eventually(is_passed_on, bool)  # on a busy machine, a holder may be late or seem distant
+        await upload("n3", 36 * MIB, 2)  # beyond 32 MiB, the old node allows a holder to defer its fsync
     finally:
         await new.down()
 

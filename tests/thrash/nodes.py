@@ -219,6 +219,8 @@ class ThrashCluster:
         for other in self.nodes:
             if other is not node and other.proxy_port:
                 command += ["--bootstrap", f"127.0.0.1:{other.proxy_port}"]
+        # The uploads of the third node send all copies directly, as nodes on one machine normally do.
+        chains = {} if node in self.nodes[2:3] else {"DFS_TEST_CHAINS": "1"}
         with ready.open("wb") as stdout, node.log.open("ab") as stderr, forked():
             node.process = await asyncio.to_thread(
                 subprocess.Popen,
@@ -226,7 +228,7 @@ class ThrashCluster:
                 stdin=subprocess.DEVNULL,
                 stdout=stdout,
                 stderr=stderr,
-                env=self._cli.environment,
+                env={**self._cli.environment, **chains},
                 start_new_session=True,
             )
         node.paused = False
