@@ -113,16 +113,8 @@ class ChunkStore(Protocol):
         """
         return await _all(self.put(address, data, verify=verify) for address, data in chunks)
 
-    async def put_unsynced(self, address: Address, data: Buffer) -> bool:
-        """Store a chunk like `put`, but defer the fsync until `settle` is called.
-
-        `get` finds the chunk immediately; `has` and `list` report it only after `settle`. This is for copies that no
-        upload waits for. A backend may make the chunk durable right away, as this default does.
-        """
-        return await self.put(address, data)
-
     async def settle(self, addresses: Sequence[Address]) -> None:
-        """Make chunks written by `put_unsynced` durable, ignoring other addresses. `close` does this for all chunks."""
+        """Wait for the writes of these chunks that `get` can already read, but that are not durable yet."""
         return
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:

@@ -6,10 +6,9 @@ in these steps:
     write tmp/<address>.<n> · fsync the file · rename it · fsync the partition's directory · return
 
 After a crash before the rename, the next start removes the file in tmp/; after the rename, the chunk is complete. Its
-name is durable only after the directory's fsync, so `has` returns False until then. `put_unsynced` does only the first
-step, and `settle` does the rest. Only one thread at a time changes an address. Different addresses are written in
-parallel, since concurrent fsyncs are faster. Batching the fsync of a directory gains nothing: with 4,096 partitions,
-concurrent chunks rarely share one.
+name is durable only after the directory's fsync, so `has` returns False until then. Only one thread at a time changes
+an address. Different addresses are written in parallel, since concurrent fsyncs are faster. Batching the fsync of a
+directory gains nothing: with 4,096 partitions, concurrent chunks rarely share one.
 
 `PartitionSummaries` keeps the checksum, number and size of the files in each directory. A clean shutdown writes the
 totals to `chunks.count`, and the next start removes that file before anything changes. If it is missing, the whole disk
@@ -110,7 +109,6 @@ class ChunkFiles:
         self._others = others
         self._disk_id, self._is_in_pool = "", False
         self._writing_bytes = 0  # space reserved for chunks that are being written
-        self._unsynced: dict[Address, tuple[str, int]] = {}  # path in tmp/ and size, until `settle`
         self._closed = False
 
     # -- opening and closing
@@ -134,9 +132,6 @@ class ChunkFiles:
             self._summaries.open([int(name, 16) for name in self._partitions], count)
 
     def close(self) -> None:
-        if not self._closed:
-            with contextlib.suppress(StoreError):  # a copy does not count as stored until it is fsynced
-                self.settle(list(self._unsynced))
         with self._condition:
             settled = not self._locks.addresses and not self._closed and self._durable
             self._closed = True
@@ -187,15 +182,13 @@ class ChunkFiles:
                 self._writing_bytes -= size_bytes
                 self._condition.notify_all()
 
-    def put(self, address: Address, data: Buffer, verify: bool, *, sync: bool = True) -> bool:
+    def put(self, address: Address, data: Buffer, verify: bool) -> bool:
         size_bytes = size_of(data)
         if verify:
             check_content(address, data)
         with translate_os_errors(self._data_dir), self._changing(address):
             if address in self._blocked:
                 raise StoreError(f"the chunk file {self._path(address)} is damaged and cannot be replaced")
-            if sync and self._settle(address):
-                return True
             try:
                 self.get(address, verify=True)
                 return False
@@ -205,39 +198,14 @@ class ChunkFiles:
                 damaged = True
             with self.reserve_space(size_bytes):
                 temporary = f"{self._tmp}/{address}.{next(self._serial)}"
-                self._disk.write_new(temporary, data, sync=self._durable and sync)
-                if sync:
-                    self._rename_into_place(address, temporary, damaged)
-                else:
-                    with self._condition:
-                        self._unsynced[address] = temporary, size_bytes
+                self._disk.write_new(temporary, data, sync=self._durable)
+                self._rename_into_place(address, temporary, damaged)
         return True
 
     def settle(self, addresses: Sequence[Address]) -> None:
         for address in addresses:
-            with translate_os_errors(self._data_dir), self._changing(address):
-                self._settle(address)
-
-    def _settle(self, address: Address) -> bool:
-        """Fsync a chunk written by `put_unsynced` and rename it into place. On error, the chunk is deleted.
-
-        Returns False if no such write is pending for `address`.
-        """
-        if address not in self._unsynced:
-            return False
-        temporary, _ = self._unsynced[address]
-        try:
-            if self._durable:
-                self._disk.fsync_existing(temporary)
-            self._rename_into_place(address, temporary, damaged=os.path.lexists(self._path(address)))
-        finally:
-            self._forget_unsynced(address)
-        return True
-
-    def _forget_unsynced(self, address: Address) -> str:
-        """Stop tracking a chunk that is waiting for its fsync, and return the path of its temporary file."""
-        with self._condition:
-            return self._unsynced.pop(address)[0]
+            with self._changing(address):
+                pass  # a write holds this lock until its chunk is durable
 
     def _rename_into_place(self, address: Address, temporary: str, damaged: bool) -> None:
         """Durably rename a temporary file to the chunk's path. On error, the file is deleted.
@@ -294,7 +262,7 @@ class ChunkFiles:
 
     def has_partition(self, partition: int) -> bool:
         """Return whether there may be chunk files of `partition`. This does no I/O, and waits for none."""
-        return f"{partition:03x}" in self._partitions or any(each.partition == partition for each in [*self._unsynced])
+        return f"{partition:03x}" in self._partitions
 
     def drop_partition_if_empty(self, partition: int) -> None:
         """Delete the directory of `partition` if it is empty. The caller must keep writes out of that partition."""
@@ -308,7 +276,6 @@ class ChunkFiles:
 
     def flush(self) -> None:
         """Make all chunks durable, including packed ones, even if durability is relaxed."""
-        self.settle(list(self._unsynced))
         if not self._durable:
             with translate_os_errors(self._data_dir):
                 self._disk.fsync_tree(self._data_dir)
@@ -346,22 +313,18 @@ class ChunkFiles:
     @contextlib.contextmanager
     def _opened(self, address: Address) -> Iterator[int]:
         path = self._path(address)
-        unsynced = self._unsynced.get(address)
-        paths = [path] if unsynced is None else [unsynced[0], path]  # it may be renamed between the two attempts
-        if address in self._blocked or address in self.unreadable:
-            paths = paths[:-1]
+        file = None
         with translate_os_errors(path):
-            for candidate in paths:
+            if address not in self._blocked and address not in self.unreadable:
                 try:
-                    file = open_file(candidate)
-                    break
+                    file = open_file(path)
                 except FileNotFoundError:
-                    continue
+                    pass
                 except OSError as error:
                     if is_unreadable_file(error) and self.size_of(address) is not None:  # it can be quarantined
                         raise ChunkCorrupt(str(address), f"{_HERE} ({error.strerror})") from error
-                    self._skip_damaged(candidate, error)
-            else:
+                    self._skip_damaged(path, error)
+            if file is None:
                 self.check_mounted()
                 raise ChunkNotFound(str(address), "this node has no copy")
         try:
@@ -458,8 +421,6 @@ class ChunkFiles:
     def delete(self, address: Address) -> bool:
         path = self._path(address)
         with translate_os_errors(path), self._changing(address):
-            if address in self._unsynced:
-                self._disk.unlink(self._forget_unsynced(address))
             size = self._file_size(address)
             if size is None:
                 self.check_mounted()
@@ -477,8 +438,6 @@ class ChunkFiles:
     def examine(self, address: Address) -> bool | None:
         """Verify a chunk, and take it out of use if that fails. Return whether it is intact, or None if absent."""
         with translate_os_errors(self._path(address)), self._changing(address):
-            if address in self._unsynced:
-                return None
             try:
                 self.get(address, verify=True)
             except ChunkNotFound:
@@ -641,14 +600,13 @@ class ChunkFiles:
         # Read the counts before statvfs, so that a concurrent write is counted twice and not missed.
         with self._condition:
             (chunks, stored_bytes), writing_bytes = self._summaries.count, self._writing_bytes
-            unsynced_bytes = sum(size_bytes for _, size_bytes in self._unsynced.values())
         with translate_os_errors(self._chunks):
             disk = os.statvfs(self._chunks)
         whole_bytes = disk.f_blocks * disk.f_frsize
         capacity_bytes = whole_bytes if self._capacity_bytes is None else min(self._capacity_bytes, whole_bytes)
         others = self._others()
         count = Count(chunks + others.chunks, stored_bytes + others.stored_bytes)
-        below_capacity = capacity_bytes - count.stored_bytes - unsynced_bytes - writing_bytes
+        below_capacity = capacity_bytes - count.stored_bytes - writing_bytes
         on_disk = max(0, free_above_reserve(disk, capacity_bytes) - writing_bytes)
         free_bytes = max(0, min(below_capacity, on_disk))
         return Usage(

@@ -75,7 +75,7 @@ class DeletionHoldStore(ChunkStore):
         return (await self.delete_many([address]))[0]
 
     async def delete_many(self, addresses: Sequence[Address]) -> list[bool]:
-        await self._store.settle(addresses)  # include chunks whose fsync was deferred
+        await self._store.settle(addresses)  # include chunks that are just being written
         found: dict[Address, int] = {}
         existed = []
         for address in addresses:
@@ -116,16 +116,6 @@ class DeletionHoldStore(ChunkStore):
             self._arrived.setdefault(address, self.up_s)
             await self._record_if_root(address, data)
         return stored
-
-    async def put_unsynced(self, address: Address, data: Buffer) -> bool:
-        if await self._is_held(address):
-            return await self.put(address, data)
-        new = await self._store.put_unsynced(address, data)
-        self.changed.set()
-        if new:
-            self._arrived.setdefault(address, self.up_s)
-            await self._record_if_root(address, data)
-        return new
 
     async def _record_if_root(self, address: Address, data: Buffer) -> None:
         """If the chunk is the root (index chunk) of a catalog snapshot, record its arrival, so recovery can find it."""

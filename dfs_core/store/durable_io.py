@@ -104,27 +104,13 @@ class Disk:
             try:
                 self.write(file, data)
                 if sync:
-                    self._fsync_and_drop_cache(file)
+                    self.fsync(file)
+                    drop_cached(file)  # otherwise later writes wait for the system to free memory
             finally:
                 os.close(file)
         except BaseException:
             self._unlink_quietly(path)
             raise
-
-    def fsync_existing(self, path: str) -> None:
-        """Fsync a file that `write_new` wrote with `sync=False`. On error, the file is removed."""
-        file = self.reopen(path)
-        try:
-            self._fsync_and_drop_cache(file)
-        except BaseException:
-            self._unlink_quietly(path)
-            raise
-        finally:
-            os.close(file)
-
-    def _fsync_and_drop_cache(self, file: int) -> None:
-        self.fsync(file)
-        drop_cached(file)  # otherwise later writes wait for the system to free memory
 
     def _unlink_quietly(self, path: str) -> None:
         with contextlib.suppress(OSError):  # report the first error

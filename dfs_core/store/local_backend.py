@@ -110,9 +110,9 @@ class FileChunkStore(ChunkStore):
             return await self._put_batched(chunks, verify) if chunks else []
         return await super().put_many(chunks, verify=verify)
 
-    async def _put_file(self, address: Address, data: Buffer, verify: bool = True, *, sync: bool = True) -> bool:
+    async def _put_file(self, address: Address, data: Buffer, verify: bool = True) -> bool:
         with self._compacting_when_full():
-            return await finish_in(self._writers, self._chunks.put_file, address, data, verify, sync=sync)
+            return await finish_in(self._writers, self._chunks.put_file, address, data, verify)
 
     @contextlib.contextmanager
     def _compacting_when_full(self) -> Iterator[None]:
@@ -154,11 +154,6 @@ class FileChunkStore(ChunkStore):
             raise
         finally:
             self._writer = None
-
-    async def put_unsynced(self, address: Address, data: Buffer) -> bool:
-        if size_of(data) <= self._packed_bytes:
-            return await self.put(address, data)
-        return await self._put_file(address, data, sync=False)
 
     async def settle(self, addresses: Sequence[Address]) -> None:
         await finish_in(self._writers, self._chunks.files.settle, addresses)
@@ -360,14 +355,14 @@ class BlockingChunkStore:
 
     # -- storing
 
-    def put_file(self, address: Address, data: Buffer, verify: bool, *, sync: bool = True) -> bool:
+    def put_file(self, address: Address, data: Buffer, verify: bool) -> bool:
         """Store a chunk as its own file, or in a pack if a damaged file occupies its path. Return whether it is new."""
         if self.packs.size_of(address) is not None:  # a damaged copy, or the size limit for packs used to be higher
             with self._changing(address):
                 if self._has_intact_copy(address):
                     return False
         try:
-            return self.files.put(address, data, verify, sync=sync)
+            return self.files.put(address, data, verify)
         except StoreError:
             if not self.files.is_blocked(address):
                 raise

@@ -192,12 +192,6 @@ class MultiDiskStore(ChunkStore):
             await self._gather(put_on(disk, indexes) for (disk, _, _), indexes in batches.items())
         return [new[index] for index in range(len(chunks))]
 
-    async def put_unsynced(self, address: Address, data: Buffer) -> bool:
-        async with self._changing([address]):
-            if alone := self._alone:
-                return await alone.call(lambda store: store.put_unsynced(address, data))
-            return (await self._put([(address, data)], True))[0]  # otherwise no disk would admit to having it
-
     async def settle(self, addresses: Sequence[Address]) -> None:
         async with self._changing(addresses):
             for disk in [each for each in self.disks if not each.entry.id and each.works]:  # it was alone at the time

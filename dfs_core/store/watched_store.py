@@ -81,10 +81,6 @@ class WatchedStore(ChunkStore):
         self._add_to_sample((address for address, _ in chunks), removals)
         return new
 
-    async def put_unsynced(self, address: Address, data: Buffer) -> bool:
-        with self._writing([(address, data)]):
-            return await self._store.put_unsynced(address, data)
-
     async def settle(self, addresses: Sequence[Address]) -> None:
         with self._watching(self._watch.writes):
             await self._store.settle(addresses)

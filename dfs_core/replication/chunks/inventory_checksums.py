@@ -335,19 +335,8 @@ class InventoriedStore(ChunkStore):
                 change.delta, change.certain = int(is_new and not was_here), True
         return new
 
-    async def put_unsynced(self, address: Address, data: Buffer) -> bool:
-        with self._inventory.changing(address) as change:
-            had = await self._store.has(address)
-            new = await self._store.put_unsynced(address, data)  # a small chunk may be durable immediately
-            change.delta, change.certain = int(await self._store.has(address)) - int(had), True
-        return new
-
     async def settle(self, addresses: Sequence[Address]) -> None:
-        for address in addresses:
-            with self._inventory.changing(address) as change:
-                had = await self._store.has(address)
-                await self._store.settle([address])
-                change.delta, change.certain = int(await self._store.has(address) and not had), True
+        await self._store.settle(addresses)
 
     async def which_packed(self, addresses: Sequence[Address]) -> list[bool]:
         return await self._store.which_packed(addresses)

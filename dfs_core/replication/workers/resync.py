@@ -283,7 +283,7 @@ class ChunkMover:
         """Replace this node's copy of a chunk if it is missing or damaged. Return the number of bytes fetched."""
         if self.any_is_full([self.node]) and not (await self._store.which_here([address]))[0]:
             self._check_room(self.node)  # a read of the missing chunk would have its partition counted again
-        await self._store.settle([address])  # a copy that was never fsynced is readable but does not count
+        await self._store.settle([address])  # a copy that is not fsynced yet is readable but does not count
         try:
             await self._store.get(address)
         except ChunkCorrupt:

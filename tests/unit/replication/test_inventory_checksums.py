@@ -18,7 +18,7 @@ from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.open import open_store
 from dfs_core.testing.store_contract import ChunkStoreContract
-from tests.support.virtual_time import advance, advance_until, settle
+from tests.support.virtual_time import advance, advance_until
 
 from .audit_world import ME, AuditWorld
 from .chunk_world import beside, cancel, node_id
@@ -103,7 +103,6 @@ async def test_a_chunk_with_an_impossible_size_is_examined_immediately(shelf):
 async def test_every_change_updates_the_inventory(shelf):
     async with shelf.running():
         await shelf.counted()
-        await shelf.store.put_unsynced(ALL[299], CHUNKS[ALL[299]])  # this backend flushes it immediately
         for address, data in CHUNKS.items():
             await shelf.store.put(address, data)
             await shelf.store.put(address, data)
@@ -117,22 +116,6 @@ async def test_every_change_updates_the_inventory(shelf):
         await shelf.store.put(ALL[202], CHUNKS[ALL[202]])  # in place of the damaged one
         assert len(shelf.bare.chunks) == 199
         assert shelf.is_right()
-
-
-async def test_a_copy_that_was_never_flushed_is_not_counted_when_a_vault_deletes_it(tmp_path, monkeypatch):
-    vault = DeletionHoldStore(await open_store(tmp_path), DeletionHoldIndex(tmp_path / HELD_NAME), SystemClock())
-    known = Inventory(NONCE)
-    store = InventoriedStore(vault, known)
-    data = bytes(PACKED_BYTES_MAX + 1)
-    address = Address.of(data)
-    async with beside(known.run(vault, SystemClock())):
-        await advance_until(lambda: known.counted)
-        await store.put_unsynced(address, data)
-        assert await store.delete(address)
-        monkeypatch.setattr(vault, "list_bucket", listed := AsyncMock(return_value=[]))
-        await settle()
-    assert known.sum_of(address.partition) == EMPTY_SUM and not listed.called, "nothing is to be counted again"
-    await store.close()
 
 
 async def test_a_change_during_the_first_count_is_counted_once(shelf):

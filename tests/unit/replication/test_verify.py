@@ -4,11 +4,8 @@ import asyncio
 
 import pytest
 
-from dfs_core.encoding.peer_messages import ChunkChecked
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.replication.chunks.local_copies import reread
 from dfs_core.replication.chunks.verify import AddressLocks, Verifier, VerifyCounts
-from dfs_core.store.local_backend import FileChunkStore
 
 from .workers.repair_world import Cluster
 
@@ -99,11 +96,3 @@ async def test_tasks_on_one_address_run_one_after_the_other():
     await asyncio.gather(work("a", TEA), work("b", TEA), work("c", MILK))
     assert order.index("a ends") < order.index("b begins")
     assert order.index("c begins") < order.index("a ends")
-
-
-async def test_a_copy_that_a_power_cut_would_undo_is_flushed_before_it_counts(bench, tmp_path):
-    store = await FileChunkStore.open(tmp_path, packed_bytes=-1)
-    await store.put_unsynced(ADDRESSES[0], CHUNKS[0])
-    assert await reread(store, ADDRESSES[0], bench.here.damaged_here) == ChunkChecked(held=True, damaged=False)
-    assert await store.has(ADDRESSES[0])
-    await store.close()

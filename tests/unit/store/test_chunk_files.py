@@ -1,4 +1,4 @@
-"""Chunks stored as one file each: damage, full disks, deferred fsync and counting. See also `tests/contract`."""
+"""Chunks stored as one file each: damage, full disks and counting. See also `tests/contract`."""
 
 import asyncio
 import errno
@@ -264,9 +264,8 @@ class CountingDisk(Disk):
         super().fsync(file)
 
 
-@pytest.mark.parametrize("synced", [True, False])
 @pytest.mark.parametrize("limit", ["capacity", "disk"])
-def test_concurrent_puts_use_exactly_the_space_that_is_free(tmp_path, monkeypatch, limit, synced):
+def test_concurrent_puts_use_exactly_the_space_that_is_free(tmp_path, monkeypatch, limit):
     disk = CountingDisk()
     files = opened(tmp_path, disk=disk, capacity_bytes=11 if limit == "capacity" else None)
     if limit == "disk":
@@ -275,13 +274,12 @@ def test_concurrent_puts_use_exactly_the_space_that_is_free(tmp_path, monkeypatc
 
     def put(chunk: bytes) -> bool:
         try:
-            return files.put(Address.of(chunk), chunk, True, sync=synced)
+            return files.put(Address.of(chunk), chunk, True)
         except StoreFull:
             return False
 
     with ThreadPoolExecutor(8) as threads:
         assert sum(threads.map(put, chunks)) == 3
-    files.settle([Address.of(chunk) for chunk in chunks])
     assert (files.usage().stored_bytes, files.usage().free_bytes) == (9, 2)
 
 
@@ -330,50 +328,6 @@ def test_a_chunk_counts_as_held_only_once_its_name_is_durable(tmp_path):
         disk.go_on.set()
         assert (first.result(30), second.result(30)) == (True, False)
     assert files.which([TEA]) == [True]
-
-
-def test_an_unsynced_chunk_can_be_read_but_counts_as_held_only_after_settle(files):
-    assert files.put(TEA, b"tea", True, sync=False) is True
-    assert files.put(TEA, b"tea", True, sync=False) is False
-    assert files.get(TEA, verify=True) == b"tea"
-    assert (files.which([TEA]), files.page(None, 10), files.usage().chunks) == ([False], [], 0)
-    files.settle([TEA, MILK])
-    assert (files.which([TEA]), files.page(None, 10), files.usage().chunks) == ([True], [(TEA, 3)], 1)
-    assert files.get(TEA, verify=True) == b"tea"
-    files.put(MILK, b"milk", True, sync=False)
-    assert files.put(MILK, b"milk", True) is True, "this makes it durable"
-    assert files.which([MILK]) == [True]
-
-
-def test_a_deleted_unsynced_chunk_leaves_nothing(files, tmp_path):
-    free_bytes = files.usage().free_bytes
-    files.put(TEA, b"tea", True, sync=False)
-    assert files.delete(TEA) is False
-    files.settle([TEA])
-    assert files.which([TEA]) == [False]
-    assert list((tmp_path / "tmp").iterdir()) == []
-    assert files.usage().free_bytes == pytest.approx(free_bytes, abs=64 * MIB)  # others use the disk, too
-
-
-def test_an_unsynced_chunk_counts_as_used_space(tmp_path):
-    files = opened(tmp_path, capacity_bytes=6)
-    files.put(TEA, b"tea", True, sync=False)
-    with pytest.raises(StoreFull):
-        files.put(MILK, b"milk", True)
-
-
-@pytest.mark.parametrize("kind", ["sync", "rename", "sync_folder"])
-def test_an_unsynced_chunk_is_removed_if_its_sync_fails(tmp_path, kind):
-    disk = FailingDisk(errno.EIO, kind, armed=False)
-    files = opened(tmp_path, disk=disk)
-    files.put(TEA, b"tea", True, sync=False)
-    disk.armed = True
-    with pytest.raises(StoreError):
-        files.settle([TEA])
-    disk.armed = False
-    assert files.which([TEA]) == [False]
-    assert [path for path in tmp_path.rglob("*") if path.is_file()] == []
-    assert files.put(TEA, b"tea", True) is True
 
 
 def test_a_clean_close_keeps_the_count_and_a_crash_counts_again(tmp_path):

@@ -40,23 +40,6 @@ async def delete_and_put_again(witness: Witness) -> None:
     await witness.put(HONEY)
 
 
-async def settle_what_was_unsynced(witness: Witness) -> None:
-    await witness.store.put_unsynced(TEA, CHUNKS[TEA])
-    await witness.store.settle([TEA])
-    witness.promise(TEA)
-
-
-async def put_what_is_unsynced(witness: Witness) -> None:
-    await witness.store.put_unsynced(TEA, CHUNKS[TEA])
-    await witness.put(TEA)
-
-
-async def close_with_an_unsynced_chunk(witness: Witness) -> None:
-    await witness.store.put_unsynced(TEA, CHUNKS[TEA])
-    await witness.store.close()
-    witness.promise(TEA)
-
-
 async def delete_one(witness: Witness) -> None:
     await witness.delete(HONEY)
 
@@ -67,7 +50,6 @@ async def close(witness: Witness) -> None:
 
 
 STORIES: list[Story] = [put_into_a_new_bucket, put_two, put_what_an_earlier_process_left, replace_a_damaged_copy]
-STORIES += [settle_what_was_unsynced, put_what_is_unsynced, close_with_an_unsynced_chunk]
 STORIES += [delete_and_put_again, delete_one, close]
 
 

@@ -13,7 +13,6 @@ from dfs_core.replication.workers import repair_queue
 from dfs_core.replication.workers.repair_queue import Item
 from dfs_core.replication.workers.resync import process_items
 from dfs_core.replication.workers.worker import WorkerRunner, WorkerStats
-from dfs_core.store.local_backend import FileChunkStore
 from tests.support.virtual_time import advance, advance_until, settle
 
 from ..chunk_world import cancel, node_id
@@ -373,15 +372,6 @@ async def test_tasks_that_are_not_due_are_counted_but_not_started(settled):
     assert await misplaced.rebalance.step()
     assert not await misplaced.rebalance.step()
     assert misplaced.rebalance.stats.waiting == 1
-
-
-async def test_repair_fsyncs_a_copy_whose_deferred_fsync_was_never_requested(cluster, tmp_path):
-    me, *_ = cluster.placed(TEA)
-    store = await FileChunkStore.open(tmp_path, packed_bytes=-1)
-    await store.put_unsynced(TEA, b"tea")
-    assert await me.mover_over(store).ensure_copy(TEA, me.node) == 0
-    assert await store.has(TEA), "otherwise the audit would report it as missing indefinitely"
-    await store.close()
 
 
 async def test_repairs_for_an_unreachable_node_do_not_hold_up_other_chunks(cluster):
