@@ -109,7 +109,7 @@ class PeerApi:
         self.window, self._buffers = PeerShares(windows.peers, windows.peer), BufferPool()
         self._failed_window = PeerShares(windows.peers, windows.peer)
         # Separate from `window`, or two holders that copy from each other could wait for each other's memory.
-        self._copy_window = PeerShares(windows.peers, windows.peer)
+        self.copy_window = PeerShares(windows.peers, windows.peer)
         self._kept = KeptChunks(windows.upload)
 
     @answers(StoreChunk)
@@ -135,7 +135,7 @@ class PeerApi:
     @answers(CopyChunks)
     async def _copy_chunks(self, exchange: Exchange, request: CopyChunks) -> None:
         addresses = _batch_addresses(request)
-        async with self._admit(exchange, addresses, request, self._copy_window):
+        async with self._admit(exchange, addresses, request, self.copy_window):
             parts = await fetch_from_source(self._context.peers, request, addresses)
             if parts is not None:
                 await self._store.put_many(list(zip(addresses, parts, strict=True)), verify=False)

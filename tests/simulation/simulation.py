@@ -173,6 +173,7 @@ class MemoryBounds:
         if instance is None:
             return
         self._observe(node, "bytes buffered for peers", instance.peer_api.window.used, WINDOWS.peers)
+        self._observe(node, "bytes copied in chains", instance.peer_api.copy_window.used, WINDOWS.peers)
         if not node.is_vault:
             full = instance.full
             # The limits allow for a chunk that was condemned during its upload and is buffered again to be resent, and
@@ -424,7 +425,8 @@ class Simulation:
             raise
 
     def _windows_are_free(self) -> bool:
-        return all(node.ready.peer_api.window.used == 0 for node in self.cluster.nodes)  # a repair may be running
+        apis = (node.ready.peer_api for node in self.cluster.nodes)
+        return not any(api.window.used or api.copy_window.used for api in apis)  # a repair may be running
 
     async def _lose_all_full_nodes(self) -> None:
         """Check that the vaults alone can restore every file. If they have several copies, usually omit one vault."""
