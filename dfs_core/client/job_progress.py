@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from dfs_core.encoding.job_messages import NODE_LOST as NODE_LOST
 from dfs_core.encoding.job_messages import PROBLEMS_MAX as PROBLEMS_MAX
 from dfs_core.encoding.job_messages import REFUSED as REFUSED
 from dfs_core.encoding.job_messages import RUNNING as RUNNING

@@ -50,6 +50,7 @@ class JobReporter:
         """Report `job` during the block, and end it with the block's outcome."""
         self.add(job, source)
         try:
+            await asyncio.sleep(0)  # lets the report go first, or the node would take the first request for no job's
             yield
         except BaseException as error:
             is_mistake = isinstance(error, InvalidInput | KeyNotFound | VersionNotFound)

@@ -143,6 +143,8 @@ class RunningJob:
                 self.set_total(self.bytes_complete, reached)
             self.state = "failed" if self.files_failed or self.folders_failed else "done"
             self.bytes_done = self.bytes_complete
+        elif isinstance(error, BrokenPipeError):  # the reader of the output wants no more, as `head` does
+            self.state = "cancelled"
         elif isinstance(error, Exception | str):
             self.state, self.error = "failed", str(error)
         else:

@@ -17,6 +17,7 @@ from dfs_core.encoding.space_messages import DataSize, HeldHere, Reservation, Ro
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.health_finding import HealthFinding
+from dfs_core.util.traffic_meter import ClientTraffic
 
 # -- keys and files
 
@@ -929,7 +930,7 @@ class Watch(ClientRequest, frozen=True, tag="watch"):
     - `folder` registers a folder that the client syncs. NodeStatus lists it while the client watches.
     - `since` first replays a KeyChanged for each stored version with a higher number; 0 sends only new changes.
     - `recorded` first replays the EventRecorded messages that the node has kept since it started.
-    - `jobs` adds JobReported events, beginning with the jobs that are not done. Older nodes send none.
+    - `jobs` adds JobReported events of all nodes, beginning with the jobs that are not done. Older nodes send none.
     - `drive` registers the client as a drive, which PeerStatus lists while it watches. Older nodes ignore it.
     """
 
@@ -950,6 +951,7 @@ class StatusReported(Message, frozen=True, tag="status_reported"):
     """An event with the node's status, sent when watching starts and after each change."""
 
     status: NodeStatus
+    traffic: dict[str, ClientTraffic] = {}  # by node id, with `Watch.jobs`; lacks the nodes before 0.12.0
 
 
 class TransferReported(Message, frozen=True, tag="transfer_reported"):

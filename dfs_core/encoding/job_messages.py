@@ -5,11 +5,13 @@ from __future__ import annotations
 import msgspec
 
 from dfs_core.encoding.message_base import ClientRequest, Message
+from dfs_core.util.traffic_meter import ClientTraffic
 
 JOBS_MAX = 64  # in one report
 PROBLEMS_MAX = 20  # of one job in a report
 RUNNING = frozenset({"queued", "active", "paused"})
 REFUSED = "refused"  # the last state of a command that was a mistake and has transferred nothing; nobody keeps it
+NODE_LOST = "its node no longer reports it, so the outcome is unknown"  # the `error` of such a stopped job
 UNLISTED_JOB = "-"  # `Transfer.job` if the job was reported to another node, or not yet
 
 
@@ -47,12 +49,21 @@ class Job(msgspec.Struct, frozen=True):
     error: str = ""  # why the whole job has failed
     problems: list[JobProblem] = msgspec.field(default_factory=list)  # a report has only the first ones
     elapsed_s: float = 0.0
-    serial: int = 0  # higher in later reports, which may go to another node
+    serial: int = 0  # the client's time in µs, which orders its reports: they may go to another node
     is_command: bool = False  # repeating the command continues the job
+    node: str = ""  # the id of the node that it goes through; empty for the reporting node
+
+
+class ClientActivity(msgspec.Struct, frozen=True):
+    """The part of a node's report that is about its clients. `watched` says whether one of them shows jobs."""
+
+    watched: bool = False
+    jobs: list[Job] = []
+    traffic: ClientTraffic = ClientTraffic()
 
 
 class JobsNoted(Message, frozen=True, tag="jobs_noted"):
-    """The response to ReportJobs. `watched` says whether any client of the node shows jobs."""
+    """The response to ReportJobs. `watched` says whether a client of any node shows jobs."""
 
     watched: bool
     protocol = 14

@@ -75,6 +75,7 @@ async def build_dispatcher(
             transfers=parts.transfers,
             info=info,
             operators=operators.listing,
+            traffic=parts.activity.traffic,
             missed=full.apply_listener.missed if full else None,
         ),
         NamesApi(

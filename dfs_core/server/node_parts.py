@@ -39,6 +39,7 @@ from dfs_core.server.maintenance.pack_compaction import PackCompaction
 from dfs_core.server.maintenance.storage_monitor import StorageMonitor
 from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.abandoned_log import RejoinRenewal, is_rejoining, record_start
+from dfs_core.server.members.activity_sharing import ActivitySharing
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
 from dfs_core.server.members.machine_zones import due_zone_changes
@@ -74,6 +75,7 @@ class NodeParts:
     hold: VaultHold | None  # None on a full node
     status: StatusSource
     heartbeat: Heartbeat
+    activity: ActivitySharing
     peer_events: PeerEvents
     peer_api: PeerApi
     links: LinksApi
@@ -184,11 +186,12 @@ async def build_node_parts(
     alarms = [part.alarms for part in (rollback_check, chunk_service, hold, role, links) if part is not None]
     status = _build_status(context, local, transfers, chunk_service, rollback_check, role, alarms)
     stack.push_async_callback(status.close)
+    activity = ActivitySharing(context, transfers, info.boot, status.report)
     heartbeat = Heartbeat(
         context,
         book=address_book,
         names=info.names,
-        report=status.report,
+        report=activity.report,
         follows_log=lambda: replica is not None and replica.consensus.leader is not None and not replica.is_stalled(),
     )
     peer_events = PeerEvents(
@@ -199,6 +202,7 @@ async def build_node_parts(
         pointers=pointers,
         chunk_service=chunk_service,
         heartbeat=heartbeat,
+        activity=activity,
         rollback_check=rollback_check,
         replica=replica,
         renewal=renewal,
@@ -240,6 +244,7 @@ async def build_node_parts(
         hold=hold,
         status=status,
         heartbeat=heartbeat,
+        activity=activity,
         peer_events=peer_events,
         peer_api=peer_api,
         links=links,

@@ -33,6 +33,7 @@ from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.db_repair import CatalogRenewal
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
+from dfs_core.server.members.activity_sharing import ActivitySharing
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
 from dfs_core.server.members.report_deltas import ReportReceiver
@@ -57,6 +58,7 @@ class PeerEvents:
     pointers: PointerRegistry
     chunk_service: ChunkService
     heartbeat: Heartbeat
+    activity: ActivitySharing
     rollback_check: RollbackCheck
     report_receiver: ReportReceiver = field(default_factory=ReportReceiver)
     # Exactly one of these three is set.
@@ -111,6 +113,7 @@ class PeerEvents:
             if (report := self.report_receiver.receive(link, message)) is not None:
                 had_failed = self.context.storage_of(link.peer).state == FAILED
                 self.local.info.reports[link.peer] = report
+                self.activity.receive(link.peer, report)
                 if had_failed and report.storage != FAILED:
                     self.chunk_service.peer_returned(link.peer)
         elif isinstance(message, ResendReport):

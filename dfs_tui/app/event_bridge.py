@@ -15,11 +15,13 @@ from contextlib import contextmanager
 from itertools import count
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from dfs_tui.app.view_model import DATA_FIELDS, ClusterData, Sample, ViewModel
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import Clock, Source, SourceError
-from dfs_tui.cluster.state import reduce
+from dfs_tui.cluster.state import node_names, reduce
 from dfs_tui.cluster.trends import copy_counts
 from dfs_tui.files.copy_counter import CopyCounter
 from dfs_tui.files.key_backlog import KeyBacklog
@@ -28,7 +30,9 @@ from dfs_tui.files.tasks import FileOperations
 from dfs_tui.files.undo import UndoStack
 from dfs_tui.keymap import MACHINE, NEWEST
 from dfs_tui.nodes.state import node_counts
-from dfs_tui.transfers.state import apply_event, fail_lost_transfers, summarise
+from dfs_tui.transfers.cluster_traffic import connected_nodes
+from dfs_tui.transfers.render import failure_line
+from dfs_tui.transfers.state import apply_event, apply_sources, new_failure, row_of_request, stop_lost_transfers
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.transfers.traffic_graphs import SAMPLE_S, SAMPLES
 from dfs_tui.widgets import format as fmt
@@ -184,12 +188,16 @@ class Bridge(ClusterData):
     @property
     def has_urgent_events(self) -> bool:
         """True if any queued event should be applied at the next tick. Routine reports can wait while all is well."""
-        return bool(self._backlog) or any(self._needs_redraw(event) for _, event in self._pending)
+        if self._backlog or self.client_traffic.is_moving:
+            return True
+        return any(self._needs_redraw(event) for _, event in self._pending)
 
     def _needs_redraw(self, event: events.SourceEvent) -> bool:
         if isinstance(event, events.WorkersReported):
             return False
         if not isinstance(event, events.NodeReported) or self.timeline.current is not None:
+            return True
+        if self.client_traffic.has_news(event):
             return True
         known = self.view.reports.get(event.link)
         return known is None or known.report.health != event.report.health or bool(event.report.repair.left)
@@ -237,16 +245,16 @@ class Bridge(ClusterData):
                 notes.append(event)
             elif isinstance(event, events.ActivityEvent):
                 activity.append(event)
+            elif isinstance(event, events.JobReported):
+                notes += self._apply_job(event, at)
             elif isinstance(event, events.TransferEvent):
-                transfers = apply_event(transfers, event, at)
+                self._apply_transfer(event, at)
             else:
-                if isinstance(event, (events.LinkLost, events.LinkDropped)):
-                    transfers = fail_lost_transfers(transfers, event.link, at)
-                view = reduce(view, event, at)
+                self._apply_cluster(event, at)
         changed = view is not self.view or transfers is not self.transfers
         if changed:
-            self.view, self.transfers = view, transfers
-            self.traffic.observe(view)
+            view = self.view
+            self.traffic.observe(view, self.client_traffic.counters)
             self.timeline.observe(view, now, wall_s)
             for incident in self.timeline.take_ended():
                 notes.append(events.Noted(Level.INFO, f"{incident.title}: {incident.outcome}"))
@@ -260,8 +268,40 @@ class Bridge(ClusterData):
             self._notices.extend(note for note in notes if not note.node)
         if self.activity.add(activity, wall_s):
             changed = True
+        changed |= self.client_traffic.is_moving
         self._sample(now)
         return changed
+
+    def _apply_job(self, event: events.JobReported, at: float) -> list[events.Noted]:
+        """Apply the report of a job, and return a line for the log if the job has failed."""
+        job = event.job
+        if job.node in connected_nodes(self.view):  # that node reports the job itself
+            return []
+        if not job.node and event.link in self.view.reports:
+            job = replace(job, node=self.view.reports[event.link].report.node)
+        before = self.transfers
+        self.transfers = apply_event(before, replace(event, job=job), at)
+        failed = new_failure(before, self.transfers, job.id)
+        if failed is None:
+            return []
+        node = node_names(self.view).get(job.node, event.link)
+        reported_s = job.serial / 1e6  # the job may have ended long before the dashboard started
+        wall_s = reported_s if 0 < reported_s < self._opened_s else self.wall()
+        return [events.Noted(Level.WARNING, failure_line(failed), node, wall_s)]
+
+    def _apply_transfer(self, event: events.TransferEvent, at: float) -> None:
+        if isinstance(event, events.TransferReported) and self.client_traffic.lacks_counters(event.link):
+            has_job = bool(event.transfer.job or row_of_request(self.transfers, event.transfer, at))
+            self.client_traffic.count_request(event.link, event.transfer, at, has_job=has_job)
+        self.transfers = apply_event(self.transfers, event, at)
+
+    def _apply_cluster(self, event: events.ClusterEvent, at: float) -> None:
+        self.view = reduce(self.view, event, at)
+        if isinstance(event, events.NodeReported):
+            traffic = self.client_traffic.observe(self.view, event, at)
+            self.transfers = apply_sources(self.transfers, event.link, traffic, at)
+        elif isinstance(event, events.LinkLost | events.LinkDropped):
+            self.transfers = stop_lost_transfers(self.transfers, event.link, at)
 
     def _apply_keys(self, pending: list[events.KeyEvent], now: float, wall_s: float) -> bool:
         """Apply the events about keys, and discard old counts of copies in the frame that outdates them."""
@@ -294,10 +334,11 @@ class Bridge(ClusterData):
         if due < 1:
             return
         self._sampled_at = now if due == 1 else self._sampled_at + due * SAMPLE_S
-        moving = summarise(self.transfers.values(), now)
         report = self.view.reference if self.view.live else None  # an old report says nothing about the present rate
         repair = report.repair.rate if report is not None and report.repair.left else 0.0
-        self.samples.extend([Sample(moving.store_rate, moving.retrieve_rate, repair)] * min(due, SAMPLES))
+        for age in reversed(range(min(due, SAMPLES))):
+            stored, retrieved = self.client_traffic.sample(self._sampled_at - age * SAMPLE_S)
+            self.samples.append(Sample(stored, retrieved, repair))
 
     async def watch(self) -> None:
         """Receive events from the source until cancelled. A SourceError is turned into a SourceFailed event."""

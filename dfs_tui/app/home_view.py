@@ -32,11 +32,10 @@ from dfs_tui.nodes.load_graphs import overload_summary
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.repair.render import UNDER_REPLICATED_COLUMNS, UnderReplicatedKeys
 from dfs_tui.repair.view import list_under_replicated
-from dfs_tui.transfers.render import TRANSFER_COLUMNS, counts, remaining_phrases
+from dfs_tui.transfers.render import TRANSFER_COLUMNS, counts, nothing_running, remaining_phrases, unseen_note
 from dfs_tui.transfers.state import in_order, summarise
 from dfs_tui.transfers.view import ACTIVITY_ROW, list_transfers, show_traffic
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import cell
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import BoxTitles, Lines
 
@@ -204,14 +203,14 @@ class ClusterPane(Pane):
 
     def _show_transfers(self, view_model: ViewModel) -> None:
         summary = summarise(view_model.transfers.values(), view_model.now)
-        parts = [*counts(summary), *remaining_phrases(summary)]
+        parts = [*unseen_note(view_model), *counts(summary), *remaining_phrases(summary)]
         while cell_len(subtitle := f" {view_model.glyphs.dot} ".join(parts)) > max(self.transfers.size.width - 4, 0):
             del parts[0]
         self.transfers.set_title("Transfers", subtitle)
         name, *others = TRANSFER_COLUMNS
         narrow = min(name.width, max(self.transfers.size.width - 23, 6))  # the progress bar stays whole
         self.transfers.set_columns((replace(name, width=narrow), *others))
-        empty = brief(view_model.view, "Transfers") or [cell("No transfer is running.", "dim")]
+        empty = brief(view_model.view, "Transfers") or [nothing_running(view_model)]
         list_transfers(self.transfers, view_model, in_order(view_model.transfers.values()), empty, activity=True)
 
     def _show_events(self, view_model: ViewModel) -> None:

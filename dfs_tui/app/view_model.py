@@ -18,6 +18,7 @@ from dfs_tui.logs.state import EventLog
 from dfs_tui.logs.timeline import Incident, Timeline
 from dfs_tui.nodes.metrics_history import Traffic
 from dfs_tui.nodes.state import UNRESPONSIVE, NodeState, is_creating_nodes, node_rows
+from dfs_tui.transfers.cluster_traffic import ClusterTraffic
 from dfs_tui.transfers.state import Transfers
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Glyphs
@@ -62,6 +63,7 @@ class ClusterData:
     preview: FilePreview | str | None = None  # preview of that key, or an error message
     timeline: Timeline = field(default_factory=Timeline)
     traffic: Traffic = field(default_factory=Traffic)
+    client_traffic: ClusterTraffic = field(default_factory=ClusterTraffic)
     changes: CounterTrends = field(default_factory=CounterTrends)
 
     @property

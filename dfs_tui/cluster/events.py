@@ -12,6 +12,7 @@ import msgspec
 from dfs_core.client import AccessEntry, FreeableFound, KeyEntry, NodeStatus, OperatorStatus, WorkerStatus
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.job_progress import Job
+from dfs_core.util.traffic_meter import ClientTraffic
 from dfs_tui.cluster.shared_value_types import Direction, DrainReport, Level, LocalNode, TransferState
 
 
@@ -69,6 +70,7 @@ class NodeReported(msgspec.Struct, frozen=True):
 
     link: str
     report: NodeStatus
+    traffic: dict[str, ClientTraffic] = {}  # by node id; empty from a node before 0.12.0
 
 
 class WorkersReported(msgspec.Struct, frozen=True):
@@ -126,7 +128,7 @@ class TransferReported(msgspec.Struct, frozen=True):
 
 
 class JobReported(msgspec.Struct, frozen=True):
-    """A node reported the job of one of its clients."""
+    """A node reported a job that goes through it, or through `job.node`."""
 
     link: str
     job: Job

@@ -49,7 +49,7 @@ from dfs_tui.cluster.events import (
     WorkersReported,
 )
 from dfs_tui.cluster.events import TransferReported as ReportedTransfer
-from dfs_tui.cluster.shared_value_types import ENDED, Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import Clock, Emit
 
 WATCH_S = 0.5  # interval of status reports
@@ -57,7 +57,6 @@ QUIET_S = 2.0  # interval while nothing changes, as a heartbeat
 SILENCE_S = 5.0
 DIAL_S = 3.0
 BACKOFF_FIRST_S, BACKOFF_MAX_S = 0.5, 10.0
-UNREPORTED_S = 5.0  # after this long without a report, a running transfer is looked up in the node's status
 DROPPED_NOTE_S = 60.0  # minimum time between two log lines about dropped events
 NEVER = -1.0  # value of `retry_at` when no retry is planned
 DENIED = (NotAdmitted, NotAllowed, ConfigError)  # the operator certificate is missing or was rejected
@@ -96,7 +95,6 @@ class NodeLink:
         self._retry_requested = asyncio.Event()
         self._retries_stopped = asyncio.Event()
         self._has_history = False  # the first watch also fetches the events from before the dashboard started
-        self._running: dict[str, tuple[Transfer, float]] = {}  # the last report of each transfer, and its time
         self._dropped_noted_at = float("-inf")
         self._dial = dial or (lambda: Client.connect(self.control, timeout_s=DIAL_S))
 
@@ -189,7 +187,7 @@ class NodeLink:
 
     async def _watch(self, client: Client) -> None:
         events = client.watch(WATCH_S, QUIET_S, recorded=not self._has_history, jobs=True)
-        self._has_history, self._running = True, {}
+        self._has_history = True
         missed = True  # worker changes may have been missed before the first event, or when events were dropped
         try:
             while True:
@@ -205,21 +203,6 @@ class NodeLink:
         finally:
             await events.aclose()
 
-    def _report_transfer(self, transfer: Transfer) -> None:
-        if transfer.state in ENDED:
-            self._running.pop(transfer.id, None)
-        else:
-            self._running[transfer.id] = transfer, self._clock.now()
-        self._emit(ReportedTransfer(self.name, transfer))
-
-    def _end_unreported(self, status: NodeStatus) -> None:
-        """Report the end of the transfers whose last event was dropped, which would otherwise seem to run forever."""
-        listed, now = {transfer.id: transfer for transfer in status.transfers}, self._clock.now()
-        for transfer, reported_at in list(self._running.values()):
-            if now - reported_at >= UNREPORTED_S:
-                unknown = replace(transfer, state="failed", error="it has ended, but the dashboard missed its result")
-                self._report_transfer(listed.get(transfer.id, unknown))
-
     def _note_dropped(self) -> None:
         if self._clock.now() - self._dropped_noted_at >= DROPPED_NOTE_S:
             self._dropped_noted_at = self._clock.now()
@@ -228,8 +211,7 @@ class NodeLink:
     def _handle_event(self, event: object) -> None:
         match event:
             case StatusReported(status=status):
-                self._emit(NodeReported(self.name, with_names(status, self._resolve_names)))
-                self._end_unreported(status)
+                self._emit(NodeReported(self.name, with_names(status, self._resolve_names), event.traffic))
                 self.has_catalog, self.leads = status.role != "vault", status.leader == status.node
                 if self.has_leader != bool(status.leader):
                     self.has_leader = bool(status.leader)
@@ -239,7 +221,7 @@ class NodeLink:
             case TransferReported(transfer=Transfer(key=key)) if is_folder_key(key):
                 pass  # a folder entry, which is not shown as a file
             case TransferReported(transfer=transfer):
-                self._report_transfer(transfer)
+                self._emit(ReportedTransfer(self.name, transfer))
             case JobReported(job=job):
                 self._emit(ReportedJob(self.name, replace(job, error=self._resolve_names(job.error))))
             case KeyChanged(entry=entry) if entry.removed:

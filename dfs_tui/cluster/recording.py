@@ -34,6 +34,7 @@ FORMAT = 2  # dfs 0.3 and older wrote format 1
 BYTES_MAX = 1 << 28
 CLOSE_S = 10.0
 READ_AHEAD = 200  # events
+_RETIRED_KIND = '"kind": "TransferPrioritised"'  # in recordings before 0.12.0
 KINDS: dict[str, type[SourceEvent]] = {kind.__name__: kind for kind in get_args(SourceEvent)}
 
 
@@ -109,7 +110,7 @@ def read(path: Path) -> Iterator[tuple[float, float, SourceEvent]]:
                 raise SourceError(f"{path} is not a dashboard recording; make one with 'dfs-tui --record FILE'")
             old = first.startswith('{"dfs_recording": 1,')
             for number, line in enumerate(lines, 2):
-                if line.endswith("\n"):  # the last one may be incomplete
+                if line.endswith("\n") and _RETIRED_KIND not in line:  # the last one may be incomplete
                     yield _event(path, number, line, old=old)
     except (OSError, UnicodeDecodeError) as error:
         reason = error.strerror if isinstance(error, OSError) else "it is not text"

@@ -120,6 +120,7 @@ class TransferState(StrEnum):
     CANCELLED = "cancelled"
     STOPPED = "stopped"  # its program has ended without an outcome
     SKIPPED = "skipped"  # the destination file already existed and was kept
+    IDLE = "idle"  # a source without a job, which has no outcome
 
 
 ENDED = frozenset(TransferState) - {TransferState.QUEUED, TransferState.ACTIVE, TransferState.PAUSED}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from statistics import fmean
 
 import msgspec
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import Load, PeerStatus
 from dfs_core.util.rate_estimator import Rate
+from dfs_core.util.traffic_meter import ClientTraffic
 from dfs_tui.cluster.state import ClusterView, ReceivedReport
 
 SAMPLE_S = 2.0  # the interval at which nodes measure their load
@@ -71,12 +72,13 @@ class Traffic:
         self._busy: dict[str, set[str]] = {}  # by reporting node: its peers whose connections carry data
         self.load = LoadHistory()
 
-    def observe(self, view: ClusterView) -> None:
-        """Record the reports in `view` that are new since the last call."""
+    def observe(self, view: ClusterView, clients: Mapping[str, ClientTraffic] | None = None) -> None:
+        """Record the reports in `view` that are new since the last call. `clients` is by node id."""
         for link, received in view.reports.items():
             if self._last.get(link) is not received:
                 self._last[link] = received
                 self._record_report(received)
+                self._record_rates(received, (clients or {}).get(received.report.node, ClientTraffic()))
 
     def _record_report(self, received: ReceivedReport) -> None:
         report = received.report
@@ -102,13 +104,16 @@ class Traffic:
                 flows[1].append(got)
                 if max(sent, got) >= BUSY_BYTES_S:
                     busy.add(peer.node)
-        before = self._rates.get(report.node)
-        if before is None:
-            taken = Rate.begin(received.at, report.stored_bytes)
-            self._rates[report.node] = NodeRates(taken, Rate.begin(received.at, report.served_bytes))
-        else:
-            taken = before.received.observe(received.at, report.stored_bytes)
-            self._rates[report.node] = NodeRates(taken, before.sent.observe(received.at, report.served_bytes))
+
+    def _record_rates(self, received: ReceivedReport, clients: ClientTraffic) -> None:
+        """Record all that a node has exchanged with peers and clients. A lost connection restarts the rates."""
+        report = received.report
+        taken = clients.stored_bytes + sum(peer.received_bytes for peer in report.peers)
+        sent = clients.retrieved_bytes + sum(peer.sent_bytes for peer in report.peers)
+        before = self._rates.get(report.node, NodeRates(Rate(), Rate()))
+        self._rates[report.node] = NodeRates(
+            before.received.observe(received.at, taken), before.sent.observe(received.at, sent)
+        )
 
     def may_be_busy(self, node: str, peer: str) -> bool:
         """Return whether either node's last report showed data on their connection. This is cheaper than `flow`."""

@@ -166,7 +166,8 @@ def outlook(view_model: ViewModel, *, unlimited: bool = True) -> list[Cell]:
         which = gone[0] if len(gone) == 1 else "one"
         has_keys = view_model.changeable and view.can_run_nodes
         with_key = f"S starts {which}" if len(gone) == 1 else f"select {gone[0]} and press S"
-        advice = with_key if has_keys else f"start {which}"
+        are_local = all(row.local for row in rows if row.state in GONE)
+        advice = with_key if has_keys and are_local else f"start {which}"
         if view.can_store:  # no node can join without a majority
             advice += ", A adds one" if has_keys else " or add one"
         return [cell(f"Too few nodes for more copies: {fmt.printable(advice)}", "warn")]

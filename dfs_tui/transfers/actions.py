@@ -25,6 +25,7 @@ from dfs_tui.cluster.events import FinishedCleared
 from dfs_tui.cluster.shared_value_types import Level, TransferState
 from dfs_tui.cluster.state import Connection, node_names
 from dfs_tui.files.file_types import is_binary
+from dfs_tui.nodes.state import GONE, node_rows
 from dfs_tui.transfers import open_with, scan
 from dfs_tui.transfers.render import STATE_FILTERS, transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
@@ -104,8 +105,16 @@ class TransferActions(Controller):
         if self.bridge.view_model(self.glyphs).view.connection is not Connection.LIVE:
             return "Cannot store files: no node is reachable. Press 1 to see the nodes."
         if not self.bridge.view.can_store:
-            return "Cannot store files: too few nodes are connected. Press 2, then S, to start one."
+            return f"Cannot store files: too few nodes are connected. {self._how_to_get_a_majority()}"
         return ""
+
+    def _how_to_get_a_majority(self) -> str:
+        gone = [row for row in node_rows(self.bridge.view) if row.state in GONE]
+        if self.bridge.view.can_run_nodes and any(row.local for row in gone):
+            return "Press 2, then S, to start one."
+        if gone:
+            return f"Start {fmt.printable(gone[0].name)} on its machine, or check the network."
+        return "Press 2 to see them."
 
     def _make_samples(self) -> Path:
         from dfs_tui.transfers.sample_files import make_pictures  # imported here: few sessions need it

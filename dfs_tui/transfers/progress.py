@@ -49,7 +49,7 @@ CHANGED_BY_OTHERS = "changed in the cluster since the upload began"
 _RETRY_HINT = "R retries and sends only what is missing"
 UPLOAD_ADVICE: Advice = (
     (FileUnusable, "The file was not stored; fix the cause, then press R to retry"),
-    (NotEnoughCopies, f"Uploaded data is kept; free up space on those nodes or start them (S), then {_RETRY_HINT}"),
+    (NotEnoughCopies, f"Uploaded data is kept; free up space on those nodes or start them, then {_RETRY_HINT}"),
     ((NoMajority, StoreFull, PeerError), _RETRY_HINT),
     (OutcomeUnknown, "Check in Files (4) whether the file was stored before you retry with R"),
 )

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING
 
-from dfs_core.client.job_progress import amount_text, has_many_files
+from dfs_core.client.job_progress import amount_text, has_many_files, job_name
 from dfs_core.util.rate_estimator import format_file_rate
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
 
 BAR_CELLS = 12
+NODE_CELLS = 12  # a longer name of a node would displace that of the transfer
 DURATION_SHOWN_MIN_S = 1.0  # a transfer that fails sooner than this is shown without a duration
 TRANSFER_COLUMNS = (
     Column("name", "NAME", 24, flex=3),
@@ -66,19 +67,25 @@ def transfer_cells(
         Direction.RETRIEVE: glyphs.retrieve,
         Direction.REPAIR: glyphs.repair,
     }[transfer.direction]
+    node = _node_name(transfer, names or {})
+    via = f" via {fmt.clip_middle(node, NODE_CELLS, glyphs.ellipsis)}" if node else ""
     whole = name = fmt.printable(transfer.name)
     if name_width:
-        name = fmt.clip_middle(name, name_width - 2, glyphs.ellipsis)
+        name = fmt.clip_middle(name, max(name_width - 2 - len(via), 4), glyphs.ellipsis)
     head: Row = {
         "name": (
             (f"{sign} ", "dim" if transfer.ended else "accent"),
             (name, ""),
+            (via, "dim"),
         ),
         "what": cell("sync" if transfer.job.syncs else transfer.direction, "dim"),
         "=state": cell(STATE_FILTERS[_state_group(transfer)]),
         "=name": cell(whole),
+        "=node": cell(node),
         "=size": cell(fmt.size(max(transfer.size_bytes, 0))),
     }
+    if transfer.is_source:
+        return {**head, ">progress": _source_status(transfer, now)}
     if transfer.ended:
         return {**head, **_outcome(transfer, glyphs)}
     return {
@@ -89,6 +96,28 @@ def transfer_cells(
         "left": time_left(transfer, now, glyphs),
         "place": cell(_acknowledged(transfer, names or {}) or _place(transfer), "dim"),
     }
+
+
+def _node_name(transfer: Transfer, names: Mapping[str, str]) -> str:
+    """Return the name of the node that another program's transfer goes through, or "" for an own one."""
+    node = transfer.job.node
+    return fmt.printable(names.get(node, fmt.short_id(node))) if node else ""
+
+
+def _source_status(source: Transfer, now: float) -> Cell:
+    rate = _source_rate(source, now).ljust(BAR_CELLS + 5 + GAP)
+    return (rate, "dim" if source.ended else "accent"), ("last ", "dim"), (fmt.printable(source.job.current), "")
+
+
+def _source_rate(source: Transfer, now: float) -> str:
+    return f"idle for {fmt.age(now - source.ended_at)}" if source.ended else fmt.rate(source.rate.per_s)
+
+
+def failure_line(transfer: Transfer) -> str:
+    """Return the line for the log about another program's job that has failed or stopped."""
+    kind = "upload" if transfer.direction is Direction.STORE else "download"
+    what = f"{'sync' if transfer.job.syncs else kind} of {transfer.name} {transfer.state}"
+    return f"{what} ({transfer.job.source}): {transfer.text or 'its program has gone'}"
 
 
 def _place(transfer: Transfer) -> str:
@@ -150,7 +179,7 @@ def _amount(transfer: Transfer) -> str:
     if has_many_files(transfer.job):
         amount = amount_text(transfer.job)
         return amount if transfer.files < 100_000 else amount.removesuffix(" files")  # it would not fit the column
-    if transfer.size_bytes < 0:
+    if transfer.size_bytes < 0 and not transfer.ended:
         return "?"
     return fmt.size(transfer.size_bytes) if transfer.state is TransferState.QUEUED else amount_text(transfer.job)
 
@@ -207,7 +236,7 @@ def _outcome(transfer: Transfer, glyphs: Glyphs) -> Row:
     job, took = transfer.job, transfer.ended_at - transfer.begun_at
     place = cell(_place(transfer), "dim")
     if transfer.state is TransferState.FAILED:
-        after = f" after {fmt.duration(took)}" if took >= DURATION_SHOWN_MIN_S and transfer.requests is None else ""
+        after = f" after {fmt.duration(took)}" if took >= DURATION_SHOWN_MIN_S else ""
         return {">progress": ((f"{glyphs.down} failed{after}: ", "bad"), (fmt.printable(transfer.text), "bad"))}
     if transfer.state is TransferState.SKIPPED:
         return {"progress": cell(f"{glyphs.done} skipped", "good"), "size": cell("it exists", "dim"), "place": place}
@@ -224,7 +253,7 @@ def _outcome(transfer: Transfer, glyphs: Glyphs) -> Row:
         "progress": skipped if job.files_skipped else cell(f"{glyphs.done} {done_word(job)}", "good"),
         "size": cell(_total(transfer)),
         "rate": cell(fmt.rate(transfer.mean_per_s) if transfer.mean_per_s else ""),
-        "left": cell(f"took {_short_duration(took)}" if transfer.requests is None or job.files == 1 else "", "dim"),
+        "left": cell(f"took {_short_duration(took)}", "dim"),
         "place": place,
     }
 
@@ -234,7 +263,7 @@ def _short_duration(seconds: float) -> str:
 
 
 def _total(transfer: Transfer) -> str:
-    size = fmt.size(max(transfer.size_bytes, 0))
+    size = fmt.size(transfer.size_bytes) if transfer.size_bytes >= 0 else "?"
     return f"{fmt.plural(transfer.files, 'file')}, {size}" if transfer.files > 1 else size
 
 
@@ -246,7 +275,7 @@ def counts(summary: Summary) -> list[str]:
 
 def remaining_phrases(summary: Summary) -> list[str]:
     """Return phrases for the bytes left to transfer and, if it can be estimated, the remaining time."""
-    phrases = [f"{fmt.size(summary.left_bytes)} left"] if summary.under_way else []
+    phrases = [f"{fmt.size(summary.left_bytes)} left"] if summary.share is not None else []
     return phrases + ([f"ETA {fmt.duration(summary.remaining_s)}"] if summary.remaining_s is not None else [])
 
 
@@ -260,8 +289,10 @@ def summary_line(summary: Summary, glyphs: Glyphs, width: int) -> Cell:
     rate = fmt.rate(summary.store_rate + summary.retrieve_rate)
     parts = [*counts(summary), rate, *remaining_phrases(summary)]
     text = f"  {f' {glyphs.dot} '.join(parts)}"
-    bar = charts.bar(min(summary.share, 0.999), min(BAR_CELLS, max(width - len(text), 4)), glyphs)
-    spans: Cell = (*bar, (f" {int(min(summary.share, 0.99) * 100):>3}%", "strong"), (text, ""))
+    spans: Cell = ((text, ""),)
+    if summary.share is not None:
+        bar = charts.bar(min(summary.share, 0.999), min(BAR_CELLS, max(width - len(text), 4)), glyphs)
+        spans = (*bar, (f" {int(min(summary.share, 0.99) * 100):>3}%", "strong"), *spans)
     pointer = "   5 Transfers"
     return (*spans, (pointer, "dim")) if len(text_of(spans)) + len(pointer) < width else spans
 
@@ -279,6 +310,10 @@ def transfer_lines(
     lines = [_field("what", f"{'sync' if job.syncs else transfer.direction} {fmt.printable(transfer.name)}")]
     if job.source:
         lines.append(_field("by", fmt.printable(job.source)))
+    if node := _node_name(transfer, names):
+        lines.append(_field("via", node))
+    if transfer.is_source:
+        return [*lines, _field("rate", _source_rate(transfer, now)), _field("last file", fmt.printable(job.current))]
     if has_many_files(job) or job.files_skipped:
         lines.append(_field("files", _account(transfer)))
         if job.current and transfer.state is TransferState.ACTIVE:
@@ -326,7 +361,8 @@ def _amounts(transfer: Transfer) -> list[Cell]:
     if transfer.state is TransferState.DONE or transfer.state is TransferState.QUEUED:
         return [_field("size", size)]
     moved = _field("done", f"{fmt.size(transfer.done_bytes)} of {size}")
-    if transfer.direction is not Direction.STORE:
+    has_copies = transfer.own or transfer.node_progress.chunks  # nodes do not pass these figures on
+    if transfer.direction is not Direction.STORE or not has_copies:
         return [moved]
     return [
         moved,
@@ -385,6 +421,8 @@ def _join_cells(row: Row, placed: Sequence[SizedColumn], ellipsis: str) -> Cell:
     """Join the cells of a row into one line, each clipped and padded to the width of its column."""
     spans: list[Span] = []
     for each in placed:
+        if spanning := row.get(f">{each.column.name}"):
+            return (*spans, *spanning)
         clipped, length = clip_cell(row.get(each.column.name, EMPTY_CELL), each.width, ellipsis)
         fill: Span = (" " * (each.width - length), "")
         spans += [fill, *clipped] if each.column.align == "right" else [*clipped, fill]
@@ -392,16 +430,26 @@ def _join_cells(row: Row, placed: Sequence[SizedColumn], ellipsis: str) -> Cell:
     return tuple(spans[:-1])
 
 
+def unseen_note(view_model: ViewModel) -> list[str]:
+    """Return a phrase that names the nodes whose transfers are missing from the list, if there are any."""
+    unseen = view_model.client_traffic.unseen_nodes(view_model.view)
+    return [f"not shown: transfers via {fmt.printable(job_name(unseen))}"] if unseen else []
+
+
+def nothing_running(view_model: ViewModel) -> Cell:
+    return cell("No transfer is reported." if unseen_note(view_model) else "No transfer is running.", "dim")
+
+
 def transfers_empty(view_model: ViewModel) -> list[Cell]:
     """Return the lines to show instead of an empty transfer list."""
     absent = why_empty(view_model, "Transfers")
     if absent:
         return absent
-    if not view_model.keys.entries and not view_model.keys.loading:
+    if not unseen_note(view_model) and not view_model.keys.entries and not view_model.keys.loading:
         return keys_empty(view_model)
     stores: Cell = (("s", "accent"), (" stores, ", "dim")) if view_model.changeable else ()
     return [
-        cell("No transfer is running.", "dim"),
+        nothing_running(view_model),
         (),
         (*stores, ("r", "accent"), (" retrieves the selected file", "dim")),
     ]

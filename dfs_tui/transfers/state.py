@@ -2,7 +2,8 @@
 
 Each row displays a `Job`. An *own* job was started by this dashboard, which counts its bytes itself. The jobs of other
 programs are known from the reports of nodes. Nodes also report each request. A request of a job only adds its
-acknowledged chunks to the job's row, and all other requests are added up in one row for each source and direction.
+acknowledged chunks to the job's row. A *source* without jobs, such as the S3 gateway, has one row for each direction,
+with only its rate and its last file.
 """
 
 from __future__ import annotations
@@ -20,8 +21,9 @@ from msgspec.structs import replace
 from dfs_core.client import IfExists
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.job_progress import PROBLEMS_MAX, REFUSED, Job, JobProblem, JobProgress
+from dfs_core.client.job_progress import NODE_LOST, REFUSED, Job, JobProgress
 from dfs_core.util.rate_estimator import Rate
+from dfs_core.util.traffic_meter import ClientTraffic
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import ENDED, Direction, TransferState
 from dfs_tui.files.state import leaf_of
@@ -72,7 +74,7 @@ ENDED_MAX = 500  # finished transfers to keep; the oldest are removed first
 
 
 class Transfer(msgspec.Struct, frozen=True):
-    """One row: a job, or the requests of one source. `begun_at` and `ended_at` are monotonic times."""
+    """One row: a job, or a source without jobs. `begun_at` and `ended_at` are monotonic times."""
 
     id: str
     measured: JobProgress
@@ -85,7 +87,7 @@ class Transfer(msgspec.Struct, frozen=True):
     path: str = ""  # the full local path of a finished download
     keys: frozenset[str] = frozenset()
     node_progress: UploadProgress = UploadProgress()  # for an upload
-    requests: Mapping[str, NodeTransfer] | None = None  # in the row of a source: those that are running, by id
+    is_source: bool = False
 
     @property
     def job(self) -> Job:
@@ -106,7 +108,7 @@ class Transfer(msgspec.Struct, frozen=True):
     @property
     def size_bytes(self) -> int:
         """The total size, or -1 if it is unknown."""
-        return -1 if any(each.bytes_total < 0 for each in (self.requests or {}).values()) else self.job.size
+        return self.job.size
 
     @property
     def files(self) -> int:
@@ -126,7 +128,7 @@ class Transfer(msgspec.Struct, frozen=True):
 
     @property
     def work(self) -> int:
-        return self.measured.work if self.size_bytes >= 0 else -1
+        return self.measured.work
 
     @property
     def progress(self) -> Rate:
@@ -171,7 +173,7 @@ def apply_event(transfers: Transfers, event: events.TransferEvent, now: float) -
     """
     match event:
         case events.TransferReported():
-            return apply_report(transfers, event.link, event.transfer, now)
+            return apply_report(transfers, event.transfer, now)
         case events.JobReported():
             return _apply_job(transfers, event.link, event.job, now)
         case events.TransferQueued():
@@ -254,12 +256,13 @@ def _apply_job(transfers: Transfers, link: str, job: Job, now: float) -> Transfe
         if state in ENDED:  # its mean rate is known
             measured = JobProgress.begin(replace(job, bytes_done=0), now - job.elapsed_s).observe(job, now)
         known = Transfer(_job_row(job.id), measured, state, now - (job.elapsed_s if state in ENDED else 0), own=False)
-    elif job.serial < known.job.serial or (job == known.job and state is known.state):
+    elif job.serial < known.job.serial or (job == known.job and state is known.state and link == known.link):
         return transfers
     elif state is TransferState.ACTIVE and known.state is not state:
         known = replace(known, measured=JobProgress.begin(job, now), begun_at=now)
     measured, ended_at = known.measured.observe(job, now), now if state in ENDED else 0.0
-    changed = replace(known, measured=measured, state=state, link=link, ended_at=ended_at, text=failure_text(job))
+    text = job.error if state is TransferState.STOPPED else failure_text(job)
+    changed = replace(known, measured=measured, state=state, link=link, ended_at=ended_at, text=text)
     return _updated(transfers, changed)
 
 
@@ -267,7 +270,9 @@ def _is_continued_by(row: Transfer, job: Job) -> bool:
     """Return whether `job` repeats the unfinished command in `row`, and so takes its place."""
     same = attrgetter("source", "direction", "name", "place")
     is_unfinished = row.is_incomplete and not row.own
-    return is_unfinished and not job.syncs and job.serial > row.job.serial and same(row.job) == same(job)
+    # The same command through another node comes from another machine, unless the first node was lost.
+    is_repeated = same(row.job) == same(job) and (row.job.node == job.node or row.text == NODE_LOST)
+    return is_unfinished and is_repeated and not job.syncs and job.serial > row.job.serial
 
 
 def failure_text(job: Job) -> str:
@@ -282,66 +287,50 @@ def done_word(job: Job) -> str:
     return "synced" if job.syncs else {"store": "stored", "retrieve": "retrieved"}.get(job.direction, "repaired")
 
 
-def apply_report(transfers: Transfers, link: str, report: NodeTransfer, now: float) -> Transfers:
-    """Return `transfers` updated with the report of one request from the node on connection `link`."""
-    # An older node names no source, so only its batches of small files can be added up.
-    source = report.source or ("small files" if report.key.endswith("/") else "")
-    name = f"{link}/{source}/{report.direction}" if source else f"{link}/{report.id}"
-    known = transfers.get(name)
-    is_counted = known is not None and report.id in (known.requests or ())
-    owner = transfers.get(_job_row(report.job)) if report.job else None
-    if owner is None and not is_counted and (report.job or not report.source):
-        owner = _match_own_transfer(transfers.values(), report, now)
-    if owner is not None:
-        return {**transfers, owner.id: replace(owner, node_progress=owner.node_progress.with_report(report))}
-    if report.job or (known is not None and not is_counted and (report.state in ENDED or not source)):
-        return transfers  # a late report of more copies, or a job that this node does not know
-    if known is None:
-        job = Job(name, report.direction, report.key, source=report.source, files=0, size=0)
-        began = now - report.elapsed_s
-        known = Transfer(name, JobProgress.begin(job, began), TransferState.ACTIVE, began, own=False, link=link)
-    elif known.ended and now - known.ended_at > REPORTED_S:
-        known = replace(known, measured=JobProgress.begin(known.job, now), begun_at=now)
-    return _updated(transfers, _with_request(known, report, source, now))
+def new_failure(before: Transfers, after: Transfers, job_id: str) -> Transfer | None:
+    """Return the row of another program's job if it has just failed or stopped, unless `before` has the same failure.
+
+    A synced folder repeats its failure with every pass.
+    """
+    row = after.get(_job_row(job_id))
+    if row is None or row.state not in (TransferState.FAILED, TransferState.STOPPED):
+        return None
+    failure = attrgetter("state", "name", "text", "job.node")
+    earlier = (each for each in before.values() if each.id == row.id or each.job.syncs)
+    return None if any(failure(each) == failure(row) for each in earlier) else row
 
 
-def _with_request(row: Transfer, report: NodeTransfer, source: str, now: float) -> Transfer:
-    """Return the `row` of a source with the latest `report` of one of its requests."""
-    requests, job = dict(row.requests or {}), row.job
-    before = requests.pop(report.id, None)
-    files = report.files if report.source or not source else 0  # an older node does not count the files of a batch
-    job = replace(
-        job,
-        files=job.files + (0 if before else files),
-        size=job.size + _size_of(report) - (_size_of(before) if before else 0),
-        bytes_done=job.bytes_done + report.bytes_done - (before.bytes_done if before else 0),
-        current=report.key,
-    )
-    if report.state not in ENDED:
-        requests[report.id] = report
-    elif report.state == TransferState.DONE:
-        complete = job.bytes_complete + report.bytes_done
-        job = replace(job, files_done=job.files_done + files, bytes_complete=complete)
-    else:
-        problems = [*job.problems[1 - PROBLEMS_MAX :], JobProblem(report.key, report.error or report.state)]
-        job = replace(job, files_failed=job.files_failed + files, problems=problems)
-    state = TransferState.ACTIVE if requests else TransferState.FAILED if job.problems else TransferState.DONE
-    if job.files == 1 and not requests:
-        state = _parse_enum(TransferState, report.state, state)
-    job = replace(job, state=state, name=source if job.files > 1 or report.key.endswith("/") else job.name)
-    return replace(
-        row,
-        measured=row.measured.observe(job, now),
-        state=state,
-        requests=requests,
-        node_progress=row.node_progress.with_report(report),
-        text=failure_text(job),
-        ended_at=0.0 if requests else now,
-    )
+def row_of_request(transfers: Transfers, report: NodeTransfer, now: float) -> Transfer | None:
+    """Return the row of the job to which a request belongs, or None if there is none."""
+    if report.source and not report.job:
+        return None
+    return transfers.get(_job_row(report.job)) or _match_own_transfer(transfers.values(), report, now)
 
 
-def _size_of(report: NodeTransfer) -> int:
-    return report.bytes_done if report.bytes_total < 0 else report.bytes_total
+def apply_report(transfers: Transfers, report: NodeTransfer, now: float) -> Transfers:
+    """Return `transfers` with the chunks that a node reports for one request added to the row of its job."""
+    row = row_of_request(transfers, report, now)
+    if row is None:
+        return transfers
+    return {**transfers, row.id: replace(row, node_progress=row.node_progress.with_report(report))}
+
+
+def apply_sources(transfers: Transfers, link: str, traffic: Mapping[str, ClientTraffic], now: float) -> Transfers:
+    """Return `transfers` with the busy sources in `traffic`, by node id. The other sources of `link` become idle."""
+    busy: set[str] = set()
+    for node, counters in traffic.items():
+        for each in counters.sources:
+            name = f"source/{node}/{each.direction}/{each.source}"
+            job = Job(name, each.direction, each.source, current=each.key, node=node)
+            measured = JobProgress(job, replace(Rate.begin(now), per_s=each.bytes_s), Rate())
+            begun_at = transfers[name].begun_at if name in transfers else now
+            row = Transfer(name, measured, TransferState.ACTIVE, begun_at, own=False, link=link, is_source=True)
+            transfers = _updated(transfers, row)
+            busy.add(name)
+    for row in transfers.values():
+        if row.is_source and not row.ended and row.link == link and row.id not in busy:
+            transfers = _updated(transfers, _unreported(row, now))
+    return transfers
 
 
 def _parse_enum(kind: type[E], word: str, otherwise: E) -> E:
@@ -349,24 +338,20 @@ def _parse_enum(kind: type[E], word: str, otherwise: E) -> E:
     return next((each for each in kind if each == word), otherwise)
 
 
-def fail_lost_transfers(transfers: Transfers, link: str, now: float) -> Transfers:
-    """Return `transfers` after marking as failed the unfinished ones that were reported over the lost connection
-    `link`.
-
-    This applies only to the transfers of other clients, for which no more reports will arrive.
-    """
+def stop_lost_transfers(transfers: Transfers, link: str, now: float) -> Transfers:
+    """Return `transfers` after ending those of other programs that were reported over the lost connection `link`."""
     lost = {
-        transfer.id: replace(
-            transfer,
-            state=TransferState.FAILED,
-            ended_at=now,
-            text="lost the connection to the node that reported it",
-            requests=transfer.requests and {},
-        )
+        transfer.id: _unreported(transfer, now)
         for transfer in transfers.values()
         if not transfer.own and not transfer.ended and transfer.link == link
     }
     return {**transfers, **lost} if lost else transfers
+
+
+def _unreported(row: Transfer, now: float) -> Transfer:
+    if row.is_source:
+        return replace(row, state=TransferState.IDLE, ended_at=now)
+    return replace(row, state=TransferState.STOPPED, ended_at=now, text=NODE_LOST)
 
 
 def _match_own_transfer(transfers: Iterable[Transfer], report: NodeTransfer, now: float) -> Transfer | None:
@@ -450,7 +435,7 @@ class Summary(msgspec.Struct, frozen=True):
     left_bytes: int
     store_rate: float
     retrieve_rate: float
-    share: float  # the completed fraction of the work of all unfinished transfers, from 0 to 1
+    share: float | None  # the completed fraction of the unfinished transfers of known size, if there are any
     remaining_s: float | None
 
     @property
@@ -469,7 +454,7 @@ def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
     left = sum(max(transfer.size_bytes - transfer.done_bytes, 0) for transfer in sized)
     moving = [t for t in unfinished if t.state is TransferState.ACTIVE and t.progress.stalled_s(now) is None]
     rates = {way: sum(t.rate.per_s for t in moving if t.direction is way) for way in Direction}
-    rate = sum(transfer.progress.per_s for transfer in moving)
+    rate = sum(transfer.progress.per_s for transfer in moving if transfer.size_bytes >= 0)
     settled = any(transfer.rate.settled(now) for transfer in moving)
     # Rates are not shared evenly, so all transfers together take at least as long as the slowest.
     slowest = max((transfer.measured.remaining_s(now) or 0.0 for transfer in moving), default=0.0)
@@ -481,7 +466,7 @@ def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
         left_bytes=left,
         store_rate=rates[Direction.STORE],
         retrieve_rate=rates[Direction.RETRIEVE],
-        share=done / total if total else 0.0,
+        share=done / total if total else None,
         remaining_s=max((total - done) / rate, slowest) if settled and rate > 0 and done < total else None,
     )
 

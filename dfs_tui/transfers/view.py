@@ -18,6 +18,7 @@ from dfs_tui.transfers.render import (
     transfer_cells,
     transfer_lines,
     transfers_empty,
+    unseen_note,
 )
 from dfs_tui.transfers.state import ENDED_MAX, Transfer, in_order, summarise
 from dfs_tui.transfers.traffic_graphs import traffic_lines
@@ -113,7 +114,7 @@ class TransfersPane(Pane):
             marks.keep(view_model.transfers)
         subtitle = [f"{len(marks)} marked"] if marks else []
         subtitle += ["range: v ends it"] if marks is not None and marks.anchor else []
-        subtitle += counts(summary)
+        subtitle += [*unseen_note(view_model), *counts(summary)]
         subtitle += [f"{summary.failed} failed"] if summary.failed else []
         subtitle += [f"the last {ENDED_MAX} finished"] if len(every) - summary.under_way >= ENDED_MAX else []
         self.table.set_title("Transfers", f" {view_model.glyphs.dot} ".join(subtitle))

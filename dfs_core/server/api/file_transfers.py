@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import aclosing, asynccontextmanager, closing, nullcontext, suppress
 from dataclasses import replace
+from functools import partial
 from itertools import accumulate
 
 import msgspec
@@ -60,7 +61,7 @@ from dfs_core.limits import (
 )
 from dfs_core.model.chunking import check_range
 from dfs_core.model.file_version import stored_mode
-from dfs_core.model.ids import NodeId, VersionId, check_key
+from dfs_core.model.ids import FOLDER_PART, UPLOADS, NodeId, VersionId, check_key, is_hidden
 from dfs_core.model.layout import LEVEL_S3
 from dfs_core.model.manifest import Attributes, attributes_of
 from dfs_core.replication.chunks.transfer_limits import BufferPool
@@ -80,7 +81,9 @@ from dfs_core.server.api.upload_receipts import Receipts
 from dfs_core.server.api.version_admission import VersionAdmission, is_older_client
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.fd_passing import OFFSET_BYTES, TOKEN_BYTES, PassedFile, PassedFiles
+from dfs_core.transport.link import Link
 from dfs_core.util.rate_estimator import Rate
+from dfs_core.util.traffic_meter import ClientTraffic, TrafficMeter
 
 REPORT_INTERVAL_S = 0.25  # between two progress reports of a transfer
 
@@ -107,6 +110,7 @@ class RunningTransfer:
         self._ended = 0.0
         self._copies: dict[str, int] = {}
         self.task: asyncio.Task[None] | None = None
+        self.count_traffic: Callable[[int], None] = lambda size: None
 
     def moved(self, count: int, holders: Collection[NodeId] = (), copied: int = 0) -> None:
         """Record progress: `count` more bytes were transferred, and each node in `holders` has confirmed one more
@@ -117,6 +121,8 @@ class RunningTransfer:
         """
         self._done += count
         self._copied += copied
+        if count:
+            self.count_traffic(count)
         for holder in holders:
             self._copies[str(holder)] = self._copies.get(str(holder), 0) + 1
         now = self._now()
@@ -162,6 +168,7 @@ class Transfers:
         self.clock, self._events = clock, events
         self.jobs = Jobs(clock, events)
         self.passed_files = PassedFiles()  # files that clients have passed and that no transfer uses yet
+        self._meter = TrafficMeter()
         self._active: dict[str, RunningTransfer] = {}
         self._ended: deque[RunningTransfer] = deque(maxlen=ENDED_KEPT)
 
@@ -190,14 +197,19 @@ class Transfers:
         cancelled: str,
         *,
         listed: bool = True,
-        files: int = 1,
+        batch: Sequence[str] = (),
+        is_traffic: bool = True,
     ) -> AsyncIterator[RunningTransfer]:
         """Track a transfer for the duration of the block, and record whether it succeeded, failed or was cancelled.
 
-        `cancelled` is the error text that the client receives if someone else cancels its transfer.
+        `cancelled` is the error text that the client receives if someone else cancels its transfer. `batch` has the
+        keys if there are several. `is_traffic` is false if the bytes do not travel between the client and the node.
         """
         origin = self.jobs.origin(exchange.link, key) if listed else NO_ORIGIN
-        transfer = self.begin(direction, key, total, listed=listed, origin=origin, files=files)
+        transfer = self.begin(direction, key, total, listed=listed, origin=origin, files=len(batch) or 1)
+        count = partial(self.count_traffic, exchange.link, direction, batch[-1] if batch else key, listed=listed)
+        if is_traffic:
+            transfer.count_traffic = count
         try:
             yield transfer
         except DfsError as error:
@@ -208,7 +220,21 @@ class Transfers:
             if not exchange.cancelled.is_set():
                 await exchange.reset(Cancelled(cancelled))
             raise
+        if listed:
+            count(0)  # it is the last file even if it is empty, or was composed of parts
         transfer.end("done")
+
+    def count_traffic(self, link: Link, direction: str, key: str, size: int, *, listed: bool) -> None:
+        """Count `size` bytes of the file `key` that the client on `link` has stored or retrieved."""
+        source = "" if key.endswith(FOLDER_PART) else self.jobs.source_without_jobs(link, only_named=not listed)
+        if is_hidden(key):  # the node learns the name only when the upload is completed
+            key = f"a part of a file in {key.removeprefix(UPLOADS).rpartition('~')[0]}/"
+        self._meter.count(direction, size, source, key, self.clock.now())
+
+    def traffic(self, boot: int) -> ClientTraffic:
+        for transfer in self._active.values():
+            transfer.count_traffic(0)  # a slow source is not idle between two chunks
+        return self._meter.measure(self.clock.now(), boot)
 
     def publish(self, transfer: RunningTransfer) -> None:
         if transfer.listed and self._events.watched:
@@ -368,6 +394,9 @@ class DownloadApi:
         files = [*map(self._found_file, found)]
         if request.size_max:
             files = await self._with_contents(files, found, request.size_max)
+            for key, file in zip(request.keys, files, strict=True):
+                if file.content:
+                    self._transfers.count_traffic(exchange.link, "retrieve", key, len(file.content), listed=False)
         self._count_bytes(0, sum(len(file.content) for file in files))
         await exchange.respond(FilesFound(files, any(isinstance(one, OpenVersion) and one.stale for one in found)))
 
@@ -420,7 +449,7 @@ class DownloadApi:
         size_max = request.size_max or len(files) * INLINE_BYTES_MAX
         async with (
             self._transfers.running(
-                "retrieve", key, -1, exchange, "the download was cancelled", files=len(files)
+                "retrieve", key, -1, exchange, "the download was cancelled", batch=[file.key for file in request.files]
             ) as transfer,
             read_batch(self._reader, files, size_max) as found,
         ):
@@ -579,7 +608,7 @@ class FilesApi(DownloadApi):
         size = sum(sizes)
         key = _folder_of([file.key for file in files])
         async with self._transfers.running(
-            "store", key, size, exchange, "the upload was cancelled", files=len(files)
+            "store", key, size, exchange, "the upload was cancelled", batch=[file.key for file in files]
         ) as transfer:
             valid = [
                 NewFile(one, content, transfer.moved)

@@ -85,7 +85,9 @@ class S3Api:
         )
         cancelled = f"assembling {key!r} from its parts was cancelled; nothing was stored"
         is_copy = len(request.parts) == 1  # a plain copy moves no data, so it is not listed as a transfer
-        running = self._transfers.running("store", key, store.size, exchange, cancelled, listed=not is_copy)
+        running = self._transfers.running(
+            "store", key, store.size, exchange, cancelled, listed=not is_copy, is_traffic=False
+        )
         async with running as transfer:
             composed = await self._copier.compose(store, sources, transfer.moved)
         await exchange.respond(composed)

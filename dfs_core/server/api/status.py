@@ -69,6 +69,7 @@ from dfs_core.store.directory_usage import metadata_bytes
 from dfs_core.store.node_disks import NodeDisks
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.last_known import LastKnown
+from dfs_core.util.traffic_meter import ClientTraffic
 
 
 @dataclass(slots=True)
@@ -531,11 +532,13 @@ class StatusApi:
         transfers: Transfers,
         info: NodeInfo,
         operators: Callable[[], list[OperatorStatus]] = list,
+        traffic: Callable[[], dict[str, ClientTraffic]] = dict,
         missed: Callable[[int], AsyncGenerator[KeyChanged, None]] | None = None,
     ) -> None:
         """`missed(since)` yields the changes of keys after the version number `since`, for a watcher that resumes."""
         self._status, self._events, self._transfers, self._info = status, events, transfers, info
         self._operators, self._missed = operators, missed
+        self._traffic = traffic
 
     @answers(GetStatus)
     async def _get_status(self, exchange: Exchange, _: GetStatus) -> None:
@@ -584,8 +587,8 @@ class StatusApi:
                 watching.enter_context(jobs.watching())
             jobs_since = self._transfers.clock.now()
             await exchange.event(WatchStarted())
-            last_sent = await self._status()
-            await exchange.event(StatusReported(last_sent))
+            last_sent = await self._status_event(request)
+            await exchange.event(last_sent)
             for recorded in past:
                 await exchange.event(recorded)
             for job in jobs.listing(jobs_since) if request.jobs else ():
@@ -609,16 +612,25 @@ class StatusApi:
                     continue
                 if event is None:
                     jobs.stop_abandoned()
-                    status, now = await self._status(), loop.time()
+                    event = await self._status_event(request)
+                    now = loop.time()
                     due = now + interval
-                    if now < sent_at + quiet and comparable(status) == comparable(last_sent):
+                    if now < sent_at + quiet and _is_repetition(event, last_sent):
                         continue
-                    last_sent, sent_at, event = status, now, StatusReported(status)
+                    last_sent = event
+                    sent_at = now
                 if not (isinstance(event, KeyChanged) and 0 < event.entry.version <= since):
                     await exchange.event(event)
                 if isinstance(event, EventsDropped) and request.jobs:  # the end of a job may be among them
                     for job in jobs.listing(jobs_since):
                         await exchange.event(JobReported(job))
+
+    async def _status_event(self, request: Watch) -> StatusReported:
+        return StatusReported(await self._status(), self._traffic() if request.jobs else {})
+
+
+def _is_repetition(event: StatusReported, before: StatusReported) -> bool:
+    return event.traffic == before.traffic and comparable(event.status) == comparable(before.status)
 
 
 def comparable(status: NodeStatus) -> NodeStatus:

@@ -20,6 +20,7 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.encoding.control_messages import Load
+from dfs_core.encoding.job_messages import ClientActivity
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport, ShareAddresses, Silence
 from dfs_core.errors import DfsError
 from dfs_core.limits import COPIES_DEFAULT, DOWN_AFTER_S, MIB, PING_INTERVAL_S, RESERVE_BYTES_MIN
@@ -54,6 +55,7 @@ class Heartbeat:
         """`follows_log()` returns whether the member list currently comes from this node's own catalog."""
         self._peers, self._members, self._clock = context.peers, context.members, context.clock
         self._address_book, self._names, self._report, self._follows_log = book, names, report, follows_log
+        self._peer_reports = context.reports
         self.sender = ReportSender()
         self._last: NodeReport | None = None
         self._last_recipient: NodeId | None = None
@@ -84,7 +86,7 @@ class Heartbeat:
 
     def _send(self, node: NodeId, report: NodeReport) -> None:
         if not self._members.layout.has_role(node, "full"):  # a vault must not learn keys, or pose as a neighbour
-            report = msgspec.structs.replace(report, reservations=[], kernel="", disks=[])
+            report = msgspec.structs.replace(report, reservations=[], kernel="", disks=[], activity=None)
         if (link := self._peers.link(node)) is not None:
             self.sender.send(link, report)
 
@@ -102,12 +104,15 @@ class Heartbeat:
         """Choose the peers that receive `report`: all if it is urgent, otherwise the next ones in round-robin order."""
         alive = sorted(self._peers.alive())
         urgent = self._last is None or _relevant(report) != _relevant(self._last)
+        has_news = self._last is not None and report.activity != self._last.activity
         self._last = report
         if urgent or len(alive) <= ROUTINE_RECIPIENTS:
             return alive
         served = [node for node in alive if self._last_recipient is not None and node <= self._last_recipient]
         chosen = [*alive[len(served) :], *served][:ROUTINE_RECIPIENTS]
         self._last_recipient = chosen[-1]
+        if has_news:  # a dashboard must not wait for its node's turn
+            chosen += [node for node in alive if node not in chosen and _is_watched(self._peer_reports.get(node))]
         return chosen
 
     async def _poll_members(self) -> None:
@@ -128,6 +133,10 @@ class Heartbeat:
             except DfsError:
                 continue
             return
+
+
+def _is_watched(report: NodeReport | None) -> bool:
+    return report is not None and report.activity is not None and report.activity.watched
 
 
 def _relevant(report: NodeReport) -> NodeReport:
@@ -156,6 +165,7 @@ def _relevant(report: NodeReport) -> NodeReport:
         resync_length=min(report.resync_length, 1),
         operators=[],
         load=Load(),
+        activity=ClientActivity(watched=_is_watched(report)),
         disks=[DiskReport(disk.path, disk.state, leaving=disk.leaving) for disk in report.disks],
         silences=[Silence(each.node, float(each.silent_s >= DOWN_AFTER_S)) for each in report.silences],
     )

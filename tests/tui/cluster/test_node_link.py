@@ -82,17 +82,6 @@ async def test_a_node_is_connected_and_its_events_are_reported(world):
     assert not heard.of(events.LinkLost)
 
 
-async def test_a_transfer_whose_end_was_dropped_does_not_run_forever(world):
-    async with linked(world.control) as (_, heard, _, _):
-        await heard.has(events.NodeReported)
-        world.node.events.publish(told.TransferReported(Transfer("t", "store", "a", "active", 1, 2, 0.0, 0.0)))
-        await heard.has(events.TransferReported)
-        await advance(link_module.UNREPORTED_S)
-        world.node.events.publish(told.StatusReported(await world.client.status()))
-        await heard.has(events.TransferReported, 2)
-        assert "missed its result" in heard.of(events.TransferReported)[-1].transfer.error
-
-
 async def test_a_lost_node_is_reported_with_the_next_attempt_and_reconnected(tmp_path, world):
     async with linked(tmp_path / "s") as (link, heard, clock, _):
         await heard.has(events.LinkLost)

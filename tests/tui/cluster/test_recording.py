@@ -59,6 +59,13 @@ def test_a_recording_round_trips_with_its_times(tmp_path):
     assert path.stat().st_mode & 0o077 == 0, "names of keys are nobody else's business"
 
 
+def test_a_change_of_priority_in_an_older_recording_is_skipped(tmp_path):
+    path = kept(tmp_path)
+    with path.open("a") as file:
+        file.write('{"at": 0, "wall": 0, "kind": "TransferPrioritised", "event": {"id": "own/1", "priority": 1}}\n')
+    assert not list(read(path))
+
+
 @pytest.mark.parametrize(("version", "chunks", "access"), [("0.2.0", 726, "DEMO1"), ("0.7.0", 595, "")])
 async def test_a_recording_of_an_older_version_shows_the_same_cluster(version, chunks, access):
     """Each released version recorded the same session on its generated cluster: an upload, and a node that stops."""

@@ -16,6 +16,7 @@ from msgspec.structs import replace as changed
 
 from dfs_core.client import KeyEntry, LayoutPreviewed, NodeBytes
 from dfs_core.client import Transfer as NodeTransfer
+from dfs_core.client.job_progress import Job
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import (
     Direction,
@@ -434,7 +435,21 @@ class GeneratedCluster:
             error=error,
             copies=chunks,
             bytes_copied=copied,
+            job=transfer.id,
         )
+        if transfer.moved is None:
+            job = Job(
+                transfer.id,
+                transfer.direction,
+                transfer.key,
+                source="command line",
+                state=state,
+                files=1,
+                size=transfer.size_bytes,
+                bytes_done=transfer.done_bytes,
+                error=error,
+            )
+            self._events.append(events.JobReported(transfer.via, job))
         self._events.append(events.TransferReported(transfer.via, status))
 
     def _start_random_transfer(self):

@@ -4,6 +4,7 @@ import pytest
 
 from dfs_core.client import DiskReport, LayoutPreviewed, Load, NodeBytes
 from dfs_core.util.rate_estimator import Rate
+from dfs_core.util.traffic_meter import ClientTraffic
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import DrainReport, LocalNode, NewNode, ProcessState
 from dfs_tui.cluster.state import SAFE, ClusterView, drains_after, reduce
@@ -101,8 +102,8 @@ def test_the_throughput_of_a_node_is_shown_only_while_it_runs():
 def told(view: ClusterView, now: float, rtt_ms: float = 0.5, stored: int = 0, served: int = 0) -> ClusterView:
     """`view` after n1 has reported at `now`."""
     said = report("n1")
-    peers = tuple(replace(peer, rtt_ms=rtt_ms) for peer in said.peers)
-    said = replace(said, stored_bytes=stored, served_bytes=served, peers=peers)
+    peers = tuple(replace(peer, rtt_ms=rtt_ms, received_bytes=stored, sent_bytes=served) for peer in said.peers)
+    said = replace(said, peers=peers)
     return reduce(view, events.NodeReported("n1", said), now)
 
 
@@ -124,15 +125,15 @@ def test_each_report_adds_one_round_trip_time_up_to_a_limit_and_a_node_shows_the
     assert list(traffic.round_trips(N1, N3)) == before, "a closed link has none"
 
 
-def test_throughput_is_computed_from_the_growth_of_totals():
+def test_throughput_includes_peers_and_clients():
     traffic, view = Traffic(), told(healthy(), 0.0)
     traffic.observe(view)
     for second in range(1, 4):
         view = told(view, float(second), stored=1000 * second, served=500 * second)
-        traffic.observe(view)
+        traffic.observe(view, {N1: ClientTraffic(0, 70 * second, 9 * second)})
     moved = traffic.rates(N1)
-    assert moved.received.per_s == pytest.approx(1000)
-    assert moved.sent.per_s == pytest.approx(500)
+    assert moved.received.per_s == pytest.approx(3 * 1000 + 70)
+    assert moved.sent.per_s == pytest.approx(3 * 500 + 9)
     traffic.observe(told(view, 5.0, stored=10))
     moved = traffic.rates(N1)
     assert moved.received.per_s == 0, "it was started again: it counts from the beginning"

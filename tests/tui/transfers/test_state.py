@@ -47,7 +47,7 @@ def test_events_about_ended_or_unknown_transfers_change_nothing():
 
 
 def test_a_report_about_an_own_transfer_adds_durable_bytes_but_no_row():
-    book = state.apply_report(own(), "n1", told(key="photos/b"), 1.0)
+    book = state.apply_report(own(), told(key="photos/b"), 1.0)
     assert one(book).node_progress.chunks == {"a": 1}
     assert (one(book).node_progress.durable_bytes, one(book).durable_bytes) == (10, 0), "no more is safe than has left"
     book = state.apply_event(book, TransferAdvanced("own/1", 400, 1, stored_bytes=300), 2.0)
@@ -55,52 +55,31 @@ def test_a_report_about_an_own_transfer_adds_durable_bytes_but_no_row():
     assert one(book).own
 
 
-def test_small_files_that_a_node_reports_by_their_folder_add_no_row():
-    assert one(state.apply_report(own(), "n1", told(key="photos/"), 1.0)).own
-    assert one(state.apply_report(of_two_folders(), "n1", told(key="/"), 1.0)).own
-    for folder in ("photos/older/", "/"):
-        assert len(state.apply_report(own(), "n1", told(key=folder), 1.0)) == 2
+def test_a_request_belongs_to_an_own_transfer_by_its_direction_and_its_key_or_folder():
+    assert state.row_of_request(own(), told(key="photos/"), 1.0)
+    assert state.row_of_request(of_two_folders(), told(key="/"), 1.0)
+    for other in (told(key="photos/older/"), told(key="/"), replace(told(key="photos/a"), direction="retrieve")):
+        assert not state.row_of_request(own(), other, 1.0)
     mine = state.apply_event(of_two_folders(), TransferEnded("own/1", TransferState.DONE), 9.0)
-    assert one(state.apply_report(mine, "n1", told(TransferState.DONE, "/", 100), 60.0)).own, (
-        "copies are made afterwards"
-    )
+    assert state.row_of_request(mine, told(TransferState.DONE, "/", 100), 60.0), "copies are made afterwards"
+    assert not state.row_of_request(mine, told(key="/"), 60.0), "another program stores under the same name"
 
 
 def of_two_folders() -> Transfers:
     return state.apply_event({}, replace(QUEUED, keys=frozenset(("photos/a", "notes/b"))), 0.0)
 
 
-@pytest.mark.parametrize("key", ["/", "photos/", "photos/a"])
-def test_what_others_store_later_under_the_same_name_has_its_own_row(key):
-    mine = state.apply_event(of_two_folders(), TransferEnded("own/1", TransferState.DONE), 9.0)
-    book = state.apply_report(mine, "n1", told(key=key), 60.0)
-    book = state.apply_report(book, "n1", told(TransferState.DONE, key, 100), 61.0)
-    assert book["own/1"] == mine["own/1"]
-    del book["own/1"]
-    assert (one(book).name, one(book).state) == ("small files" if key.endswith("/") else key, TransferState.DONE)
-
-
-def test_requests_without_a_job_are_added_up_by_their_source():
-    book: Transfers = {}
-    for number, (source, files, end) in enumerate([("S3", 1, "done"), ("S3", 30, "done"), ("mount", 1, "done")]):
-        request = replace(told(done=0), id=str(number), source=source, files=files)
-        for report in (request, *[replace(request, state=end, bytes_done=100)] * 2):  # copies are reported late
-            book = state.apply_report(book, "n1", report, 1.0)
-    rows = [(row.name, row.state, row.files_done, row.size_bytes) for row in book.values()]
-    assert rows == [("S3", TransferState.DONE, 31, 200), ("x", TransferState.DONE, 1, 100)]
-
-
 def test_the_job_of_another_program_has_one_row_through_any_node():
     job = Job("j", "store", "photos/", files=8000, size=8000, files_done=1248, bytes_done=1248, serial=1)
     book = transfers_of(JobReported("n1", job))
     for key in ("photos/", "photos/a"):
-        book = state.apply_report(book, "n1", replace(told(TransferState.DONE, key), job="j", source="a"), 1.0)
+        book = state.apply_report(book, replace(told(TransferState.DONE, key), job="j", source="a"), 1.0)
     stopped = JobReported("n1", replace(job, state="stopped"))
     book = transfers_of(stopped, before=book)
     assert (one(book).state, one(book).files_done, one(book).files) == (TransferState.STOPPED, 1248, 8000)
     assert one(transfers_of(JobReported("n1", replace(job, id="repeated", serial=2)), before=book)).job.id == "repeated"
     book = transfers_of(JobReported("n2", replace(job, serial=2)), stopped, before=book)
-    assert one(state.fail_lost_transfers(book, "n1", 2.0)).state is TransferState.ACTIVE
+    assert one(state.stop_lost_transfers(book, "n1", 2.0)).state is TransferState.ACTIVE
 
 
 def test_all_transfers_together_take_at_least_as_long_as_the_slowest():
@@ -111,15 +90,6 @@ def test_all_transfers_together_take_at_least_as_long_as_the_slowest():
         )
         book = transfers_of(TransferAdvanced(name, done, 0), before=book, now=4.0)
     assert summarise(book.values(), 4.0).remaining_s == book["own/2"].measured.remaining_s(4.0) == 36
-
-
-def test_a_report_about_another_clients_transfer_or_the_other_direction_adds_a_row():
-    retrieve = transfer_of("t2", Direction.RETRIEVE, "photos/a", TransferState.ACTIVE, 1, 10)
-    assert len(state.apply_report(own(), "n1", retrieve, 1.0)) == 2
-    book = state.apply_report({}, "n1", told(), 10.0)
-    assert (one(book).id, one(book).own, one(book).begun_at, one(book).done_bytes) == ("n1/t1", False, 8.0, 10)
-    book = state.apply_report(book, "n1", told(TransferState.DONE, done=100), 11.0)
-    assert (one(book).state, one(book).ended_at) == (TransferState.DONE, 11.0)
 
 
 def test_the_number_of_ended_transfers_is_limited():
@@ -156,14 +126,13 @@ def test_the_summary_adds_up_running_transfers():
     assert summary.store_rate == pytest.approx(500)
     assert summary.remaining_s == pytest.approx(3.0)
     nothing = summarise([], 0.0)
-    assert (nothing.under_way, nothing.share, nothing.remaining_s) == (0, 0.0, None)
+    assert (nothing.under_way, nothing.share, nothing.remaining_s) == (0, None, None)
 
 
-def test_a_lost_link_fails_only_the_transfers_reported_by_its_node():
-    book = state.apply_report(own(), "n1", told(), 1.0)
-    book = state.apply_report(book, "n2", told(), 1.0)
-    book = state.fail_lost_transfers(book, "n1", 2.0)
-    assert {name: t.ended for name, t in book.items()} == {"own/1": False, "n1/t1": True, "n2/t1": False}
+def test_a_lost_link_stops_only_the_transfers_reported_by_its_node():
+    book = transfers_of(*(JobReported(link, Job(link, "store", "a")) for link in ("n1", "n2")), before=own())
+    book = state.stop_lost_transfers(book, "n1", 2.0)
+    assert {name: t.ended for name, t in book.items()} == {"own/1": False, "job/n1": True, "job/n2": False}
 
 
 def test_the_mean_rate_of_a_paused_transfer_counts_from_its_continuation():

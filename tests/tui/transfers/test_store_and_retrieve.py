@@ -6,6 +6,7 @@ import threading
 from pathlib import Path
 
 from dfs_tui.app.saved_state_format import SavedState, state_to_json
+from dfs_tui.cluster.events import SourceOpened
 from dfs_tui.transfers import scan as scanning
 from dfs_tui.transfers.actions import default_download_dir
 from tests.tui.app_driver import dashboard, make_tree
@@ -84,7 +85,10 @@ async def test_storing_is_disabled_while_most_nodes_are_down():
             drive.cluster.kill(name)
         await drive.until(lambda: not drive.app.bridge.view.can_store)
         await drive.press("s")
-        assert "too few nodes are connected" in drive.message
+        assert "too few nodes are connected. Press 2, then S" in drive.message
+        drive.app.bridge.receive(SourceOpened("attached", can_run_nodes=False))
+        drive.app.pump()
+        assert "Start n1 on its machine" in drive.app.transfers.why_not_store()
         assert len(drive.app.screen_stack) == 1
 
 

@@ -147,6 +147,21 @@ async def test_a_request_without_a_job_names_its_source(world, seen):
     assert [(one.source, one.job) for one in seen.transfers.values()] == [("local programs", ""), ("mount", "")]
 
 
+async def test_the_first_request_belongs_to_the_job_and_a_closed_pipe_is_no_failure(world, seen):
+    async def stream():
+        yield b"a"
+
+    job = RunningJob("store", "piped")
+    async with Client.connect(world.control) as client:
+        with pytest.raises(BrokenPipeError):
+            async with client.jobs.running(job, "command line"):
+                await client.store_stream(stream(), "piped")
+                raise BrokenPipeError
+    await advance(0.1)
+    assert [one.job for one in seen.transfers.values()] == [job.id]
+    assert seen.jobs[job.id].state == "cancelled"
+
+
 async def test_an_older_node_gets_no_reports(at, world, photos, monkeypatch):
     supports = Link.supports
     monkeypatch.setattr(

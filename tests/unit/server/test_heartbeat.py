@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from dfs_core.crypto.identity import SEED_BYTES, Identity
+from dfs_core.encoding.job_messages import ClientActivity, Job
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport, ReportNode, ShareAddresses, Silence
 from dfs_core.errors import DfsError, PeerTimeout
@@ -45,6 +46,7 @@ class World:
         self.members = MemberList(known_members(4, 3, listed))
         self.book = AddressBook([], lambda node, addresses: None)
         self.reports = 0
+        self.of_peers = {}
 
     def alive(self):
         return self.up
@@ -72,7 +74,7 @@ class World:
     async def beating(self, *, follows_log):
         self.follows_log = follows_log
         heartbeat = Heartbeat(
-            context(peers=self, members=self.members, clock=self.clock),
+            context(peers=self, members=self.members, clock=self.clock, reports=self.of_peers),
             book=self.book,
             names=NameRegistry(),
             report=self.report,
@@ -127,6 +129,16 @@ async def test_in_large_clusters_reports_go_to_a_few_peers_in_turn():
     assert [len(told) for told in rounds] == [ROUTINE_RECIPIENTS] * 5
     heard = [node for told in rounds for node in told]
     assert {heard.count(node) for node in crowd.up} == {2}
+
+
+async def test_a_peer_with_a_dashboard_gets_news_of_jobs_out_of_turn():
+    crowd = Crowd()
+    last = max(crowd.up)
+    crowd.of_peers[last] = msgspec.structs.replace(await crowd.report(), activity=ClientActivity(watched=True))
+    async with crowd.beating(follows_log=True):
+        crowd.news = {"activity": ClientActivity(jobs=[Job("1", "store", "film")])}
+        assert (await crowd.told_by_a_beat())[ROUTINE_RECIPIENTS:] == [last]
+        assert last not in await crowd.told_by_a_beat()
 
 
 @pytest.mark.parametrize(
