@@ -82,6 +82,17 @@ async def test_uploads_outlast_an_absent_drive_and_lost_answers(world, page, lin
     assert await contents(world) == dict.fromkeys("abcde", b"")
 
 
+async def test_an_upload_waits_for_a_new_login(world, page, key, link, tmp_path):
+    await world.put("a.txt")
+    await page.choose(file := local_file(tmp_path / "a.txt", b"new"))
+    await page.shows("is already here")
+    await page.browser.call("Network.clearBrowserCookies")
+    await page.click("Replace")
+    await page.sign_in(key.name, key.secret_access_key)
+    await page.shows("1 file uploaded")
+    assert await is_stored(world, file)
+
+
 async def test_a_large_upload_continues_by_itself_with_a_restarted_drive(world, page, link, film):
     async with serving(world.client) as link.target:
         link.mend()

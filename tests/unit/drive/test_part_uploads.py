@@ -1,4 +1,4 @@
-"""An upload in parts follows the rules of a whole one, and leaves no part behind."""
+"""A multipart upload follows the rules of a whole one, and leaves no part behind."""
 
 import pytest
 

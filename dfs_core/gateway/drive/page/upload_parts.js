@@ -101,6 +101,6 @@ function withStorage(use) {
   try {
     return use(localStorage);
   } catch {
-    return undefined; // it is full or forbidden, so an upload starts anew after a reload
+    return undefined; // it is full or forbidden, so an upload starts again after a reload
   }
 }

@@ -21,7 +21,7 @@ const stepUrl = ({ id, path }, step) => urlOf(path, `${step}&upload=${id}`);
 export const sendWhole = (job, signal, onProgress) =>
   send("PUT", urlOf(job.path), { headers: headersOf(job), body: job.file, signal, onProgress });
 
-/** Return {id, path} of a new upload in parts. */
+/** Return {id, path} of a new multipart upload. */
 export const begin = async (job) => JSON.parse(await send("POST", urlOf(job.path, "begin"), { headers: headersOf(job) }));
 
 /** Return the ETag of the stored part. */
