@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable
 from pathlib import Path
+
+from dfs_tui.app.guide import CLOSING, GUIDE_TEXTS, KILL, START, STORE
 
 from .camera import Camera, open_dashboard
 from .rendering import Screen, save_gif
 
 SIZE = (120, 32)
+VIDEO_BYTES = 200_000_000  # enough to see the transfers move
 LAPSE_FRAMES, LAPSE_FRAME_S = 10, 0.35  # a time lapse has at most this many frames, however slow the machine is
 
 
@@ -36,32 +40,33 @@ class Film:
 
 
 async def record(path: Path) -> None:
-    """Upload pictures, kill a node meanwhile, replace it, and start it again."""
+    """Drop a file, kill a node, retrieve the file meanwhile, and start the node again."""
+    video = Path.home() / "holiday.mp4"
+    video.write_bytes(os.urandom(VIDEO_BYTES))
+    (Path.home() / "Downloads").mkdir()
     async with open_dashboard(SIZE, new_user=True) as camera:
-        app, film = camera.app, Film(camera)
-        await camera.until_shown("Press s")
+        preferences = camera.app.preferences
+        film = Film(camera)
+        await camera.until_shown(GUIDE_TEXTS[STORE])
         await film.show(2.5)
-        await film.show(1.5, "s")
-        await camera.press("enter")
-        await camera.until_shown("and 39 more")  # the sample files have been generated
+        await camera.drop(video)
         await film.show(2.0)
-        await film.show(1.0, "enter")
-        await camera.until(lambda: app.bridge.keys.entries)
-        await film.show(1.5)
-        await film.show(2.5, "ctrl+k")
-        await film.show(1.5, "k")
-        await film.time_lapse(lambda: app.preferences.guide.step >= 3)
-        await film.show(2.0)
-        await film.show(1.5, "A")
         await film.show(0.5, "enter")
-        await film.time_lapse(lambda: app.preferences.guide.step >= 5)
-        await film.show(4.0)
+        await film.time_lapse(lambda: preferences.guide.step == KILL)
+        await camera.until_shown("●●●")
+        await film.show(2.5)
+        await film.show(2.5, "ctrl+k")
+        await film.show(0.5, "y")
+        await camera.until_shown("DEGRADED")
+        await camera.until_shown("●●○")
+        await film.show(3.5)
+        await film.show(2.0, "r")
+        await film.show(0.5, "enter")
+        await film.time_lapse(lambda: preferences.guide.step == START)
+        await film.show(3.5)
         await film.show(0.5, "S")
-        await film.time_lapse(lambda: app.preferences.guide.step >= 6 and camera.healthy and not camera.transferring)
-        await camera.until_shown("6 of 6 connections up")
-        await camera.until_shown("All files have 3 copies")
-        await asyncio.sleep(3)  # chunks move back to the node that has returned
-        await camera.until_gone("repair speed")
-        await camera.until(lambda: app.bridge.keys.by_copies and min(app.bridge.keys.by_copies) >= 3)
+        await film.time_lapse(lambda: preferences.guide.step == CLOSING and camera.healthy)
+        await camera.until_shown("3 of 3 connections up")
+        await camera.until_shown("●●●")
         await film.show(4.0)
     save_gif(film.frames, path)

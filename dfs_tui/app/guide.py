@@ -7,84 +7,73 @@ import msgspec
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.nodes.state import GONE, NodeState, is_creating_nodes, node_rows
-from dfs_tui.repair.render import readability
+from dfs_tui.transfers.state import Transfer
 from dfs_tui.widgets.cells import Cell
 
-GUIDE_STEPS = (
-    "Press s and enter twice to store pictures, or drop yours.",
-    "Press ctrl+k, then k, to kill a node during the upload.",
-    "Press A, then enter, to replace the dead node.",
-    "Watch the repair",
-    "Press S to start the dead node again.",
-    "Nothing was lost. 4 lists your files, ? the shortcuts.",
-)
-_NODE_STEPS = range(2, 6)  # steps whose shortcuts work only in the Home and Nodes views
-_KILL_STEP, _REPAIR_STEP = 2, 4
+STORE, KILL, RETRIEVE, START, CLOSING = range(1, 6)
+GUIDE_TEXTS = {
+    STORE: "Drop a file here, or press s and enter twice for samples.",
+    KILL: "Press ctrl+k, then y, to kill the selected node.",
+    RETRIEVE: "The node is dead. Press r, then enter, to retrieve a file.",
+    START: "The other nodes had it. Press S to start the dead node.",
+    CLOSING: "Nothing was lost. 4 lists your files, ? the shortcuts.",
+}
+_VIEWS = {KILL: ("cluster", "nodes"), RETRIEVE: ("cluster", "keys"), START: ("cluster", "nodes")}  # where its keys work
+_DIRECTIONS = {STORE: Direction.STORE, RETRIEVE: Direction.RETRIEVE}
 
 
 class Guide(msgspec.Struct, frozen=True):
     """The user's progress in the first-minute guide, a tutorial on a local cluster.
 
-    `step` counts from 1 and is 0 when the guide is finished. A step is complete once the cluster is in the expected
-    state, no matter how it got there. So a step may be skipped: in a cluster of four nodes, the user need not add one
-    to replace the killed node.
+    `step` is 0 when the guide is finished. A step is complete once the cluster is in the expected state, no matter how
+    it got there. `earlier` are the transfers that were done when the step began, and so do not complete it.
     """
 
-    step: int = 1
+    step: int = STORE
+    earlier: frozenset[str] = frozenset()
 
-    def advance(self, view_model: ViewModel, *, stores: bool, left: bool) -> Guide:
-        """Return the tutorial advanced to its next step if the current step is complete, and otherwise unchanged.
+    def advance(self, view_model: ViewModel, *, left: bool) -> Guide:
+        """Return the guide at the step that the state of the cluster calls for.
 
-        `stores` is true if the user has started an upload in this dashboard. `left` is true if the user has moved on to
-        another feature, which completes the last step.
+        `left` is true if the user has moved on to another feature, which removes the closing line.
         """
-        rows = [row for row in node_rows(view_model.view) if row.local]
-        up = sum(row.state is NodeState.UP for row in rows)
-        incidents = view_model.timeline.incidents
-        done = (
-            stores,
-            any(row.state in GONE for row in rows),
-            up >= min(view_model.copies_wanted, len(rows)),
-            bool(incidents) and not incidents[-1].open,
-            up == len(rows),
-            left,
-        )
-        return Guide((self.step + 1) % (len(GUIDE_STEPS) + 1)) if done[self.step - 1] else self
+        states = [row.state for row in node_rows(view_model.view) if row.local]
+        are_all_up = all(state is NodeState.UP for state in states)
+        is_transferred = any(each.state is TransferState.DONE for each in self._transfers(view_model))
+        if self.step == RETRIEVE and are_all_up:
+            return Guide(KILL)
+        if self.step == CLOSING:
+            return Guide(0) if left else self
+        is_complete = {
+            STORE: is_transferred,
+            KILL: any(state in GONE for state in states),
+            RETRIEVE: is_transferred,
+            START: are_all_up,
+        }
+        if not is_complete[self.step]:
+            return self
+        done = (each.id for each in view_model.transfers.values() if each.state is TransferState.DONE)
+        return Guide(self.step + 1, frozenset(done))
 
     def line(self, view_model: ViewModel, view: str) -> Cell:
         """Render the instruction for the guide's current step, given that `view` is on screen."""
-        text = GUIDE_STEPS[self.step - 1]
-        if is_creating_nodes(view_model.view) or any(
-            row.state is NodeState.STARTING for row in node_rows(view_model.view)
-        ):
-            text = "One moment: nodes are starting."
-        elif self.step in _NODE_STEPS and view not in ("cluster", "nodes"):
-            text = "Press 1 to see the nodes."
-        elif self.step == _KILL_STEP and _last_upload(view_model) is not TransferState.ACTIVE:
-            text = "Press ctrl+k, then k, to kill the selected node."
-        elif self.step == len(GUIDE_STEPS):
-            text = _why_not_done(view_model) or text
-        elif self.step == _REPAIR_STEP and (report := view_model.view.reference) is not None:
-            text += f": {readability(report)}."
-        return ((f" First minute {self.step}/{len(GUIDE_STEPS)} ", "accent"), (f" {text}", "strong"))
+        position = view_model.glyphs.done if self.step == CLOSING else f"{self.step}/{START}"
+        return ((f" First minute {position} ", "accent"), (f" {self._text(view_model, view)}", "strong"))
 
+    def _text(self, view_model: ViewModel, view: str) -> str:
+        cluster = view_model.view
+        if is_creating_nodes(cluster) or any(row.state is NodeState.STARTING for row in node_rows(cluster)):
+            return "One moment: nodes are starting."
+        if any(not each.ended for each in self._transfers(view_model)):
+            return "The transfer is not finished yet. 5 shows its progress."
+        if self.step in _VIEWS and view not in _VIEWS[self.step]:
+            return "Press 1 to go back to Home."
+        report = cluster.reference
+        if self.step == CLOSING and report is not None and (report.absent_chunks or report.lost_chunks):
+            return "Some data cannot be read now. :repair shows which files."
+        return GUIDE_TEXTS[self.step]
 
-def _last_upload(view_model: ViewModel) -> TransferState | None:
-    """Return the state of this dashboard's latest upload, or None if there was none. A waiting one counts as active."""
-    uploads = [each for each in view_model.transfers.values() if each.own and each.direction is Direction.STORE]
-    last = max(uploads, key=lambda each: each.id, default=None)
-    return None if last is None else last.state if last.ended else TransferState.ACTIVE
-
-
-def _why_not_done(view_model: ViewModel) -> str:
-    """Return the guide's last line if it cannot say that nothing was lost, or else ""."""
-    report, upload = view_model.view.reference, _last_upload(view_model)
-    if report is not None and (report.absent_chunks or report.lost_chunks):
-        return "Some data cannot be read now. :repair shows which files."
-    if upload in (TransferState.FAILED, TransferState.CANCELLED):
-        return "The upload is incomplete. Press 5, then R, to retry it."
-    if upload is TransferState.ACTIVE:
-        return "The upload is not finished yet. 5 shows its progress."
-    if report is None or not report.keys:
-        return "No files are stored. s stores some, ? lists shortcuts."
-    return ""
+    def _transfers(self, view_model: ViewModel) -> list[Transfer]:
+        """Return the transfers that can complete the current step."""
+        own = (each for each in view_model.transfers.values() if each.own and each.id not in self.earlier)
+        return [each for each in own if each.direction is _DIRECTIONS.get(self.step)]

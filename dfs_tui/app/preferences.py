@@ -21,7 +21,7 @@ from dfs_tui.app.guide import Guide
 from dfs_tui.app.saved_state_format import SavedState, merge_states, parse_state, state_to_json
 from dfs_tui.app.view_switcher import HOME_VIEW
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.shared_value_types import Direction, Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.state import Order
 from dfs_tui.keymap import VIEW_NAMES
@@ -230,14 +230,13 @@ class Preferences(Controller):
         """Advance the first-minute guide if its current step is complete."""
         if not self.guided:
             return
-        stores = any(t.own and t.direction is Direction.STORE for t in self.bridge.transfers.values())
-        before, view_model = self.guide, self.app.view_model()
-        self.guide = before.advance(view_model, stores=stores, left=self._moved_on)
+        before = self.guide
+        self.guide = before.advance(self.app.view_model(), left=self._moved_on)
         if self.guide != before:
             self._moved_on = False
             self.change(welcomed=True)  # do not show the guide again on the next start
             self.app.draw()
 
     def note_action(self, action: str) -> None:
-        """Record whether `action` shows that the user has moved on from the tutorial, which completes its last step."""
+        """Record whether `action` shows that the user has moved on from the guide, which removes its closing line."""
         self._moved_on = self._moved_on or action in ("help", "command", "recovery", "view_keys")

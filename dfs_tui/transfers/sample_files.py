@@ -1,4 +1,4 @@
-"""Generate sample images for the built-in tutorial, which needs an upload that takes a while."""
+"""Generate sample images for the built-in tutorial, for users who have no file at hand."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 from PIL import Image, ImageChops, ImageDraw, ImageOps
 
-PICTURES = 40
+PICTURES = 12
 WIDTH, HEIGHT = 1200, 800  # uncompressed, an image has 2.7 MiB and fits into one chunk
 RIDGES = 5
 GRAIN = 16  # number of brightness levels of the noise
@@ -32,7 +32,7 @@ def make_pictures(directory: Path) -> Path:
 
 
 def _grain(rng: random.Random) -> Image.Image:
-    """Return noise. Without it, an image would be compressed to a few KiB, and a repair would show no traffic."""
+    """Return noise. Without it, an image would be compressed to a few KiB, and the upload would show no traffic."""
     noise = Image.frombytes("RGB", (WIDTH, HEIGHT), rng.randbytes(WIDTH * HEIGHT * 3))
     return noise.point(lambda value: value % GRAIN)
 

@@ -12,7 +12,7 @@ from dfs_tui.app.cluster_status_text import (
     headline,
     idle_text,
 )
-from dfs_tui.app.guide import GUIDE_STEPS, Guide
+from dfs_tui.app.guide import GUIDE_TEXTS, KILL, RETRIEVE, Guide
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Direction, Level, LocalNode, ProcessState, TransferState
@@ -144,27 +144,17 @@ def test_starting_and_stopped_nodes_do_not_count_as_silent():
 
 
 def test_the_guide_steps_fit_a_narrow_screen():
-    assert all(len(f" First minute 1/6  {step}") <= 78 for step in GUIDE_STEPS)
+    assert all(len(f" First minute 1/4  {text}") <= 78 for text in GUIDE_TEXTS.values())
 
 
-@pytest.mark.parametrize(
-    ("step", "ended", "files", "text"),
-    [
-        (2, None, 0, "during the upload"),
-        (2, TransferState.DONE, 40, "kill the selected node."),
-        (6, TransferState.DONE, 40, "Nothing was lost"),
-        (6, TransferState.DONE, 0, "No files are stored"),
-        (6, TransferState.FAILED, 12, "The upload is incomplete"),
-        (6, None, 12, "not finished yet"),
-    ],
-)
-def test_the_guide_describes_the_upload_as_it_is(step, ended, files, text):
-    upload = [events.TransferQueued("own/1", Direction.STORE, "practice/", 1000, 40)]
-    upload += [events.TransferEnded("own/1", ended)] if ended else []
-    view = reduce(healthy(), events.NodeReported("n1", report("n1", files=files)), 0.0)
-    line = text_of(Guide(step).line(picture_of(view, transfers=transfers_of(*upload)), "cluster"))
-    assert text in line
-    assert len(line) <= 78
+def test_the_guide_waits_for_a_download_while_a_node_is_dead():
+    queued = events.TransferQueued("own/1", Direction.RETRIEVE, "a", 1000, 1)
+    retrieved = transfers_of(queued, events.TransferEnded("own/1", TransferState.DONE))
+    listed = events.LocalNodesListed((local("n1"), local("n2"), local("n3", ProcessState.KILLED)))
+    one_dead = picture_of(reduce(healthy(), listed, 0.0), transfers=retrieved)
+    guide = Guide(KILL).advance(one_dead, left=False)
+    assert guide.advance(one_dead, left=False).step == RETRIEVE, "that download was done before the kill"
+    assert guide.advance(picture_of(healthy()), left=False).step == KILL, "the node was started too early"
 
 
 def test_the_headline_is_not_healthy_until_the_leader_has_accounted_for_a_dead_node():

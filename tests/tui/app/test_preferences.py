@@ -177,7 +177,7 @@ def test_each_state_has_its_own_colour_which_is_readable_on_both_backgrounds(the
 async def test_the_dashboard_survives_sample_pictures_that_cannot_be_written(tmp_path, monkeypatch):
     monkeypatch.setattr(sample_files, "make_pictures", mock.Mock(side_effect=OSError(28, "No space left on device")))
     async with dashboard(state=tmp_path / "state.json", keys=0, nodes=3) as drive:
-        await drive.sees("First minute 1/6")
+        await drive.sees("First minute 1/4")
         await drive.press("s", "enter")
         await drive.sees("Cannot create the practice pictures: No space left on device")
 
@@ -198,27 +198,21 @@ async def test_sample_pictures_do_not_count_as_unstored_changes(tmp_path, monkey
 async def test_the_first_minute_leads_new_users_through_a_lost_node(tmp_path):
     path = tmp_path / "state.json"
     async with dashboard(state=path, keys=0, nodes=3, size=(80, 24)) as drive:
-        await drive.sees("First minute 1/6  Press s and enter twice")
+        await drive.sees("First minute 1/4  Drop a file")
         assert "recovery sheet" not in drive.text  # it comes after the first minute
         await drive.press("s", "enter")
-        await drive.sees("practice/evening-01.ppm and 39 more")
+        await drive.sees("practice/evening-01.ppm and 11 more")
         await drive.press("enter")
-        await drive.sees("First minute 2/6  Press ctrl+k, then k")
+        await drive.sees("First minute 2/4  Press ctrl+k, then y")
         await drive.press("4")
-        await drive.sees("First minute 2/6  Press 1")
-        await drive.press("1")
-        await drive.until(lambda: bool(drive.app.bridge.keys.entries))
-        await drive.press("ctrl+k", "y")
-        await drive.sees("First minute 3/6  Press A, then enter")
-        assert any(not transfer.ended for transfer in drive.app.bridge.transfers.values())
-        await drive.press("A")
-        await drive.sees("Add it")
-        await drive.press("enter")
-        await drive.sees("First minute 4/6  Watch the repair")
-        await drive.sees("First minute 5/6  Press S")
-        assert "all files stayed readable" in drive.app.bridge.timeline.incidents[-1].outcome
+        await drive.sees("First minute 2/4  Press 1")
+        await drive.press("1", "ctrl+k", "y")
+        await drive.sees("First minute 3/4  The node is dead. Press r, then enter")
+        drive.app.transfers.download_dir = f"{tmp_path}/"
+        await drive.press("r", "enter")
+        await drive.sees("First minute 4/4")
         await drive.press("S")
-        await drive.sees("First minute 6/6  Nothing was lost")
+        await drive.sees("Nothing was lost")
         await drive.press("question_mark", "escape")
         assert "First minute" not in drive.text
         await drive.until(lambda: path.is_file() and json.loads(path.read_text())["welcomed"])
@@ -226,7 +220,7 @@ async def test_the_first_minute_leads_new_users_through_a_lost_node(tmp_path):
         await drive.look()
         assert "First minute" not in drive.text
         drive.app.preferences.begin_guide()
-        await drive.sees("First minute 1/6")
+        await drive.sees("First minute 1/4")
 
 
 async def test_two_dashboards_keep_what_each_has_changed(tmp_path):
