@@ -128,6 +128,7 @@ EXAMPLES = (
     ("dfs-core local up", "start a practice cluster on this machine"),
     ("dfs-core put -r photos", "store the directory photos"),
     ("dfs-core get photos/cat.jpg", "get one of its files back"),
+    ("dfs-core node", "run a headless node; its dashboard is dfs-tui"),
 )
 
 

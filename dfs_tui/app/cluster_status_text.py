@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from rich.cells import cell_len
 
 from dfs_tui.app.view_model import ViewModel
+from dfs_tui.cluster.connect import is_path
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, Connection
@@ -27,9 +28,10 @@ def headline(view_model: ViewModel, width: int, *, frozen: bool = False, on_home
     Parts that do not fit into `width` are left out, the least important first. So are those that the Home view
     shows itself.
     """
-    view, glyphs, clock = view_model.view, view_model.glyphs, fmt.clock(view_model.wall_s)
+    glyphs = view_model.glyphs
+    clock = fmt.clock(view_model.wall_s)
     held: list[Cell] = [(("FROZEN", "warn"),)] if frozen else []
-    label = fmt.clip_middle(fmt.printable(view.label), 28, glyphs.ellipsis) or "dfs"
+    label = fmt.clip_middle(fmt.printable(_cluster_title(view_model)), 28, glyphs.ellipsis) or "dfs"
     title: Cell = (("dfs", "accent"), (f" {glyphs.crumb} ", "dim"), (label, "strong"))
     parts = [title, *held, *_state(view_model), *_statistics(view_model, on_home=on_home)]
     available = width - len(clock) - 2
@@ -46,6 +48,14 @@ def headline(view_model: ViewModel, width: int, *, frozen: bool = False, on_home
     spans.append((" " * max(width - used - len(clock) - 1, 1), ""))
     spans.append((clock, "dim"))
     return tuple(spans)
+
+
+def _cluster_title(view_model: ViewModel) -> str:
+    """Return the cluster's label or, in place of the path of a socket, the name of the node that answers there."""
+    view = view_model.view
+    if is_path(view.attached) and view.reference is not None and view.reference.name:
+        return view.reference.name
+    return view.label
 
 
 def _state(view_model: ViewModel) -> list[Cell]:

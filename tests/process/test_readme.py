@@ -14,9 +14,10 @@ from types import FunctionType
 import pytest
 
 import dfs_core.client
-from tests.support.manual import choose_free_ports, commands, connect, run, shell_environment
+from tests.support.manual import blocks, choose_free_ports, commands, connect, run, shell_environment
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
+from tests.support.terminal import TERMINAL_VARIABLES, Terminal
 
 NODES = 1  # for the Python examples; the shell commands create separate clusters
 
@@ -31,6 +32,8 @@ QUICK_START = (ROOT / "docs/quickstart.md").read_text(encoding="utf-8")
 RUNNABLE = re.compile(r"<!-- run -->\n```console\n(.*?)```", re.DOTALL)
 
 ON_MACHINES = re.compile(r"<!-- run on .*? machines? -->\n```console\n(.*?)```", re.DOTALL)
+
+HEADLESS = blocks("../README.md", "run headless")
 
 # The blocks with sudo change the system, so they are run on separate machines with a real systemd, and not here.
 PHOTOGRAPHS = ON_MACHINES.findall(QUICK_START)[-1]
@@ -64,6 +67,22 @@ def test_the_first_commands_print_what_the_page_shows(page, shell, tmp_path):
             assert comparable((tmp_path / f"{number}.out").read_text()) == comparable(shown), command
 
 
+def test_the_dashboard_attaches_to_a_headless_node_which_outlasts_it(shell, tmp_path):
+    shell |= {"HOME": str(tmp_path), "DFS_LISTEN": "127.0.0.1:0", "DFS_NAME": "attic"}
+    (tmp_path / "bin/dfs-tui").write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m dfs_tui "$@"\n')
+    (tmp_path / "bin/dfs-tui").chmod(0o755)
+    afterwards = "dfs-core ls --data-dir ~/my-node && echo the node answers"
+    script = "\n".join(["trap 'kill $!; wait' EXIT HUP", *commands(HEADLESS), afterwards])
+    terminal = Terminal(["-ec", script], shell | TERMINAL_VARIABLES, program="sh")
+    try:
+        terminal.sees("nodes 1/1")
+        terminal.sees("dfs ▸ attic")
+        terminal.press("q")
+        terminal.sees("the node answers")
+    finally:
+        terminal.child.close(force=True)
+
+
 def test_the_code_blocks_for_several_machines_install_dfs_and_store_photographs(linux, shell, tmp_path):
     """Takes long, because it creates a virtual environment and installs dfs in it."""
     install_systemd(tmp_path / "bin")
@@ -75,8 +94,8 @@ def test_the_code_blocks_for_several_machines_install_dfs_and_store_photographs(
     installed = '[ "$(command -v dfs-core)" = ~/dfs-env/bin/dfs-core ]'
     install = "\n".join([f"cd {shlex.quote(str(ROOT))}", *commands(INSTALL), 'cd "$OLDPWD"', installed, ""])
     (add,) = commands(PHOTOGRAPHS)
-    blocks = [FIRST, OTHER]  # each further machine does what the second one does
-    script = connect(blocks).replace("dfs-core", install + "dfs-core", 1)
+    machines = [FIRST, OTHER]  # each further machine does what the second one does
+    script = connect(machines).replace("dfs-core", install + "dfs-core", 1)
     script += f"""
 mkdir ~/Pictures
 echo sunset > ~/Pictures/one.jpg
@@ -96,7 +115,7 @@ until cmp machine-0/Pictures/two.jpg ~/Pictures/two.jpg; do sleep 0.3; done
 @pytest.mark.smoke
 def test_the_other_commands_are_make_targets_or_are_run_on_machines_with_systemd():
     on_machines = {command for block in ON_MACHINES.findall(QUICK_START) for command in commands(block)}
-    rest = commands(RUNNABLE.sub("", README + QUICK_START))
+    rest = commands(RUNNABLE.sub("", README.replace(HEADLESS, "") + QUICK_START))
     assert {command.partition(" #")[0].strip() for command in rest} - on_machines == {"make run", "make test"}
 
 

@@ -46,6 +46,7 @@ def test_the_help_fits_one_screen_and_help_all_has_every_command(run, monkeypatc
     monkeypatch.setenv("COLUMNS", "80")
     lines = run("--help").out.splitlines()
     assert len(lines) < 24 and max(map(len, lines)) < 80
+    assert any("dfs-core node" in line and "dfs-tui" in line for line in lines)
     first = lines.index("Everyday commands:") + 1
     assert [line.split()[0] for line in lines[first : first + 2]] == ["put", "get"]
     named = {name for row in EVERYDAY for name, _ in row} | {example.split()[1] for example, _ in EXAMPLES}
