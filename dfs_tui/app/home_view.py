@@ -70,15 +70,17 @@ def large_row_heights(height: int, nodes: int, *, transfers: bool) -> list[int]:
     return [first, second, _FIGURES_HEIGHT, rest - second]
 
 
-def _without_echoes(lines: Sequence[LogLine]) -> list[LogLine]:
-    """Return `lines` with each change of the cluster's health once, although every node logs it."""
+def _for_home(lines: Sequence[LogLine]) -> list[LogLine]:
+    """Return `lines` without those about connections, which the map shows, and with each change of health once."""
     kept: list[LogLine] = []
     state = ""
     for line in lines:
         event = decode_event(line.text)
-        if event is None or not event.state or event.state != state:
+        if event is None:
             kept.append(line)
-        state = (event.state if event is not None else "") or state
+        elif event.state and event.state != state:
+            kept.append(line)
+            state = event.state
     return kept
 
 
@@ -214,7 +216,7 @@ class ClusterPane(Pane):
         list_transfers(self.transfers, view_model, in_order(view_model.transfers.values()), empty, activity=True)
 
     def _show_events(self, view_model: ViewModel) -> None:
-        lines = _without_echoes(view_model.log.latest(LOG_LINES))
+        lines = _for_home(view_model.log.latest(LOG_LINES))
         by_id = {line.id: line for line in lines}
         self.events.set_columns(HOME_LOG_COLUMNS)
         self.events.set_title("Events")

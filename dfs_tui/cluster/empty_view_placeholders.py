@@ -43,9 +43,14 @@ def why_empty(view_model: ViewModel, what: str) -> list[Cell]:
         case Connection.LOST:
             return lost(view, view_model.now)
         case Connection.OPENING:
-            if view.can_run_nodes:
-                return [cell("The nodes of this machine are starting.", "accent"), (), _later(what)]
-            return [cell("Connecting ..." if view.opened else "Opening ...", "accent"), (), _later(what)]
+            return [opening(view), (), cell(f"{what} are shown as soon as a node answers.", "dim")]
+
+
+def opening(view: ClusterView) -> Cell:
+    """Return the line that says what the dashboard is waiting for at its start."""
+    if view.can_run_nodes:
+        return cell("The nodes of this machine are starting.", "accent")
+    return cell("Connecting ..." if view.opened else "Opening ...", "accent")
 
 
 def failed(view: ClusterView) -> list[Cell]:
@@ -101,8 +106,4 @@ def brief(view: ClusterView, what: str) -> list[Cell]:
         case Connection.LOST:
             return [cell(f"No node answers; {what.casefold()} are shown as soon as one does.", "dim")]
         case Connection.OPENING:
-            return [_later(what)]
-
-
-def _later(what: str) -> Cell:
-    return cell(f"{what} are shown as soon as a node answers.", "dim")
+            return [()]  # this takes a moment, so one explanation on the screen is enough

@@ -29,8 +29,8 @@ class FolderNavigation(Controller):
 
     @property
     def current(self) -> str:
-        """The folder on screen, with a trailing slash; "" at the top level or if no folder listing is on screen."""
-        is_open = self.app.view_name == "keys" and self.bridge.folders.is_shown(self.bridge.listed)
+        """The folder that is open in Files, with a trailing slash; "" at the top level or in a list of all files."""
+        is_open = self.bridge.folders.is_shown(self.bridge.listed)
         return self.bridge.folders.path if is_open else ""
 
     def leave(self) -> bool:

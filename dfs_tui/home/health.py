@@ -14,7 +14,7 @@ from rich.cells import cell_len
 from dfs_core.client import HealthFinding, NodeStatus, UnfinishedMove, findings_of
 from dfs_core.client.practice_cluster import needs_recovery_sheet
 from dfs_core.client.unfinished_move_text import finish_advice
-from dfs_tui.cluster.empty_view_placeholders import brief
+from dfs_tui.cluster.empty_view_placeholders import brief, opening
 from dfs_tui.cluster.state import Connection
 from dfs_tui.home.storage import room_text
 from dfs_tui.nodes.load_graphs import overload_summary
@@ -51,7 +51,7 @@ def health_lines(
     """
     view, glyphs = view_model.view, view_model.glyphs
     if (report := view.reference) is None:
-        return brief(view, "Details")
+        return [opening(view)] if view.connection is Connection.OPENING else brief(view, "Details")
     if view.connection is not Connection.LIVE:
         age = fmt.age(view.age_s(view_model.now))
         return [cell(f"{glyphs.suspect} Health is unknown: the last report is {age} old.", "dim")]

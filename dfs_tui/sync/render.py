@@ -24,7 +24,6 @@ FOLDER_COLUMNS = (
 ISSUE_COLUMNS = (
     Column("what", "WHAT", 10),
     Column("text", "FILE", 24, flex=1),
-    Column("size", "SIZE", 8, "right", priority=1),
     Column("at", "WHEN", 16, priority=2),
 )
 VERSION_COLUMNS = (Column("current", "", 20, flex=1), Column("copy", "", 20, flex=1))
@@ -55,7 +54,6 @@ def issue_cells(issue: FolderIssue) -> Row:
     return {
         "what": cell(issue.what, "dim" if is_done else _KINDS[issue.kind]),
         ">text" if issue.kind in ("question", "problem") else "text": cell(text, "dim" if is_done else ""),
-        "size": cell(fmt.size(issue.size) if issue.size >= 0 else ""),
         "at": cell(fmt.when(issue.at_ms / 1000) if issue.at_ms else "", "dim"),
     }
 

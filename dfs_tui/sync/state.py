@@ -30,7 +30,6 @@ class FolderIssue(NamedTuple):
     kind: Kind
     what: str
     text: str
-    size: int = -1
     at_ms: int = 0
     path: str = ""
 
@@ -56,7 +55,7 @@ def issues_of(one: FolderWithState) -> Iterator[FolderIssue]:
     for text in state.problems:
         yield FolderIssue("problem", "problem", text)
     for left in state.pending:
-        yield FolderIssue("pending", left.act, left.name, left.size)
+        yield FolderIssue("pending", left.act, left.name)
     for done in state.recent:
         yield FolderIssue("recent", done.act, done.name, at_ms=done.at_ms)
 

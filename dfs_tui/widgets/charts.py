@@ -59,8 +59,6 @@ def copies(found: int, wanted: int, glyphs: Glyphs) -> Cell:
     spans: list[Span] = [(glyphs.copy * min(found, wanted), tone)]
     if found < wanted:
         spans.append((glyphs.no_copy * (wanted - found), tone))
-    if found > wanted:
-        spans.append((f"+{found - wanted}", "dim"))
     return tuple(spans)
 
 

@@ -104,7 +104,7 @@ def test_copies_are_compared_with_the_target_of_the_nearest_folder():
     assert shown(a_y=2)["a/"] == "###", "what lacks nothing does not count"
     assert shown(a=4, a_y=2)["a/"] == "###."
     assert shown(a=2, a_y_1=3)["a/"] == "##.", "a single file"
-    assert shown(a0=1) == {"a/": "##.", "a0": "#+2", "b/": "###"}
+    assert shown(a0=1) == {"a/": "##.", "a0": "#", "b/": "###"}
     folders.target_copies = TargetCopies(3, {"a": 2})
     said = ["".join(map(text_of, summary(row, folders))) for row in ("a/", "b/")]
     assert "target  2  set here" in said[0]

@@ -46,7 +46,7 @@ def test_an_upper_layer_is_never_longer_than_the_one_below(shares, drawn):
         (3, 3, "●●●", "good"),
         (2, 3, "●●○", "warn"),
         (0, 3, "○○○", "bad"),
-        (4, 3, "●●●+1", "good"),
+        (4, 3, "●●●", "good"),
         (6, 7, "6/7", "warn"),
         (-1, 3, "? of 3", "dim"),
     ],
