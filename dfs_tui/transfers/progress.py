@@ -274,13 +274,17 @@ class UploadTracker:
         self.failures[problem.key or problem.name] = with_names(str(problem.error), self._names)
 
     def end(self, *, is_complete: bool) -> None:
-        """Count the failures of the last attempt. If it `is_complete`, a file that was not reported has vanished."""
+        """Count the problems of the last attempt and, if it `is_complete`, the files that it has not reported."""
         self._save({})
         for key in sorted(self.left_alone):
             self._job.file_skipped(key, CHANGED_BY_OTHERS)
         reported = {*self.failures, *self.left_alone}
         for file in self.remaining() if is_complete else ():
-            if reported.isdisjoint((file.key, file.path)):
+            if file.key in reported or file.path in reported:
+                continue
+            if os.path.lexists(file.path):
+                self._job.file_skipped(file.key, "its database or git repository is stored only as a whole")
+            else:
                 self.failures[file.key] = f"{file.path} no longer exists"
         for key, why in self.failures.items():
             self._job.file_failed(key, why)

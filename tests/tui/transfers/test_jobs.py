@@ -3,6 +3,8 @@
 import asyncio
 import os
 import shutil
+import sqlite3
+from contextlib import closing
 
 import pytest
 
@@ -158,6 +160,14 @@ async def test_a_continued_upload_repeats_the_request_and_keeps_the_changes_of_o
     job = row_of(bridge).job
     assert (job.state, job.files_done + job.files_skipped) == ("done", 10)
     assert "skipped: changed in the cluster" in bridge.log.text
+
+
+async def test_the_journal_of_an_open_database_does_not_fail_an_upload(world, tmp_path):
+    (tmp_path / "card").mkdir()
+    with closing(sqlite3.connect(tmp_path / "card/notes.db")) as database:
+        database.executescript("PRAGMA journal_mode = WAL; CREATE TABLE note (text)")
+        assert await started(world, tmp_path).own_transfers.store(await upload_of(world, tmp_path / "card"))
+    assert await world.names() == ["card/notes.db"]
 
 
 async def contents(world):
