@@ -559,7 +559,11 @@ class OwnTransfers:
                 own.job.moved(0)  # marks the transfer as active instead of queued
                 return await self.bridge.source.call(use, wait_s=None)
 
-        return await own.gate.run_unpaused(attempt)
+        async def on_pause() -> None:
+            self._show(own)  # with the batch that was still being written
+            self._show_pause(own)
+
+        return await own.gate.run_unpaused(attempt, on_pause)
 
     async def _write_file(self, own: OwnJob, request: DownloadRequest) -> _Written:
         job, key, path, if_exists = own.job, request.key, request.path, request.if_exists

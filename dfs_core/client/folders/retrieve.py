@@ -82,6 +82,7 @@ from dfs_core.client.units.sqlite.stored_journals import fitting_journals
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, PeerError
 from dfs_core.model.ids import normal_forms, to_nfc
+from dfs_core.util.shield import shield
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -500,7 +501,15 @@ class _TreeDownloader:
             if one.known
         ]
         async with self._writing:
-            named = await asyncio.to_thread(write_batch, arrived, self._afterwards)
+            writing = asyncio.create_task(self._write_small_files(arrived))
+            try:
+                return await shield(writing)
+            except asyncio.CancelledError:
+                await asyncio.wait([writing])  # its thread writes the files anyway, so they must be reported
+                raise
+
+    async def _write_small_files(self, arrived: list[DownloadedFile]) -> set[str]:
+        named = await asyncio.to_thread(write_batch, arrived, self._afterwards)
         created = list(itertools.compress(arrived, named))
         self._watcher.moved(sum(file.entry.size for file in created))
         for entry, path, _ in created:

@@ -9,6 +9,7 @@ from contextlib import closing
 import pytest
 
 from dfs_core.client import IfExists
+from dfs_core.client.folders import retrieve
 from dfs_core.encoding.control_messages import RetrieveFile, StoreFiles
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.shared_value_types import TransferState
@@ -198,6 +199,29 @@ async def interrupted(world, download, is_ready=lambda: True):
     task.cancel()
     await asyncio.wait([task])
     world.calm()
+
+
+@pytest.mark.parametrize("action", ["cancel", "toggle_pause"])
+async def test_the_count_of_an_interrupted_download_includes_the_batch_being_written(
+    world, tmp_path, monkeypatch, action
+):
+    await world.put("many/a", "many/b")
+    bridge = started(world, tmp_path)
+    own = bridge.own_transfers
+    to_thread = asyncio.to_thread
+
+    async def interrupting(function, *arguments, **options):
+        result = await to_thread(function, *arguments, **options)
+        if function is retrieve.write_batch:
+            getattr(own, action)(row_of(bridge).id)
+            await asyncio.sleep(1)
+        return result
+
+    monkeypatch.setattr(asyncio, "to_thread", interrupting)
+    task = asyncio.create_task(own.retrieve(DownloadRequest(world.key("many/"), 2, f"{tmp_path}/")))
+    await advance_until(lambda: own.jobs and row_of(bridge).files_done == 2)
+    await own.close()
+    assert task.cancelled()
 
 
 async def test_retrieving_a_half_downloaded_folder_again_continues_and_keeps_local_edits(world, tmp_path):
