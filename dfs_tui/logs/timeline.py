@@ -139,7 +139,7 @@ class IncidentTotals:
         if not self.repair_seen and not self._away:  # the copies were only out of reach, and their nodes are back
             return f"healthy again after {fmt.duration(took_s)}: {readable}; copies were only out of reach"
         parts = [f"{fmt.size(self.worst_bytes)} affected" if self.worst_bytes else "copies were missing"]
-        parts += [f"{self._share(self.recovered)} came back"] if self.recovered else []
+        parts += [f"{self._share(self.recovered)} needed no repair"] if self.recovered else []
         parts += [f"slowest {self.slowest}"] if self.slowest else []
         return f"repaired in {fmt.duration(took_s)}: {readable}; {', '.join(parts)}"
 

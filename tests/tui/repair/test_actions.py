@@ -192,7 +192,7 @@ async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
     await drive.sees("repaired in")
     await drive.until(lambda: drive.app.bridge.timeline.current is None)
     (incident,) = drive.app.bridge.timeline.incidents
-    assert "100% came back" in incident.outcome, "nobody had begun to make copies"
+    assert "100% needed no repair" in incident.outcome, "nobody had begun to make copies"
     assert "all files stayed readable" in incident.outcome
     await drive.press("6")
     assert drive.app.bridge.log.text.count(f"n2: {incident.outcome}") == 1

@@ -34,11 +34,14 @@ async def test_pastes_are_one_drop_and_a_later_one_is_added_unless_another_dialo
 
 
 async def test_a_drop_on_home_goes_to_the_folder_that_is_open_in_files(tmp_path, drive):
-    await drive.press("4", "l", "1")
-    folder = drive.app.bridge.folders.path
-    assert folder
+    drive.cluster.hold("album/old.raw", 1, "n1")
+    await drive.until(lambda: "album/old.raw" in drive.app.bridge.keys.entries)
+    await drive.press("4")
+    drive.app.bridge.folders.flat = False
+    drive.app.bridge.folders.path = "album/"
+    await drive.press("1")
     await drive.paste(f"{make_tree(tmp_path)}/sub/c.raw")
-    await drive.sees(f"file    {folder}c.raw")
+    await drive.sees("file    album/c.raw")
 
 
 async def test_a_path_typed_by_the_terminal_is_one_drop_and_no_command_even_if_the_program_is_busy(tmp_path, drive):
