@@ -214,7 +214,8 @@ async def test_the_count_of_an_interrupted_download_includes_the_batch_being_wri
         result = await to_thread(function, *arguments, **options)
         if function is retrieve.write_batch:
             getattr(own, action)(row_of(bridge).id)
-            await asyncio.sleep(1)
+            for _ in range(20):  # until the cancellation has reached the innermost task
+                await asyncio.sleep(0)
         return result
 
     monkeypatch.setattr(asyncio, "to_thread", interrupting)
