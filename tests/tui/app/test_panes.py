@@ -7,7 +7,8 @@ from dfs_core.client import Load
 from dfs_tui.app.home_view import ClusterPane
 from dfs_tui.app.nodes_view import NodesPane
 from dfs_tui.cluster import events
-from dfs_tui.cluster.shared_value_types import Direction
+from dfs_tui.cluster.events import Noted
+from dfs_tui.cluster.shared_value_types import Direction, Level
 from dfs_tui.cluster.state import reduce
 from tests.tui.app_driver import dashboard
 from tests.tui.widget_host import hosted
@@ -85,3 +86,13 @@ async def test_the_log_has_events_incidents_and_actions_and_its_filters_combine(
         await drive.press(*keys)
         listed = drive.text.rpartition("╰")[0]
         assert [text for text in (event, incident, action) if text in listed] == expected
+
+
+async def test_home_leaves_the_messages_about_connections_to_the_log():
+    async with dashboard(size=(120, 36)) as drive:
+        for text in ("a disk was added", "connected to n2 at 127.0.0.1:3002"):
+            drive.app.bridge.receive(Noted(Level.INFO, text, "n1"))
+        await drive.sees("a disk was added")
+        assert "connected to n2" not in drive.text
+        await drive.press("6")
+        await drive.sees("connected to n2")

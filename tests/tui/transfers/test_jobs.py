@@ -261,8 +261,9 @@ async def test_a_continued_download_overwrites_no_file_that_has_changed_since_it
     here.mkdir()
     for path in (here / "z", tmp_path / "alone"):
         path.write_text("old")
+    begun_ns = path.stat().st_ctime_ns  # virtual time runs ahead of the file system's
     requests = [
-        DownloadRequest(world.key(name), 9 << 20, f"{tmp_path}/", if_exists=IfExists.REPLACE)
+        DownloadRequest(world.key(name), 9 << 20, f"{tmp_path}/", if_exists=IfExists.REPLACE, begun_ns=begun_ns)
         for name in ("many/", "alone")
     ]
     await interrupted(world, first.own_transfers.retrieve_all(requests), (here / "newer").exists)
