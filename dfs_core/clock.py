@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 from types import TracebackType
 from typing import Protocol
 
@@ -83,3 +84,10 @@ class awake_timeout:  # noqa: N801 - named like `asyncio.timeout`
             self._start_timer()
         else:
             self._scope.reschedule(self._loop.time())
+
+
+def real_duration_s(call: Callable[[], object]) -> float:
+    """Run `call`, and return how long it took on this machine. No event of a simulation may depend on the result."""
+    began = time.perf_counter()
+    call()
+    return time.perf_counter() - began

@@ -7,12 +7,12 @@ are secure, so a wrong result costs only speed.
 
 from __future__ import annotations
 
-import time
 from functools import cache
 
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 
+from dfs_core.clock import real_duration_s
 from dfs_core.limits import KIB
 
 _SAMPLE_BYTES = 32 * KIB
@@ -38,9 +38,4 @@ def prefers_chacha() -> bool:
 
 def _duration_s(cipher: AESGCM | ChaCha20Poly1305) -> float:
     sample = bytes(_SAMPLE_BYTES)
-    durations = []
-    for _ in range(_ATTEMPTS):
-        began = time.perf_counter()
-        cipher.encrypt(bytes(12), sample, None)
-        durations.append(time.perf_counter() - began)
-    return min(durations)
+    return min(real_duration_s(lambda: cipher.encrypt(bytes(12), sample, None)) for _ in range(_ATTEMPTS))

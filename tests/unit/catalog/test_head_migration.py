@@ -107,7 +107,7 @@ def test_it_continues_after_a_kill_or_a_power_cut(begun, tmp_path, tmp_path_fact
 
 
 async def test_a_node_migrates_by_itself_once_it_has_many_versions(monkeypatch, own_world):  # noqa: F811
-    path = own_world.node.full.catalog._path
+    path = own_world.node.full.replica.catalog_path
     await own_world.put(*"abc")
     await advance(3)
     assert not has_rowid(path), "a small cluster can still be downgraded"

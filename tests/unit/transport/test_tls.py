@@ -51,7 +51,6 @@ def test_a_joining_node_identifies_the_listener_without_a_certificate_of_its_own
     assert who(there) is None
 
 
-@pytest.mark.skipif("_ssl" in sys.builtin_module_names, reason="this Python hides its OpenSSL")
 @pytest.mark.parametrize("without_aes", ["client", "server", "neither"])
 def test_chacha_is_used_if_either_side_lacks_aes_instructions(monkeypatch, without_aes):
     monkeypatch.setattr(cipher_speed, "prefers_chacha", lambda: without_aes == "client")
@@ -59,7 +58,8 @@ def test_chacha_is_used_if_either_side_lacks_aes_instructions(monkeypatch, witho
     monkeypatch.setattr(cipher_speed, "prefers_chacha", lambda: without_aes == "server")
     server = server_context(ANN, CERTIFICATES)
     here, _ = shake(client, server)
-    assert ("AES" if without_aes == "neither" else "CHACHA20") in here.cipher()[0]
+    hides_openssl = "_ssl" in sys.builtin_module_names and not hasattr(client, "set_ciphersuites")
+    assert ("AES" if without_aes == "neither" or hides_openssl else "CHACHA20") in here.cipher()[0]
     assert {suite["name"] for suite in client.get_ciphers()} == {suite["name"] for suite in server.get_ciphers()}
 
 
