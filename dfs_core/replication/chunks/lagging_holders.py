@@ -67,8 +67,9 @@ class LaggingHolders:
     def is_behind(self, node: NodeId) -> bool:
         return node in self._holders and self._holders[node].is_behind
 
-    def is_late(self, node: NodeId, took_s: float) -> bool:
-        """Return whether a request to `node` that takes `took_s` is much slower than those to the other holders."""
+    def is_late(self, node: NodeId, waited_s: float = 0.0) -> bool:
+        """Return whether the last request to `node`, or one that is `waited_s` old, is much slower than the others."""
+        took_s = max(waited_s, self._holders[node].last_s) if node in self._holders else waited_s
         if took_s <= PATIENCE_S:
             return False
         now = asyncio.get_running_loop().time()
@@ -81,7 +82,7 @@ class LaggingHolders:
         """Return whether `node` was late last time, and for how many of its responses write quorums are waiting."""
         holder = self._holders.get(node, _Holder())
         awaited = sum(request.need() > Urgency.EXTRA for request in holder.requests.values())
-        return self.is_late(node, holder.last_s), awaited
+        return self.is_late(node), awaited
 
     def track(self, node: NodeId, request: asyncio.Task[Any], need: Callable[[], Urgency]) -> None:
         """Watch a request to `node` until it ends. The caller may abandon it: its error is not logged."""
