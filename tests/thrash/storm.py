@@ -16,7 +16,7 @@ from blake3 import blake3
 
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.client import Client, DfsError, KeyNotFound, NoMajority, NotEnoughCopies
-from dfs_core.limits import KIB, MIB, UPLOAD_WINDOW_BYTES
+from dfs_core.limits import KIB, MIB
 from dfs_core.model.ids import UPLOADS
 from tests.thrash.nodes import NODES, ThrashCluster, ThrashNode
 from tests.thrash.s3_clients import BUCKET, S3Workload
@@ -25,7 +25,7 @@ from tests.thrash.skewed import CONDEMNED, DELAYING
 KILLED, PAUSED, PARTITIONED, CUT, FILLED = "killed", "paused", "partitioned", "cut", "filled"
 SKEWED, DELAYED, COLLECTED = "skewed clocks", "delayed commits", "copies collected"
 REUSED, COMMIT_REFUSED = "uploads that reused purged chunks", "commits refused for condemned chunks"
-LARGE_UPLOADS = "uploads larger than their window"
+LARGE_UPLOADS = "large uploads"
 OUT, OLD_COPIES = "marked out", "restarts with copies that the others had deleted"
 REQUIRED_EVENTS = (
     KILLED,
@@ -93,7 +93,7 @@ class Stats:
 KEYS_EACH = 12
 RESPONSE_TIMEOUT_S = 150.0  # a client must get a response within this time, under any faults
 _SIZES = (0, 100, 4 * KIB, 70 * KIB, MIB, MIB + 1, 3 * MIB)
-_LARGE = UPLOAD_WINDOW_BYTES + 4 * MIB  # the upload has to wait for its holders
+_LARGE = 40 * MIB  # a fault then finds chunks at every step of their chains
 
 
 @dataclass
