@@ -30,7 +30,6 @@ _QUALITY = 78
 def _thumbnail(content: bytes, side: int) -> bytes:
     from PIL import Image
 
-    Image.MAX_IMAGE_PIXELS = None  # it would refuse the JPEGs of 200-megapixel cameras
     image = open_picture(io.BytesIO(content), _FORMATS)
     scale = side / max(image.size)
     image.draft("RGB", (max(1, int(image.width * scale)), max(1, int(image.height * scale))))
@@ -74,6 +73,10 @@ def _send(data: bytes) -> None:
 
 
 def main() -> None:
+    from PIL import Image  # the parent imports this module too, and needs no Pillow
+
+    Image.MAX_IMAGE_PIXELS = None  # it would refuse the JPEGs of 200-megapixel cameras
+    Image.preinit()  # while bytecode can still be written, which shortens the next start
     _limit_resources()
     _send(READY)
     while header := sys.stdin.buffer.read(REQUEST.size):

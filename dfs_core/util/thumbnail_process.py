@@ -6,9 +6,12 @@ A small file can take gigabytes to decode, or crash its decoder. The child gets 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import fcntl
 import os
 import selectors
 import subprocess
+import sys
 import time
 from collections.abc import AsyncIterator
 from typing import IO
@@ -44,6 +47,9 @@ class ThumbnailProcess:
         self._input = self._process.stdin
         self._output = self._process.stdout
         os.set_blocking(self._input.fileno(), False)
+        if sys.platform == "linux":
+            with contextlib.suppress(OSError):  # the default size only makes the processes take turns more often
+                fcntl.fcntl(self._input, fcntl.F_SETPIPE_SZ, 2**20)
 
     @classmethod
     async def start(cls) -> ThumbnailProcess:

@@ -91,8 +91,8 @@ class FilePage:
 
     async def shows_tiles(self) -> None:
         """Wait until there are tiles, and each has its picture or has failed to get one."""
-        waiting = "document.querySelector('[data-picture=waiting]') || document.getAnimations().length"
-        await self.expect(f"!!document.querySelector('[data-picture]') && !({waiting})")
+        await self.expect("!!document.querySelector('[data-picture]')")
+        await self.expect("!document.querySelector('[data-picture=waiting]')")
 
     async def click(self, *labels: str) -> None:
         for label in labels:

@@ -32,7 +32,7 @@ async def picture(request: DriveRequest) -> web.StreamResponse:
     headers = PROTECTION | {"etag": f'"{entry.hash[:32]}-{side}"'}
     if matches(request.headers.get("if-none-match", ""), headers["etag"]):
         return web.Response(status=304, headers=headers)
-    jpeg = await request.thumbnails.get(entry, int(side), partial(_blocks, read), lambda: bool(request.http.transport))
+    jpeg = await request.thumbnails.get(entry, int(side), partial(_blocks, read), request.check_connected)
     if not jpeg:
         raise DriveError(415, "This picture is damaged, or too large for a thumbnail.")
     return web.Response(headers=headers | {"content-type": "image/jpeg"}, body=jpeg)

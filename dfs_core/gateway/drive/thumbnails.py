@@ -72,11 +72,15 @@ class Thumbnails:
         self._idle: dict[ThumbnailProcess, asyncio.TimerHandle] = {}
 
     async def get(
-        self, entry: KeyEntry, side: int, read: Callable[[], AsyncGenerator[memoryview]], is_wanted: Callable[[], bool]
+        self,
+        entry: KeyEntry,
+        side: int,
+        read: Callable[[], AsyncGenerator[memoryview]],
+        check_wanted: Callable[[], None],
     ) -> bytes:
         """Return the JPEG for a version whose content `read` yields, or b"" if it cannot have one.
 
-        Raises ConnectionError if `is_wanted` is false once a decoder is free. An error of `read` is not remembered.
+        `check_wanted` is called after the wait for a decoder. Its errors and those of `read` are not remembered.
         """
         if not 0 < entry.size <= FILE_BYTES_MAX:
             return b""
@@ -84,8 +88,7 @@ class Thumbnails:
         if result := self._cache.get(key):
             return result.jpeg
         async with self._turns:
-            if not is_wanted():
-                raise ConnectionError("the browser no longer waits for this picture")
+            check_wanted()
             result = self._cache.get(key) or await self._make(entry, side, read())
             self._cache.put(key, result)
             return result.jpeg

@@ -16,7 +16,7 @@ const [scroller, body, all] = ["scroller", "rows", "all"].map(byId);
 // Deleted files can have several rows for one folder, which then have an `id`.
 const idOf = (entry) => entry?.id ?? entry?.path;
 
-/** An entry is {path, label, link, size, time}, and if it is deleted also {isDeleted}, with {files} for a folder. */
+/** An entry is {path, label, link, size, time, hasThumbnail}, and if it is deleted also {isDeleted}, with {files} for a folder. */
 export class Grid {
   #entries = [];
   #selected = new Set();

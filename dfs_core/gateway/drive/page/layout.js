@@ -16,7 +16,7 @@ function areMostlyPictures(entries) {
 export function chooseLayout(view, onChange) {
   const entries = view.entries ?? [];
   // The first answer stays while the folder is open, so that an upload does not rearrange it under the finger.
-  if (entries.length) view.opensAsTiles ??= areMostlyPictures(entries);
+  if (entries.length && !view.searched) view.opensAsTiles ??= areMostlyPictures(entries);
   const hasPictures = entries.some((entry) => entry.hasThumbnail);
   const asTiles = hasPictures && (chosen.get(view.folder) ?? view.opensAsTiles);
   const label = asTiles ? "Show as a list" : "Show as tiles";

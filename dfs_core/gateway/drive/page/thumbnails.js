@@ -4,7 +4,7 @@
 import { make } from "./elements.js";
 import { tileUrl } from "./server.js";
 
-const AT_ONCE = 4;
+const AT_ONCE = 5;
 const SETTLE_MS = 80;
 const loading = new Map(); // the picture of each tile whose request is under way
 let waiting = [];
@@ -47,7 +47,6 @@ function request(tile) {
   tile.isRequested = true;
   // The browser still has the picture of a tile that has only moved, which must not flicker.
   if (picture.complete && picture.naturalWidth) return showResult(tile, picture);
-  picture.className = "fetched";
   loading.set(tile, picture);
   picture.onload = picture.onerror = () => {
     loading.delete(tile);
