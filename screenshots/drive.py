@@ -13,14 +13,13 @@ from dfs_core.client import Client
 from tests.browser.chromium import chromium
 from tests.browser.file_page import DESKTOP, PHONE, FilePage
 from tests.support.drive import serving
+from tests.support.pictures import encoded
 from tests.world import World
 
+from .landscapes import landscape
 from .sample_files import content
 
 FILES = {
-    "family/Holidays/beach.jpg": 2_400_000,
-    "family/Holidays/dunes.jpg": 3_100_000,
-    "family/Holidays/harbour.jpg": 2_700_000,
     "family/House/lease.pdf": 290_000,
     "family/School/timetable.pdf": 82_000,
     "family/Birthday song.mp3": 3_800_000,
@@ -31,6 +30,7 @@ FILES = {
 }
 SHOPPING = ("bread", "apples", "olive oil", "candles for Saturday")
 UPLOADS = {"Lake.jpg": 5_200_000, "Night train.jpg": 3_400_000, "Summit.jpg": 4_100_000, "Valley.jpg": 2_900_000}
+PHOTOS = 36
 MANY = 10_000
 Pictures = dict[str, Image.Image]
 
@@ -39,6 +39,8 @@ async def fill(client: Client) -> None:
     for age, (key, size) in enumerate(FILES.items()):
         modified = datetime.now() - timedelta(hours=5 + 90 * (age * 7 % 10))
         await client.store(key, content(key, size), mtime_ns=int(modified.timestamp()) * 10**9)
+    for number in range(PHOTOS):
+        await client.store(f"family/Holidays/IMG_{2040 + number}.jpg", encoded(landscape(number), quality=90))
     for count in range(2, len(SHOPPING) + 1):
         await client.store("family/Shopping.txt", "\n".join(SHOPPING[:count]).encode())
         await asyncio.sleep(1.5)  # the list of versions shows seconds
@@ -58,6 +60,8 @@ async def capture(directory: Path, *, everything: bool) -> None:
         await page.load(url)
         await page.sign_in(key.name, key.secret_access_key)
         await page.shows("Budget")
+        albums = [await album(page, DESKTOP), await album(page, PHONE, dark=True)]
+        save(side_by_side(albums), directory / "gallery.png")
         desktop, phone = await tour(page, DESKTOP), await tour(page, PHONE, dark=True)
         save(desktop["upload"], directory / "drive.png")
         save(side_by_side([phone[name] for name in ("folder", "preview", "versions")]), directory / "drive-phone.png")
@@ -68,6 +72,13 @@ async def capture(directory: Path, *, everything: bool) -> None:
             for width, pictures in ((DESKTOP[0], desktop), (PHONE[0], phone)):
                 for name, picture in pictures.items():
                     save(picture, directory / "all" / f"drive-{width}-{name}.png")
+
+
+async def album(page: FilePage, size: tuple[int, int], *, dark: bool = False) -> Image.Image:
+    await page.resize(size, dark=dark)
+    await page.load(f"{page.url}/#/family/Holidays/")
+    await page.shows_tiles()
+    return await take(page)
 
 
 async def tour(page: FilePage, size: tuple[int, int], *, dark: bool = False) -> Pictures:
@@ -98,8 +109,9 @@ async def tour(page: FilePage, size: tuple[int, int], *, dark: bool = False) -> 
 
 
 async def fill_large_folder(client: Client) -> None:
+    small = encoded(landscape(0).reduce(8))
     for start in range(0, MANY, 200):
-        await asyncio.gather(*(client.store(f"family/Camera/IMG_{at}.jpg", b"") for at in range(start, start + 200)))
+        await asyncio.gather(*(client.store(f"family/Camera/IMG_{at}.jpg", small) for at in range(start, start + 200)))
 
 
 async def other_states(page: FilePage, size: tuple[int, int]) -> Pictures:
@@ -125,6 +137,7 @@ async def other_states(page: FilePage, size: tuple[int, int]) -> Pictures:
     await page.shows("Restored")
     await page.click("Dismiss", "Back to the files", "Camera")
     await page.shows(f"{MANY:,} items")
+    await page.shows_tiles()
     pictures["many"] = await take(page)
     await page.click("New folder")
     await page.write(f"A folder {size[0]}")
@@ -145,8 +158,10 @@ async def take(page: FilePage) -> Image.Image:
 def side_by_side(pictures: list[Image.Image], gap: int = 32) -> Image.Image:
     framed = [ImageOps.expand(picture, 1, "#858e9b") for picture in pictures]
     sheet = Image.new("RGBA", (sum(picture.width + gap for picture in framed) - gap, framed[0].height))
-    for at, picture in enumerate(framed):
-        sheet.paste(picture, (at * (picture.width + gap), 0))
+    left = 0
+    for picture in framed:
+        sheet.paste(picture, (left, 0))
+        left += picture.width + gap
     return sheet
 
 
