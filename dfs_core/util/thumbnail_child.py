@@ -1,4 +1,4 @@
-"""The child process that turns pictures into small JPEGs. The parent's side is `thumbnail_process.py`.
+"""The child process that turns pictures into small JPEGs. The parent's side is `gateway/drive/thumbnail_process.py`.
 
 It writes READY, and then answers requests until its input ends. A request is a REQUEST followed by the file. A response
 is a RESPONSE followed by the JPEG, which is empty if the file is damaged, too large or of another format.

@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from dfs_core.client import KeyEntry
 from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.thumbnail_process import DecoderFailed, ThumbnailProcess
 from dfs_core.util.pictures import reads_heic
-from dfs_core.util.thumbnail_process import DecoderFailed, ThumbnailProcess
 
 CACHE_BYTES = 64 * 2**20
 FILE_BYTES_MAX = 64 * 2**20

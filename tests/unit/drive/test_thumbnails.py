@@ -9,8 +9,7 @@ import pytest
 from PIL import Image, ImageCms, ImageOps
 from PIL.ExifTags import GPS, IFD, Base
 
-from dfs_core.gateway.drive import thumbnails
-from dfs_core.util import thumbnail_process
+from dfs_core.gateway.drive import thumbnail_process, thumbnails
 from tests.support.pictures import encoded, photo, unusable_pictures
 from tests.support.waiting import eventually_sync
 

@@ -1,4 +1,4 @@
-"""Run `thumbnail_child.py`, and end it if a picture takes too much time or memory.
+"""Run `util/thumbnail_child.py`, and end it if a picture takes too much time or memory.
 
 A small file can take gigabytes to decode, or crash its decoder. The child gets two pipes, and no other descriptor.
 """
