@@ -38,6 +38,7 @@ PROGRAMS = {  # what a test may need: how to get it
     "vim": "apt install vim",
     "logrotate": "apt install logrotate",
     "restic": "apt install restic",
+    "pillow_heif": "pip install pillow-heif",
     "s3fs": "pip install s3fs",  # CI has it in a separate environment, since it needs an older botocore
     "minio": "micromamba create -c conda-forge minio-server minio-client",
     "mc": "micromamba create -c conda-forge minio-server minio-client",
@@ -69,6 +70,8 @@ def found(program: str) -> str:
         return program if os.geteuid() == 0 else ""
     if program == "history":
         return program if shutil.which("git") and _has_history() else ""
+    if program == "pillow_heif":
+        return program if find_spec(program) else ""
     if program == "s3fs":
         return sys.executable if find_spec("s3fs") else shutil.which("python-with-s3fs") or ""
     if program == "mc":  # beside MinIO, because Midnight Commander has the same name

@@ -99,10 +99,14 @@ def test_code_has_colours_and_its_blank_lines_and_nothing_controls_the_terminal(
     assert found.lines[0][0][1] != found.lines[0][2][1]  # a keyword and a name
 
 
-@pytest.mark.parametrize("kind", ["PNG", "GIF", "WEBP", "BMP", "JPEG", "HEIF"])
+@pytest.mark.parametrize(
+    "kind", ["PNG", "GIF", "WEBP", "BMP", "JPEG", pytest.param("HEIF", marks=pytest.mark.needs("pillow_heif"))]
+)
 def test_a_picture_is_drawn_in_half_blocks(kind):
     if kind == "HEIF":
-        pytest.importorskip("pillow_heif").register_heif_opener()
+        import pillow_heif
+
+        pillow_heif.register_heif_opener()
     picture = Image.new("RGB", (200, 100), "red")
     picture.paste("blue", (0, 50, 200, 100))
     found, _ = seen("a", saved(picture, kind))

@@ -40,10 +40,12 @@ def colours(image: Image.Image) -> list[int]:
     return list(image.convert("RGB").resize((12, 12), Image.Resampling.NEAREST).tobytes())
 
 
-@pytest.mark.parametrize("kind", ["jpeg", "png", "webp", "heif"])
+@pytest.mark.parametrize("kind", ["jpeg", "png", "webp", pytest.param("heif", marks=pytest.mark.needs("pillow_heif"))])
 async def test_all_orientations_are_upright_and_no_metadata_remain(dav, box, kind):
     if kind == "heif":
-        pytest.importorskip("pillow_heif").register_heif_opener()
+        import pillow_heif
+
+        pillow_heif.register_heif_opener()
     original = Image.open(io.BytesIO(photo()))
     for orientation in range(1, 9):
         exif = original.getexif()
