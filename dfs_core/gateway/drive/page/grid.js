@@ -3,7 +3,7 @@
 
 import { byId, icon, make } from "./elements.js";
 import { kindOf } from "./kinds.js";
-import { isFolder, splitExtension } from "./paths.js";
+import { isFolder, parentOf, splitExtension } from "./paths.js";
 import { loadThumbnails, retryThumbnails } from "./thumbnails.js";
 import { counted, exactTimeText, printable, sizeText, timeText } from "./wording.js";
 
@@ -12,9 +12,6 @@ const TILE_PIXELS = 170;
 const TILES_ACROSS_MIN = 3;
 const CONTROLS = "input, a, button";
 const [scroller, body, all] = ["scroller", "rows", "all"].map(byId);
-
-// Deleted files can have several rows for one folder, which then have an `id`.
-const idOf = (entry) => entry?.id ?? entry?.path;
 
 /** An entry is {path, label, link, size, time, hasThumbnail}, and if it is deleted also {isDeleted}, with {files} for a folder. */
 export class Grid {
@@ -42,9 +39,9 @@ export class Grid {
 
   get entries() { return this.#entries; }
   get current() { return this.#entries[this.#cursor]; }
-  get selection() { return this.#selected.size ? this.#entries.filter((entry) => this.#selected.has(idOf(entry))) : []; }
+  get selection() { return this.#selected.size ? this.#entries.filter((entry) => this.#selected.has(entry.path)) : []; }
   get hasFocus() { return body.contains(document.activeElement); }
-  get position() { return { top: scroller.scrollTop, id: idOf(this.current) }; }
+  get position() { return { top: scroller.scrollTop, id: this.current?.path }; }
 
   /** Show other entries. Those that are no longer shown are deselected, so that no command acts on them unseen. */
   show(entries, position = this.position, asTiles = false) {
@@ -55,9 +52,9 @@ export class Grid {
       this.#rows.clear();
     }
     this.#asTiles = asTiles;
-    const found = entries.findIndex((entry) => idOf(entry) === position.id);
+    const found = entries.findIndex((entry) => entry.path === position.id);
     this.#entries = entries;
-    this.#selected = new Set(this.selection.map(idOf));
+    this.#selected = new Set(this.selection.map(({ path }) => path));
     this.#cursor = found >= 0 ? found : position.id ? Math.max(0, Math.min(this.#cursor, entries.length - 1)) : 0;
     this.#anchor = this.#cursor;
     byId("grid").setAttribute("aria-rowcount", entries.length + 1);
@@ -74,24 +71,24 @@ export class Grid {
 
   /** Put the cursor on an entry, and scroll to it. */
   reveal(target) {
-    const index = this.#entries.findIndex((entry) => idOf(entry) === idOf(target));
+    const index = this.#entries.findIndex((entry) => entry.path === target?.path);
     if (index >= 0) this.#moveTo(index);
   }
 
   selectAll(selected) {
-    this.#selected = new Set(selected ? this.#entries.map(idOf) : []);
+    this.#selected = new Set(selected ? this.#entries.map(({ path }) => path) : []);
     this.#selectionChanged();
   }
 
   toggle(entry) {
-    if (!this.#selected.delete(idOf(entry))) this.#selected.add(idOf(entry));
+    if (!this.#selected.delete(entry.path)) this.#selected.add(entry.path);
     this.#anchor = this.#cursor;
     this.#selectionChanged();
   }
 
   #selectRange() {
     const [first, last] = [this.#anchor, this.#cursor].sort((a, b) => a - b);
-    for (const entry of this.#entries.slice(first, last + 1)) this.#selected.add(idOf(entry));
+    for (const entry of this.#entries.slice(first, last + 1)) this.#selected.add(entry.path);
     this.#selectionChanged();
   }
 
@@ -154,8 +151,8 @@ export class Grid {
       row.entry = entry;
       row.style.setProperty("--x", index % this.#across);
       row.style.setProperty("--y", this.#lineOf(index));
-      row.querySelector("input").checked = this.#selected.has(idOf(entry));
-      row.setAttribute("aria-selected", this.#selected.has(idOf(entry)));
+      row.querySelector("input").checked = this.#selected.has(entry.path);
+      row.setAttribute("aria-selected", this.#selected.has(entry.path));
       for (const control of row.querySelectorAll("a, button")) control.tabIndex = index === this.#cursor ? 0 : -1;
     }
     loadThumbnails(this.#asTiles ? [...wanted].map((index) => this.#rows.get(index)) : []);
@@ -218,19 +215,21 @@ export class Grid {
 }
 
 const range = (start, end) => Array.from({ length: end - start }, (_, at) => start + at);
-const looksSame = (a, b) => b !== undefined && ["path", "label", "link", "size", "time", "etag"].every((name) => a[name] === b[name]);
+const looksSame = (a, b) => b !== undefined && ["path", "label", "link", "size", "files", "time", "etag"].every((name) => a[name] === b[name]);
 
 function makeRow(entry, index) {
   const label = printable(entry.label);
-  const [stem, extension] = isFolder(entry.path) ? [label, ""] : splitExtension(label);
+  const above = parentOf(label);
+  const name = label.slice(above.length);
+  const [stem, extension] = isFolder(entry.path) ? [name, ""] : splitExtension(name);
   const cell = (style, ...content) => make("div", { role: "gridcell", class: style }, ...content);
   const box = make("input", { type: "checkbox", tabindex: -1, "aria-label": `Select ${label}` });
   const spoken = isFolder(entry.path) ? `${label}, folder` : label;
   return make("div", { role: "row", "aria-rowindex": index + 2 },
     cell("mark", make("label", { class: "pick" }, icon(kindOf(entry.path)), box)),
-    // A long name is cut before its extension.
+    // A long path is cut in its folders first, and then before its extension.
     cell("name", make("a", { href: entry.link, title: label, "aria-label": spoken, draggable: "false" },
-      make("span", {}, stem), extension && make("span", {}, extension))),
+      above && make("span", { class: "above" }, above), make("span", { class: "stem" }, stem), extension && make("span", {}, extension))),
     cell("size", entry.files ? counted(entry.files, "file") : entry.size !== undefined && sizeText(entry.size)),
     cell("time", entry.time && make("span", { title: exactTimeText(entry.time) }, timeText(entry.time))),
     cell("more", entry.isDeleted
