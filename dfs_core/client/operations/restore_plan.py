@@ -221,6 +221,12 @@ async def plan_undeletion(
         removed = [one async for one in removed_below(client, folder, renamed=True) if one.stored_ms >= oldest_ms]
         if is_wanted:
             removed = [one for one in removed if await is_wanted(one)]
+    return await plan_tombstones(client, removed)
+
+
+async def plan_tombstones(client: Client, removed: Sequence[KeyEntry]) -> RestorePlan:
+    """Plan to undo these removals, except those that `select_deleted` leaves out."""
+    with confirmed_reads():
         found = await select_deleted(client, removed)
     keys = {one.key: KeyRestore(0, 0, LAST if one.key in found.last else _stage(one.key)) for one in found.entries}
     return RestorePlan(keys, found.entries, [*found.left_out])

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from dfs_core.client import KeyEntry
 from dfs_core.client.filename_key_mapping import is_folder_key, to_nfc
 from dfs_core.client.operations.execution import gather_each
-from dfs_core.client.operations.restore_plan import RestorePlan, plan_undeletion, plan_versions
+from dfs_core.client.operations.restore_plan import RestorePlan, plan_tombstones, plan_undeletion, plan_versions
 from dfs_core.client.operations.warning_types import LeftOut
 from dfs_core.gateway.drive.deleted_files import DeletedFiles
 from dfs_core.gateway.drive.drive_request import DriveRequest
@@ -42,9 +42,13 @@ class Undeletion:
         self._after = after
 
     async def restore(self, paths: Sequence[str]) -> RestoreCounts:
-        """Restore the files and folders of a selection."""
-        named = await gather_each([path for path in paths if not path.endswith("/")], self._deleted_key)
-        plan = await plan_versions(self._files.client, {key: 0 for key in named if key})
+        """Restore the files and folders of a selection. A file that is selected alone is never left out."""
+        named = await gather_each([path for path in paths if not path.endswith("/")], self._tombstone)
+        tombstones = [one for one in named if one]
+        if len(paths) == 1:
+            plan = await plan_versions(self._files.client, {one.key: 0 for one in tombstones})
+        else:
+            plan = await plan_tombstones(self._files.client, tombstones)
         for folder in (path[:-1] for path in paths if path.endswith("/")):
             for prefix in await self._files.listable_prefixes(folder):
                 plan.include(await self._plan_below(prefix))
@@ -54,17 +58,17 @@ class Undeletion:
             outcome.raise_first_error()
         folders = sum(is_folder_key(effect.key) for effect in outcome.effects)
         left_out = sum(isinstance(one, LeftOut) and one.reason != "renamed" for one in plan.warnings)
-        failed = named.count("") + len(plan.keys) - len(outcome.effects)
+        failed = named.count(None) + len(plan.keys) - len(outcome.effects)
         reason = drive_error(outcome.errors[0]).text if outcome.errors else _NOT_DELETED
         return RestoreCounts(len(outcome.effects) - folders, folders, left_out, failed, reason if failed else "")
 
-    async def _deleted_key(self, path: str) -> str:
-        """Return the key of the deleted file `path`, or "" if there is none that could return."""
+    async def _tombstone(self, path: str) -> KeyEntry | None:
+        """Return the tombstone of the deleted file `path`, or None if there is none that could return."""
         await self._permissions.require("PUT", path)
         versions = [last async for last in self._deleted.last_versions(path) if to_nfc(last.key) == to_nfc(path)]
         if versions and await History(self._files).may_see(versions[0]) and not await self._files.folder(path):
-            return versions[0].key
-        return ""
+            return (await self._files.client.page_history(versions[0].key, limit=1)).entries[0]
+        return None
 
     async def _plan_below(self, prefix: str) -> RestorePlan:
         # A tombstone alone is not enough: the version before it may be that of a file which was moved away.

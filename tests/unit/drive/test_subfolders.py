@@ -44,6 +44,8 @@ async def test_a_folder_returns_as_with_the_command(world, dav, box):
     result = (await dav("POST", f"{box}/page/", query="undelete")).json
     assert result == {"files": 3, "folders": 1, "left_out": 2, "failed": 0, "reason": ""}
     assert await names_in(world, f"{box}/page") == await names_in(world, f"{box}/command")
+    for selection, restored in ((harmful, 0), (harmful[:1], 1)):
+        assert (await dav("POST", f"{box}/page/", json.dumps(selection), query="undelete")).json["files"] == restored
 
 
 async def test_a_restore_respects_locks_and_names_that_are_taken(world, dav, box):
