@@ -130,6 +130,8 @@ class Scenario:
 
     async def job_of_dashboard(self):
         folder, app = self.local_folder(), self.drive.app
+        await self.drive.press("4")
+        app.folders.open("")  # a drop goes to the open folder
         await self.drive.press("5")
         await self.drive.paste(str(folder))
         await self.drive.sees("enter Store")
@@ -198,6 +200,8 @@ class Scenario:
         job, local = bridge.transfers[row], {f"{folder.name}/{path.name}": path for path in folder.iterdir()}
         stored = (await self.command("ls", f"{folder.name}/")).splitlines()
         assert job.files_done <= len(stored)
+        if job.own:
+            assert job.files_done == len(stored)
         if job.state is TransferState.DONE:
             assert (job.files, job.files_done, set(stored)) == (len(local), len(local), set(local))
             assert job.size_bytes == sum(path.stat().st_size for path in local.values())
