@@ -9,6 +9,7 @@ from typing import Literal, NamedTuple
 from dfs_core.client.filename_key_mapping import original_name
 from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.client.sync_service.state import FolderState, Question
+from dfs_tui.widgets import format as fmt
 
 Kind = Literal["question", "conflict", "problem", "pending", "recent"]
 
@@ -55,7 +56,8 @@ def issues_of(one: FolderWithState) -> Iterator[FolderIssue]:
     for text in state.problems:
         yield FolderIssue("problem", "problem", text)
     for left in state.pending:
-        yield FolderIssue("pending", left.act, left.name)
+        size = f" ({fmt.size(left.size)})" if left.size else ""
+        yield FolderIssue("pending", left.act, left.name + size)
     for done in state.recent:
         yield FolderIssue("recent", done.act, done.name, at_ms=done.at_ms)
 
