@@ -34,15 +34,20 @@ class BucketVersions:
         """Return those of the version `numbers` of `file` that may expire, each mapped to its key.
 
         A version is kept if it is in `locked` or is visible through S3. So is a tombstone that is newer than a kept
-        version of its key, because the removed file would otherwise reappear.
+        version of its key, because the removed file would otherwise reappear. The file's newest row is then kept too:
+        without it, the versions under a shared name would no longer belong to a file that was moved to a private one.
         """
         found: dict[int, str] = {}
+        keeps_version = False
         for key, rows, *_ in file:
             if any(row.number in numbers for row in rows):
                 kept = {row.number for row in rows if row.number in locked} | self._kept(key)
+                keeps_version |= any(row.number in kept and not row.removed for row in rows)
                 oldest = next((row.number for row in rows if row.number in kept), rows[-1].number)
                 kept |= {row.number for row in rows if row.removed and row.number > oldest}
                 found |= {row.number: key for row in rows if row.number in numbers and row.number not in kept}
+        if keeps_version:
+            found.pop(file[0].rows[-1].number, None)
         return found
 
     def _kept(self, key: str) -> set[int]:

@@ -23,3 +23,12 @@ async def test_an_access_key_reaches_no_version_from_outside_its_bucket_and_the_
         assert (await send("GET", f"/box/a?versionId={monday}"))[2] == b"Monday"
         assert [entry.version async for entry in client.history("box/b")][-1] == monday
         assert len([entry async for entry in client.history("box/final")]) == 1, "no bucket keeps these versions"
+
+        await client.move("box/b", "private/b")
+        await client.remove("private/b")
+        await client.free(["versions", "removed"])
+        rows = (await client.page_history("box/a", latest_keys=True)).entries
+        assert {row.renamed_to for row in rows} == {"private/b"}, "the kept versions stay private"
+        assert (await client.page_deleted()).entries == []
+        await client.remove("private/b", purge=True)
+        assert (await send("GET", f"/box/a?versionId={monday}"))[0] == 404
