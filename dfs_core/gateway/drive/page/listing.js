@@ -200,6 +200,7 @@ function showRowMenu(entry, anchor) {
 }
 
 async function open(entry) {
+  await preview?.closed; // a click can arrive before the event of a closed preview, which would undo it
   await goingBack;
   if (isFolder(entry.path)) {
     location.hash = entry.link;
