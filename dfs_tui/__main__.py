@@ -235,8 +235,8 @@ def _run(options: argparse.Namespace) -> int:
 def last_message(app: DfsApp, *, list_nodes: bool) -> str:
     """Return the text to print when the dashboard exits.
 
-    It names the unfinished jobs, the files that the user opened and changed but did not upload and, if `list_nodes` is
-    true, the nodes that are still running.
+    It names the saved tracebacks, the unfinished jobs, the files that the user opened and changed but did not upload
+    and, if `list_nodes` is true, the nodes that are still running.
     """
     from dfs_core.util.format import escaped
     from dfs_tui.startup.shutdown import still_running
@@ -245,8 +245,9 @@ def last_message(app: DfsApp, *, list_nodes: bool) -> str:
         f"dfs-tui: your edits were not uploaded; copy this file before the machine restarts: {escaped(str(path))}"
         for path in app.transfers.unstored
     ]
+    errors = [f"dfs-tui: {line}" for line in app.errors.lines.values()]
     return "\n".join(
-        [*app.unfinished_jobs.last_lines(), *unstored, *filter(None, [still_running() if list_nodes else ""])]
+        [*errors, *app.unfinished_jobs.last_lines(), *unstored, *filter(None, [still_running() if list_nodes else ""])]
     )
 
 

@@ -1,7 +1,7 @@
 """`DfsApp`, the Textual app: it lays out the main screen, decides when to draw, and routes actions to controllers.
 
 `pump` runs up to four times a second. It applies the events that have arrived and redraws what changed; ages are
-redrawn once a second. Anything that has to wait runs in a Textual worker, and the app continues if a worker fails.
+redrawn once a second. Anything that has to wait runs in a Textual worker. An unexpected error does not end the app.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from dfs_tui.app.chaos import Chaos
 from dfs_tui.app.cluster_switcher import Clusters
 from dfs_tui.app.command_controller import Commands
 from dfs_tui.app.config import Settings
+from dfs_tui.app.error_reports import ErrorReports
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.app.frame_pacer import FramePacer
 from dfs_tui.app.home_view import ClusterPane
@@ -130,11 +131,13 @@ class DfsApp(BaseApp):
         self.last_key = ""
         self.last_key_at = 0.0  # when the last key was pressed (monotonic)
         self.ignore_keys_until = 0.0  # keys pressed before this time were not meant for the dialog that just opened
+        self._has_started = False
         self._drawn_second = 0
         self._pacer = FramePacer()
         self._last_event_at = 0.0  # when the last event arrived (monotonic)
         self.key_queue = KeyQueue(self)
         self.status = Status(self)
+        self.errors = ErrorReports(self)
         self.views = ViewSwitcher(self)
         self.lists = ListActions(self)
         self.keys = KeyActions(self)
@@ -220,6 +223,7 @@ class DfsApp(BaseApp):
         self.enter(self.views.wanted)
         self.refresh_now()
         self.set_interval(PUMP_S, self._tick)
+        self._has_started = True
 
     def watch_source(self) -> None:
         """Start a worker that receives the events of the cluster on screen."""
@@ -364,10 +368,14 @@ class DfsApp(BaseApp):
             self.draw_soon()
             return
         self.status.draw_hints()
-        self.pane.show(view_model)
+        self._draw_view(view_model)
         if self.status.draw_message():
+            self._draw_view(view_model)
+
+    def _draw_view(self, view_model: ViewModel) -> None:
+        with self.containing_errors():  # actions draw too, and quitting must work in a broken view
             self.pane.show(view_model)
-        self.bridge.counter.show(self.pane.shown_files())
+            self.bridge.counter.show(self.pane.shown_files())
 
     def _dim_stale(self) -> None:
         """Dim the last known data while no node responds, and show its age in the box titles."""
@@ -589,14 +597,13 @@ class DfsApp(BaseApp):
                 self.views.set_detail_size(0 if self.views.detail_size > 0 else 1)
 
     def on_worker_state_changed(self, event: Worker.StateChanged) -> None:
-        """Log a failed worker by its name and exception type. The exception's text is left out: it may hold secrets."""
-        if event.state is WorkerState.ERROR:
-            error = event.worker.error
-            kind = type(error).__name__ if error is not None else "error"
-            self.bridge.note(
-                Level.ERROR, f"internal error: task '{event.worker.name}' failed ({kind}); please report this"
+        if event.state is WorkerState.ERROR and event.worker.name == "watch":
+            self.bridge.receive(
+                SourceFailed("The dashboard has stopped receiving events; quit with q and start it again.")
             )
-            if event.worker.name == "watch":
-                self.bridge.receive(
-                    SourceFailed("The dashboard has stopped receiving events; quit with q and start it again.")
-                )
+
+    def recover_from(self, error: Exception) -> bool:
+        """Continue after any error, except during the start: the user could neither read the message nor quit."""
+        if self._has_started:
+            self.errors.report(error)
+        return self._has_started

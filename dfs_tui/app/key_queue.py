@@ -70,7 +70,8 @@ class KeyQueue:
                 continue
             self._pending, self._pending_is_text = key, self._is_text(key)
             route = self._route()
-            await self._app.handle_key(key)
+            with self._app.containing_errors():  # or all later keys would wait forever
+                await self._app.handle_key(key)
             self._follow(key, route, 0, _PASSES)
 
     def _may_pass(self, key: events.Key) -> bool:

@@ -146,6 +146,7 @@ class Preferences(Controller):
         """Finish startup after the first frame: report errors in the settings, open the initial view, start the
         guide.
         """
+        self.app.key_queue.start()  # keys are handled after this method, even if it fails
         for mistake in self._settings_errors:
             self.bridge.note(Level.WARNING, mistake)
         if self._error:
@@ -157,7 +158,6 @@ class Preferences(Controller):
         if view in VIEW_NAMES and view != self.app.view_name and not asked:
             self.app.enter(view)
         self._applied = True
-        self.app.key_queue.start()
         if self.file is not None and not self.saved_state.welcomed and not self.app.read_only:
             self.guide = Guide()
 

@@ -76,7 +76,7 @@ class PreviewDialog(ListDialog[None]):
 
     def _reload(self) -> None:
         # Pass the function, not a coroutine, because the worker may be cancelled before it starts.
-        self.run_worker(self._show, exclusive=True)  # type: ignore[arg-type]
+        self.run_worker(self._show, exclusive=True, exit_on_error=False)  # type: ignore[arg-type]
 
     async def _show(self) -> None:
         table = self.table

@@ -37,10 +37,10 @@ R = TypeVar("R")
 
 
 async def _run_blocking(work: Callable[[], R], timeout_s: float = READ_S) -> R:
-    """Run the blocking function `work` in a thread. Raises SourceError if it raises a DfsError or times out."""
+    """Run the blocking function `work` in a thread. Raises SourceError if it fails or times out."""
     try:
         return await with_deadline(timeout_s, work)
-    except DfsError as error:
+    except (DfsError, OSError) as error:
         raise SourceError(str(error)) from error
 
 

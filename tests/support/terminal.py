@@ -96,4 +96,5 @@ class Terminal:
         while self.read(0.2):
             assert time.monotonic() < end, f"the program did not exit; screen:\n{self.text}"
         self.child.close()
+        assert b"Internal error" not in self.raw, self.text
         return self.child.exitstatus if self.child.exitstatus is not None else -1

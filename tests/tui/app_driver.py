@@ -56,11 +56,16 @@ class Drive:
             self.app.call_later(self.app.drops.flush_keys)
             await self.look()
 
+    @property
+    def menu_items(self):
+        """The items of the open menu, if there is one."""
+        return list(self.app.screen._items.values()) if isinstance(self.app.screen, MenuDialog) else []
+
     async def choose(self, label):
         """Choose the item `label` in the open menu."""
         menu = self.app.screen
         assert isinstance(menu, MenuDialog), self.text
-        menu.table.select({item.label: item.id for item in menu._items.values()}[label])
+        menu.table.select({item.label: item.id for item in self.menu_items}[label])
         await self.press("enter")
 
     async def act(self, label):

@@ -77,7 +77,7 @@ async def test_the_menu_of_each_view_has_its_actions_without_a_key_and_no_keys_o
         for action in ACTIONS:
             if action.in_menu and in_view(action, view):
                 assert f" {action.label} " in shown, view
-        for item in getattr(drive.app.screen, "_items", {}).values():
+        for item in drive.menu_items:
             assert not item.key or DEFAULT_KEY_TABLE.action_for(parse_key(item.key), view).id == item.id
         await drive.press("a", "escape")
         assert not drive.app.bridge.activity.entries, "a second a chooses nothing"

@@ -120,7 +120,9 @@ async def test_attach_switches_to_a_cluster_once_it_answers_and_w_returns(tmp_pa
         await drive.sees("nodes 5/5")
 
 
-async def test_attach_keeps_read_only_mode_and_completes_known_clusters(drive):
+async def test_attach_keeps_read_only_mode_and_completes_known_clusters(drive, monkeypatch):
+    source = drive.app.bridge.source
+    monkeypatch.setattr("dfs_tui.app.cluster_switcher.source_at", lambda *_: source)  # the demo would start processes
     drive.offer()
     await drive.press("colon")
     await drive.type("attach ")

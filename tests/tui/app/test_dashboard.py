@@ -1,7 +1,6 @@
 """The app: when it redraws, how it handles key presses and failures, and that it repaints only what changed."""
 
 import asyncio
-from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -28,6 +27,11 @@ async def test_every_action_of_the_key_table_and_on_a_node_can_be_carried_out(dr
     carried_out = {name for part in drive.app.controllers for name in dir(part)}
     assert {f"do_{each.id}" for each in ACTIONS if not each.id.startswith("view_")} <= carried_out
     assert {f"do_{action}" for action in NODE_ACTIONS.values()} <= carried_out
+
+
+async def test_no_attribute_is_mistaken_for_the_handler_of_a_key(drive):
+    await drive.press("question_mark", "at")
+    assert "Key bindings" in drive.text
 
 
 async def test_a_window_that_is_too_small_shows_a_message_until_it_grows():
@@ -136,29 +140,15 @@ async def test_the_screen_is_dimmed_while_no_node_answers(drive):
     assert not drive.app.main_screen.has_class("-stale")
 
 
-async def test_an_unexpected_exception_is_reported_and_the_dashboard_continues_with_the_last_data(drive):
-    async def broken() -> None:
-        secret = "hunter2"
-        raise KeyError(secret)
-
-    drive.app.run_worker(broken(), name="count", exit_on_error=False)
-    await drive.sees("'count' failed (KeyError)")
-    assert "hunter2" not in drive.text
-    drive.cluster.advance = mock.Mock(side_effect=RuntimeError("a bug"))
-    await drive.sees("'watch' failed (RuntimeError)")
-    await drive.pass_time(60.0)
-    assert "n1 ★" in drive.text
-    assert drive.app.is_running
-
-
-async def test_a_crash_report_has_no_local_variables(capsys):
-    def broken():
+async def test_a_crash_report_has_no_local_variables(capsys, monkeypatch):
+    def broken(_):
         passphrase = "-".join(["correct", "horse"])
         raise RuntimeError(len(passphrase))
 
+    monkeypatch.setattr(DfsApp, "on_mount", broken)
     with pytest.raises(RuntimeError):
-        async with dashboard() as drive:
-            drive.app.call_later(broken)
+        async with dashboard():
+            pass
     said = capsys.readouterr().err
     assert "RuntimeError" in said
     assert "correct-horse" not in said

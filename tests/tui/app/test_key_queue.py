@@ -20,9 +20,9 @@ async def test_a_key_after_enter_goes_to_the_view_and_not_into_the_destination(t
 
 async def test_keys_follow_the_focus_through_several_dialogs(drive):
     await drive.press("4")
-    await drive.burst("os2")  # the Sort menu, its answer, and a view
+    await drive.burst("aX2")  # the menu, its item Cut, and a view
     await drive.until(lambda: drive.app.view_name == "nodes")
-    assert drive.app.bridge.keys.order.column == "size"
+    assert drive.app.bridge.cut
     await drive.press("colon")
     await drive.burst("drop instant\r3")
     await drive.until(lambda: drive.app.view_name == "folders")
