@@ -135,6 +135,8 @@ MAY_USE_PRIVATE_NAMES = {
     "tests/support/virtual_time.py": "it turns data lanes off",
     "tests/tui/app_driver.py": "it reads the screen from Textual's compositor",
     "tests/tui/quick_textual.py": "it adds caches to Textual",
+    "tests/tui/random_input/__main__.py": "it collects all errors, and disables quitting",
+    "tests/tui/random_input/user.py": "it resizes the window of Textual",
     "tests/simulation/test_vault_copies.py": "it disables the rules of restore points",
     "tests/tui/virtual_pilot.py": "it runs the frame timer of Textual",
     "tests/unit/server/test_transfer_costs.py": "it counts the calls of syncfs",

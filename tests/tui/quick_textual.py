@@ -3,6 +3,7 @@
 import re
 from functools import cache
 
+from textual import _callback
 from textual.cache import FIFOCache
 from textual.css import stylesheet
 from textual.css.stylesheet import Stylesheet
@@ -95,8 +96,23 @@ def _cache_of_strip(strip, name):
     return made
 
 
+_count_parameters = _callback._count_parameters
+_counted = {}
+
+
+def _count_once(function):
+    """Count the parameters of a callback. Textual inspects the function of a `partial` at each call."""
+    if not hasattr(function, "__code__") or hasattr(function, "__wrapped__"):
+        return _count_parameters(function)
+    key = (function.__code__, type(function))
+    if key not in _counted:
+        _counted[key] = _count_parameters(function)
+    return _counted[key]
+
+
 def install():
     """Make Textual use these caches for the rest of the process."""
     stylesheet.parse, Stylesheet.apply = _parse_once, _apply_once
     MessagePump._get_dispatch_methods = _cached_dispatch_methods
     Strip.__init__, Strip.__getattr__ = _strip_without_caches, _cache_of_strip
+    _callback._count_parameters = _count_once

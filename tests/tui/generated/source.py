@@ -6,6 +6,7 @@ passed in, so a test controls it.
 
 import asyncio
 import time
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -31,6 +32,14 @@ SHEET = "\n  ".join(["dfs recovery sheet of cluster demo, epoch 1", "dfsr1-", *[
 STEP_S = 0.1
 SILENCE_S = 5.0  # the connection to a node that is silent for this long counts as lost
 PAGE = 2000
+
+
+@contextmanager
+def _disk_errors():
+    try:
+        yield
+    except OSError as error:
+        raise SourceError(error.strerror) from error
 
 
 def drains(cluster):
@@ -86,7 +95,8 @@ class GeneratedSource(Source):
             case UploadTracker() as tracker:
                 return await self._store(tracker)
             case FolderDownloadTracker() as tracker:
-                return await self._retrieve_folder(tracker)
+                with _disk_errors():
+                    return await self._retrieve_folder(tracker)
         if use is read_recovery_sheet:
             code = f"DFSR1-{WORDS * 4}".replace(" ", "").upper()
             return SimpleNamespace(text=lambda: SHEET, qr_text=lambda: code)
@@ -276,11 +286,12 @@ class GeneratedClient:
         found = self._found(key, version)
         begin = partial(self._cluster.begin, Direction.RETRIEVE, key, found.size, progress)
         await self._source.transfer(begin)
-        written = "" if if_exists is api.IfExists.SKIP and Path(path).exists() else path
-        if if_exists is api.IfExists.NUMBER:
-            written = await local_fs.write_file(path, content(key, found.version))
-        elif written:
-            await asyncio.to_thread(Path(path).write_text, content(key, found.version))
+        with _disk_errors():
+            written = "" if if_exists is api.IfExists.SKIP and Path(path).exists() else path
+            if if_exists is api.IfExists.NUMBER:
+                written = await local_fs.write_file(path, content(key, found.version))
+            elif written:
+                await asyncio.to_thread(Path(path).write_text, content(key, found.version))
         return api.Retrieved(found, Path(written or path), found.size, 0, False, skipped=not written)
 
     async def retrieve(self, key, *, version=0, start=0, end=-1):
