@@ -323,6 +323,10 @@ class NodesPane(Pane):
         )
         if count != len(groups):
             self._arrange(view_model, node_rows(view_model.view))
-        selected = groups[self.groups.cursor_id]
+        selected = groups.get(self.groups.cursor_id)
+        if selected is None:  # the filter matches no row
+            self.detail.set_title("")
+            self.detail.set_lines([])
+            return
         self.detail.set_title(selected.name)
         self.detail.set_lines(detail_lines(found, selected, self.size.width - 4))

@@ -73,3 +73,10 @@ async def test_missing_figures_are_marked(drive):
     assert "unreachable" in next(line for line in drive.text.splitlines() if "attic" in line)
     drive.app.bridge.receive(SpaceMeasured(FreeableFound([], []), 0.0))
     await drive.sees("reported by dfs 0.10.0 and later")
+
+
+async def test_a_filter_may_match_no_row(drive):
+    await drive.press("u")
+    await drive.sees("after 30 d")
+    await drive.filter("no such thing")
+    assert "after 30 d" not in drive.text
