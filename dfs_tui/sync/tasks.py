@@ -79,7 +79,7 @@ async def check_folder(path: str, location: str, operator_folder: str) -> Checke
 
     try:
         reach = await _run_blocking(lambda: node_target(location, operator_folder))
-        wanted = await _run_blocking(lambda: new_synced_folder(Path(path).expanduser(), "", reach=reach))
+        wanted = await _run_blocking(lambda: new_synced_folder(expand_home(path), "", reach=reach))
         async with await connect(wanted.reach) as client:
             return await examine(client, wanted)
     except DfsError as error:
