@@ -56,6 +56,7 @@ async def run_seed(seed, folder, stay, findings):
         user = RandomUser(app, random, findings, f"seed {seed} ({kind})")
         app._handle_exception = user.note_failure
         app.clusters._leave = lambda *_: None  # so that every end is a failure
+        app.exit = lambda **_: None  # a second request to quit calls it directly
         app.get_line_filters = tuple  # converting colours only takes time
         if random.random() < 0.3:
             app.preferences.load()  # as at the first start, with the guide
