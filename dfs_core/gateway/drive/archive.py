@@ -19,13 +19,12 @@ from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Item, is_file
 from dfs_core.gateway.drive.zip_format import Directory, Member
 from dfs_core.gateway.request import with_failover
-from dfs_core.limits import KIB, MIB
 
 MEMBERS_MAX = 500_000  # their list is in memory
 _PAGE_KEYS = 1000
-_SMALL_BYTES = 256 * KIB  # files up to this size are read in batches
+_SMALL_BYTES = 256 * 1024  # files up to this size are read in batches
 _BATCH_FILES = 256
-_BATCH_BYTES = 2 * MIB
+_BATCH_BYTES = 2 * 1024 * 1024
 
 
 class Archive:
