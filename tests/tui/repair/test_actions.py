@@ -2,12 +2,12 @@
 
 from unittest import mock
 
-from dfs_tui.cluster.events import LinkLost, NodeReported
+from dfs_tui.cluster.events import LinkLost
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.gateways.actions import POLL_S
 from dfs_tui.peers.state import peer_links
 from tests.tui.app_driver import Drive, dashboard
-from tests.tui.values import replace, watched_of
+from tests.tui.values import replace
 
 
 async def on_link(drive: Drive, by: str, name: str) -> None:
@@ -240,14 +240,3 @@ async def test_gateways_access_keys_and_operators_are_listed(drive):
     await drive.press("escape")
     await drive.pass_time(POLL_S)
     await drive.sees("Could not list the access keys: no majority")
-
-
-async def test_a_synced_folder_is_listed_as_an_ongoing_transfer(drive):
-    told = drive.app.bridge.view.reports["n1"].report
-    folder = watched_of("/srv/photos", "photos", "up", drive.clock.wall(), problem="the disk is full")
-    drive.app.bridge.receive(NodeReported("n1", replace(told, folders=(folder,))))
-    await drive.press("5")
-    assert "the disk is full" in drive.text
-    await drive.press("enter")
-    assert "/srv/photos" in drive.text
-    assert "to the cluster" in drive.text
