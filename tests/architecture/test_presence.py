@@ -17,7 +17,7 @@ ALLOWED = [
     ("db/page_checksums.py", "Path(apsw.__file__).parent.glob"),
     ("server/recovery/vault_sources.py", "os.path.isdir"),
     ("store/chunk_files.py", "os.path.isdir"),
-    *[("store/chunk_files.py", "os.path.lexists")] * 3,
+    *[("store/chunk_files.py", "os.path.lexists")] * 2,
     ("store/durable_io.py", "os.path.isdir"),
     *[("store/packs.py", "os.path.isdir")] * 2,
 ]

@@ -18,7 +18,7 @@ from dfs_tui.repair.state import (
     worker_rows,
     worker_state,
 )
-from dfs_tui.widgets.cells import ASCII, text_of
+from dfs_tui.widgets.cells import ASCII, MenuItem, text_of
 from tests.tui.values import replace, worker_of
 from tests.tui.worlds import healthy
 
@@ -99,11 +99,10 @@ def test_the_result_names_workers_and_nodes_and_warns_if_repair_is_paused():
 
 
 def test_the_menu_offers_pause_or_resume_and_all_nodes_if_there_are_several():
-    alone = {item.id: not item.why_not for item in worker_items(SCRUB, paused=True, nodes=1)}
-    assert alone["resume"]
-    assert "pause" not in alone
-    assert not alone["pause_every"]
+    alone = {item.id: item for item in worker_items(SCRUB, paused=True, nodes=1)}
+    assert alone["pause_worker"] == MenuItem("pause_worker", "Resume", f"{SCRUB.worker} on {SCRUB.node}")
+    assert alone["pause_every"].why_not
     many = worker_items(SCRUB, paused=False, nodes=3)
     assert all(not item.why_not for item in many)
     for items in (many, pace_items()):
-        assert len({item.key for item in items}) == len(items)
+        assert len({item.id for item in items}) == len(items)
