@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from bench.figure import peak_mib, table
 from bench.peers import systems
-from bench.peers.measuring import WARM_UP, check, evict, read_into_cache, timed, turns
+from bench.peers.measuring import MEMORY, WARM_UP, check, evict, read_into_cache, timed, turns
 from bench.peers.systems import Start, System, files_below
 from bench.transfers import Workload, fill
 from dfs_core.limits import GIB, KIB
@@ -27,7 +27,6 @@ WORKLOADS = {
     "1GiB": Workload("a file of 1 GiB", [GIB]),
 }
 LISTINGS = 5  # one takes only a second, so each round counts the median of several
-MEMORY = "peak memory of all servers, MiB"
 
 
 class Comparison(NamedTuple):

@@ -16,6 +16,7 @@ from dfs_core.limits import MIB
 
 Item = TypeVar("Item")
 QUIET_S, QUIET_SHARE, QUIET_TRIES = 0.2, 0.15, 25  # servers are idle if they use under 15 % of a core for 0.2 s
+MEMORY = "peak memory of all servers, MiB"
 WARM_UP = Workload("", [10_000] * 16)  # the first upload is slow where it creates volumes or connections
 
 

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from bench.figure import peak_mib, table
 from bench.peers import clusters
 from bench.peers.clusters import Cluster, StartCluster
-from bench.peers.measuring import WARM_UP, check, read_into_cache, timed, turns
+from bench.peers.measuring import MEMORY, WARM_UP, check, read_into_cache, timed, turns
 from bench.peers.switch import Switch
 from bench.peers.systems import System, files_below
 from bench.transfers import Workload, fill, used_s
@@ -27,7 +27,6 @@ from bench.transfers import Workload, fill, used_s
 MB = 1_000_000
 UNLIMITED_MBIT = 40_000
 TCP = "TCP"
-MEMORY = "peak memory of all servers, MiB"
 ALARM = re.compile(r"warning|error|leader|election", re.IGNORECASE)
 PEERS: dict[str, StartCluster] = {"weed": clusters.seaweed, "minio": clusters.minio}
 
@@ -52,6 +51,9 @@ CASES = {
     "distant": Case(
         "500 Mbit/s and 40 ms", 500, "distant", Workload("a large file", [500 * MB]), measures_download=True
     ),
+    # At this speed, even a slow processor that all machines share is faster than the ports.
+    "large-200": Case("200 Mbit/s", 200, "remote", Workload("a large file", [200 * MB])),
+    "1MB-200": Case("200 Mbit/s", 200, "remote", Workload("files of 1 MB", [MB] * 200)),
     "slow": Case("60 Mbit/s, from a node", 60, "local", Workload("a large file", [128 * MB])),
     "crowd": Case("300 Mbit/s, shared by 50 clients", 300, "remote", CROWD, measures_download=True, is_crowd=True),
 }
