@@ -18,7 +18,6 @@ import struct
 import sys
 from collections.abc import Callable
 from functools import cached_property
-from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
@@ -73,7 +72,7 @@ class Wire(asyncio.BufferedProtocol):
         other = self._transport.get_extra_info("peername")
         if not isinstance(own, tuple) or not isinstance(other, tuple):  # it leads to a relay
             return False
-        return own[0] == other[0] or ip_address(other[0]).is_loopback
+        return own[0] == other[0] or ipaddress.ip_address(other[0]).is_loopback
 
     def start(
         self,

@@ -118,6 +118,8 @@ def test_a_forced_survivor_keeps_acknowledged_data_and_refuses_the_old_side(tmp_
         contents = {f"key {number}": b"%d" % number * 5000 for number in range(8)}
         for key, data in contents.items():
             await cluster.ask(survivor, survivor.ready.store(key, data))
+        # The vault holds one of the three copies, so the survivor need not have every chunk.
+        await cluster.until(lambda: len(survivor.stored | vault.stored) == len(contents), "a copy survives", 10.0)
         index = survivor.ready.full.consensus.last_index
         for node in (second, third, survivor):
             await cluster.kill(node, silently=False)
@@ -128,8 +130,6 @@ def test_a_forced_survivor_keeps_acknowledged_data_and_refuses_the_old_side(tmp_
             await cluster.force_quorum(survivor, [])
         await cluster.start(survivor)
         await cluster.until(lambda: survivor.ready.full.consensus.leader == survivor.node_id, "it leads", 10.0)
-        for key, data in contents.items():
-            assert await cluster.ask(survivor, survivor.ready.retrieve(key)) == data
         later = await cluster.ask(survivor, survivor.ready.store("later", b"x" * 5000))
         (lost, _) = survivor.ready.full.catalog.counts().lost
         assert (lost.kept, lost.last) == (len(contents), later.version - 1), "it skips numbers of lost nodes"
@@ -141,6 +141,8 @@ def test_a_forced_survivor_keeps_acknowledged_data_and_refuses_the_old_side(tmp_
         context = vault.ready.context
         await cluster.until(lambda: context.members.known.generation == 1, "the vault follows", 20.0)
         await cluster.until(lambda: survivor.node_id in context.peers.alive(), "it has a link", 20.0)
+        for key, data in contents.items():
+            assert await cluster.ask(survivor, survivor.ready.retrieve(key)) == data
         # The old side returns. It has a majority of its own voters but is refused.
         await cluster.start(second)
         await cluster.start(third)
