@@ -45,7 +45,8 @@ from dfs_core.replication.workers.worker import Worker
 from dfs_core.server.api.bucket_settings import BucketSettings
 from dfs_core.server.api.copy_space import CopySpace
 from dfs_core.server.api.file_transfers import Transfers
-from dfs_core.server.api.key_operations import KeyDescriber, Lookup
+from dfs_core.server.api.key_describer import KeyDescriber
+from dfs_core.server.api.key_lookup import Lookup
 from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.reservations import SpaceReservations
 from dfs_core.server.api.settings import SharedSettings

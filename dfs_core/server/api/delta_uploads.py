@@ -37,7 +37,7 @@ from dfs_core.replication.files.batch_reader import read_opened_batch
 from dfs_core.replication.files.batch_writer import BATCHED_FILE_BYTES_MAX
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.key_operations import Lookup
+from dfs_core.server.api.key_lookup import Lookup
 from dfs_core.server.api.upload_receipts import Receipts
 from dfs_core.transport.delta_stream import DeltaDecoder
 from dfs_core.transport.exchange import Exchange

@@ -76,7 +76,8 @@ from dfs_core.server.api.delta_downloads import DeltaTarget
 from dfs_core.server.api.delta_uploads import DeltaSource, rebuild_batch
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.jobs import Jobs, Origin
-from dfs_core.server.api.key_operations import KeyDescriber, Lookup
+from dfs_core.server.api.key_describer import KeyDescriber
+from dfs_core.server.api.key_lookup import Lookup
 from dfs_core.server.api.upload_receipts import Receipts
 from dfs_core.server.api.version_admission import VersionAdmission, is_older_client
 from dfs_core.transport.exchange import Exchange

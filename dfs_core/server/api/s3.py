@@ -30,7 +30,7 @@ from dfs_core.server.api.bucket_renames import BucketRenames
 from dfs_core.server.api.bucket_settings import BucketSettings
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.file_transfers import Transfers
-from dfs_core.server.api.key_operations import Lookup
+from dfs_core.server.api.key_lookup import Lookup
 from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.version_admission import is_older_client
 from dfs_core.transport.exchange import Exchange

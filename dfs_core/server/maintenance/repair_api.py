@@ -32,7 +32,8 @@ from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
 from dfs_core.server.api.catching_up import catch_up_or_fail
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.key_operations import KeyDescriber, Lookup
+from dfs_core.server.api.key_describer import KeyDescriber
+from dfs_core.server.api.key_lookup import Lookup
 from dfs_core.transport.exchange import Exchange
 
 HURRY_TIMEOUT_S = 5.0

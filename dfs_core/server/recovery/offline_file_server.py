@@ -21,7 +21,9 @@ from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.file_transfers import DownloadApi, Transfers
-from dfs_core.server.api.key_operations import KeyDescriber, KeyListings, Lookup
+from dfs_core.server.api.key_describer import KeyDescriber
+from dfs_core.server.api.key_listings import KeyListings
+from dfs_core.server.api.key_lookup import Lookup
 from dfs_core.transport.listener import ControlListener
 
 

@@ -25,9 +25,8 @@ from dfs_core.limits import (
 )
 from dfs_core.replication.log.consensus import LEADER_WAIT_S
 from dfs_core.server.api import file_transfers as files_api
-from dfs_core.server.api import key_operations as keys_api
-from dfs_core.server.api import prepared_pages
-from dfs_core.server.api.key_operations import CHUNKS_LISTED_MAX, HISTORY_MAX, UNKNOWN
+from dfs_core.server.api import key_describer, key_listings, key_operations, prepared_pages
+from dfs_core.server.api.key_describer import CHUNKS_LISTED_MAX, HISTORY_MAX, UNKNOWN
 from dfs_core.transport.hello import PROTOCOL_MAX
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK
@@ -86,8 +85,8 @@ async def test_every_place_of_a_chunk_in_a_file_counts(world):
 
 
 async def test_large_files_end_a_page_with_copies_early_and_their_chunks_are_not_listed(world, monkeypatch):
-    monkeypatch.setattr(keys_api, "COUNTED_CHUNKS_MAX", 1)
-    monkeypatch.setattr(keys_api, "CHUNKS_LISTED_MAX", 1)
+    monkeypatch.setattr(key_listings, "COUNTED_CHUNKS_MAX", 1)
+    monkeypatch.setattr(key_describer, "CHUNKS_LISTED_MAX", 1)
     await world.put("a", "b", data=os.urandom(2 * CHUNK))
     await world.put("c", data=os.urandom(CHUNK))
     page = await world.client.page_keys(world.key(), copies=True)
@@ -101,7 +100,7 @@ async def test_large_files_end_a_page_with_copies_early_and_their_chunks_are_not
 async def test_an_entry_fits_its_reserved_size_and_the_longest_list_of_chunks_a_message(world):
     await world.put("k", data=b"x" * 10 * CHUNK)
     page = await world.client.page_keys(world.key(), copies=True)
-    assert len(CODECS["msgpack"].encode(page)) < keys_api.ENTRY_BYTES
+    assert len(CODECS["msgpack"].encode(page)) < key_listings.ENTRY_BYTES
     everybody = ["ab" * 32] * COPIES_MAX
     chunks = [ChunkHolders("cd" * 32, CHUNK, everybody, everybody)] * CHUNKS_LISTED_MAX
     entry = KeyEntry("k" * KEY_BYTES_MAX, 1, 1, 1, 1, 1, 1)
@@ -127,20 +126,20 @@ async def test_keys_are_listed_once_in_order_on_all_pages(world, monkeypatch):
     assert await only_names("nothing") == [""]
     assert await only_names(limit=2) == ["a", "a/1", "a/1"]
     assert await only_names(after="a/2") == ["ab", "b", "ü", ""]
-    monkeypatch.setattr(keys_api, "PAGE_CHARACTERS_MAX", len(world.key("a") + world.key("a/1")) + 1)
+    monkeypatch.setattr(key_listings, "PAGE_CHARACTERS_MAX", len(world.key("a") + world.key("a/1")) + 1)
     assert await only_names() == ["a", "a"], "no more than fits into a message"
 
 
 async def test_the_next_page_is_decrypted_in_advance_and_still_shows_later_changes(world, monkeypatch):
     monkeypatch.setattr(prepared_pages, "READ_AHEAD_LIMIT_MIN", 3)
     await world.put(*"abcde")
-    head_of, decrypted = keys_api.Lookup.head_of, []
+    head_of, decrypted = key_listings.Lookup.head_of, []
 
     def noting(lookup, version):
         decrypted.append(version.key[-1])
         return head_of(lookup, version)
 
-    monkeypatch.setattr(keys_api.Lookup, "head_of", noting)
+    monkeypatch.setattr(key_listings.Lookup, "head_of", noting)
     first = await world.client.list_level(world.key(), limit=3, hashes=True)
     await advance_until(lambda: decrypted == [*"abcde"])
     await world.put("e", data=b"new")
@@ -157,14 +156,14 @@ async def test_the_next_page_is_decrypted_in_advance_and_still_shows_later_chang
 async def test_the_next_page_is_queried_once(world, monkeypatch, above, after, listed, queried):
     monkeypatch.setattr(prepared_pages, "READ_AHEAD_LIMIT_MIN", 3)
     await world.put(*"abcd")
-    query = keys_api.CatalogReader.list_with_delimiter
+    query = key_listings.CatalogReader.list_with_delimiter
     positions = []
 
     def noting(catalog, prefix, start, limit, **options):
         positions.extend(start[-1:])
         return query(catalog, prefix, start, limit, **options)
 
-    monkeypatch.setattr(keys_api.CatalogReader, "list_with_delimiter", noting)
+    monkeypatch.setattr(key_listings.CatalogReader, "list_with_delimiter", noting)
     await world.client.list_level(world.key(), limit=3, hashes=True, above=above)
     await advance_until(lambda: positions)
     second = await world.client.list_level(world.key(), after=world.key(after), limit=3, hashes=True, above=above)
@@ -174,7 +173,7 @@ async def test_the_next_page_is_queried_once(world, monkeypatch, above, after, l
 
 @pytest.mark.parametrize("kept", [0, 8192])
 async def test_each_listing_has_the_hashes_and_attributes_of_the_current_versions(world, monkeypatch, kept):
-    monkeypatch.setattr(keys_api, "CACHED_HEADS_MAX", kept)
+    monkeypatch.setattr(key_listings, "CACHED_HEADS_MAX", kept)
     sizes = {"a": 0, "b": 1, "c": 4000, "d": 2 * CHUNK}
     contents = {world.key(name): name.encode() * size for name, size in sizes.items()}
     for turn in range(3):
@@ -192,7 +191,7 @@ async def test_each_listing_has_the_hashes_and_attributes_of_the_current_version
 
 
 async def test_pages_of_long_keys_with_many_attributes_fit_their_message_and_omit_none(world, monkeypatch):
-    monkeypatch.setattr(keys_api, "PAGE_BYTES_MAX", 3 * (KEY_BYTES_MAX + keys_api.ENTRY_BYTES + 1300))
+    monkeypatch.setattr(key_listings, "PAGE_BYTES_MAX", 3 * (KEY_BYTES_MAX + key_listings.ENTRY_BYTES + 1300))
     keys = [world.key(letter * (KEY_BYTES_MAX - len(world.key()))) for letter in "abcdefgh"]
     for key in keys:
         await world.client.store(key, b"", attributes={"note": "x" * 1000})
@@ -201,7 +200,7 @@ async def test_pages_of_long_keys_with_many_attributes_fit_their_message_and_omi
         pages.append(await world.client.page_keys(world.key(), pages[-1].after, hashes=True))
     assert [len(page.entries) for page in pages] == [3, 3, 2]
     assert [entry.key for page in pages for entry in page.entries] == keys
-    assert all(len(CODECS["msgpack"].encode(page)) <= 2 * keys_api.PAGE_BYTES_MAX for page in pages)
+    assert all(len(CODECS["msgpack"].encode(page)) <= 2 * key_listings.PAGE_BYTES_MAX for page in pages)
     level = await world.client.list_level(world.key(), hashes=True)
     assert ([entry.key for entry in level.entries], level.after) == (keys[:3], keys[2])
 
@@ -357,7 +356,7 @@ async def test_if_both_normal_forms_exist_each_is_taken_literally_even_when_a_re
     with pytest.raises(KeyNotFound):
         await world.client.move(one, world.key("moved"))
     assert await world.names() == both
-    monkeypatch.setattr(keys_api, "RETRY_WINDOW_S", -1)  # later, it is no repetition
+    monkeypatch.setattr(key_operations, "RETRY_WINDOW_S", -1)  # later, it is no repetition
     assert [await removed(one), await removed(one, prefix=True)] == [[other], [f"{other}/1"]]
     for key in (one, other):  # what is purged cannot be restored: each means itself
         assert await removed(key, prefix=True, purge=True) == [f"{key}/1"]
