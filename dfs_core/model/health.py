@@ -387,80 +387,199 @@ def cluster_health(
     lag behind the log, and `rejected` the nodes that the leader has rejected permanently. `add_command` adds a node.
     `crowded` are the nodes whose disks other data has filled. `chunk_bytes` is the cluster's setting.
     """
-    failed = totals.failed
-    state, reasons = HEALTHY, [failure_finding(node, storage) for node, storage in failed.items()]
-    # Older versions and catalog snapshots may want more copies than any current file.
-    wanted = max([totals.most_copies(layout), *(of for _, of in totals.by_shortfall)])
-    placed = len(layout.storing())
-    nodes = [each for each in layout.members if each.is_node]
-    absent = [each for each in nodes if each.node not in reachable or each.node in failed]
-    if expected := [node for each in absent if (node := each.node) in layout.intermittent.difference(rejected, failed)]:
-        steps = (START(it=it(len(expected))),) if totals.under_chunks else ()
-        reasons.append(
-            finding(
-                f"intermittent nodes that are offline, as expected: {_names(expected)}",
-                *steps,
-                kind="unreachable",
-                nodes=expected,
-            )
-        )
-    out = [each.node for each in nodes if each.state == "out"]
-    replaced = [each.node for each in absent if each.node in out]
-    if placed < (wanted or layout.copies) or totals.under_chunks or totals.uncounted_partitions:
-        replaced = []  # their copies are not all replaced
-    if totals.off_vaults:  # the owner expects a running vault to have its copies
-        replaced = [node for node in replaced if node not in failed or not layout.has_role(node, "vault")]
-    if away := [each for each in absent if each.node not in (*expected, *replaced)]:
-        reasons += _unreachable_reasons([each.node for each in away if each.node not in reachable], rejected)
-        if any(each.stores_chunks for each in away):
-            state = DEGRADED
-    if replaced:
-        reasons.append(
-            finding(f"nodes that are marked out, and whose copies were replaced: {_names(replaced)}", nodes=replaced)
-        )
-    if behind := [node for node in behind if node not in failed]:
-        state = _worse(state, DEGRADED)
-        reasons += _lagging_reasons([node for node in behind if layout.has_role(node, "full")], behind)
-    silent = [each.node for each in nodes if each.stores_chunks and each.node in reachable]
-    silent = [node for node in silent if node not in counting and node not in out and node not in failed]
-    if totals.uncounted_partitions:
-        state = _worse(state, DEGRADED)
-        done = PARTITION_COUNT - totals.uncounted_partitions
-        reasons.append(
-            finding(f"copies are being counted: {done:,} of {PARTITION_COUNT:,} partitions are done", kind=COUNTING)
-        )
-    elif silent:
-        state = _worse(state, DEGRADED)
-        reasons.append(finding(f"the leader has no list of stored chunks yet from {_names(silent)}", kind=COUNTING))
-    if totals.lost_of_snapshots:
-        state = _worse(state, DEGRADED)
-        reasons.append(
-            finding(
-                f"in catalog snapshots, {_chunks(totals.lost_of_snapshots)} no copy anywhere; no file is affected, and"
-                f" this ends after {SNAPSHOTS_KEPT} newer snapshots"
-            )
-        )
-    if lost_of_files := totals.lost - totals.lost_of_snapshots:
-        state = LOST
-        reasons.append(finding(f"{_chunks(lost_of_files)} no copy anywhere", FIND_DISK(), IMPORT_CHUNKS(), kind=COPIES))
-    if totals.absent:
-        state = _worse(state, AT_RISK)
-        reasons.append(
-            finding(f"{_chunks(totals.absent)} no reachable copy; an offline node may have one", kind=COPIES)
-        )
-    for copies, of in sorted(few for few in totals.by_shortfall if few[0]):
-        state = _worse(state, AT_RISK if copies == 1 else DEGRADED)
-        reasons.append(finding(f"{_chunks(totals.by_shortfall[copies, of])} {copies} of {of} copies", kind=COPIES))
-    if single := [path for path, copies in totals.folder_copies.items() if copies == 1]:
-        folders = ", ".join(single[:_NAMES_MAX]) + (" and others" if len(single) > _NAMES_MAX else "")
-        reasons.append(finding(f"these folders are set to 1 copy, so a disk failure loses files: {folders}"))
-    reasons += space_reasons(without_space, crowded, chunk_bytes)
-    if layout.vault_copies and layout.vaults and layout.vaults.issubset(without_space):
-        reasons.append(finding("new files get no copy on a vault, because every vault is full", MAKE_VAULT_SPACE()))
-    if placed < wanted:
-        state = _worse(state, AT_RISK if placed <= 1 else DEGRADED)
-        reasons.append(_too_few_nodes_reason(totals, layout, wanted, away, add_command))
+    absent = _absent_nodes(totals, layout, reachable, rejected)
+    verdicts = [
+        _failed_storage(totals),
+        _expected_absences(absent.expected, totals),
+        _missed_nodes(absent.missed, reachable, rejected),
+        _replaced_nodes(absent.replaced),
+        _lagging_nodes(totals, layout, behind),
+        _incomplete_count(totals, layout, reachable, counting),
+        _lost_snapshot_chunks(totals),
+        _lost_file_chunks(totals),
+        _unreachable_chunks(totals),
+        _under_replicated_chunks(totals),
+        _single_copy_folders(totals),
+        _nodes_without_space(without_space, crowded, chunk_bytes),
+        _vaults_without_space(layout, without_space),
+        _too_few_nodes(totals, layout, absent.missed, add_command),
+    ]
+    state = max((verdict.state for verdict in verdicts), key=STATES.index)
+    reasons = [reason for verdict in verdicts for reason in verdict.reasons]
     return state, reasons
+
+
+@dataclass(frozen=True, slots=True)
+class _Verdict:
+    """The findings of one kind, and the best state that the cluster can have with them."""
+
+    state: str
+    reasons: Sequence[HealthFinding]
+
+
+_NOTHING_FOUND = _Verdict(HEALTHY, ())
+
+
+@dataclass(slots=True)
+class _AbsentNodes:
+    """The nodes that are unreachable, or whose storage has failed."""
+
+    expected: list[NodeId] = field(default_factory=list)  # intermittent nodes that are merely offline
+    replaced: list[NodeId] = field(default_factory=list)  # other nodes have their copies; may also be expected
+    missed: list[Member] = field(default_factory=list)  # all others
+
+
+def _absent_nodes(
+    totals: Totals, layout: Layout, reachable: Collection[NodeId], rejected: Collection[NodeId]
+) -> _AbsentNodes:
+    absent = _AbsentNodes()
+    may_be_offline = layout.intermittent.difference(rejected, totals.failed)
+    for member in layout.members:
+        is_working = member.node in reachable and member.node not in totals.failed
+        if is_working or not member.is_node:
+            continue
+        if member.node in may_be_offline:
+            absent.expected.append(member.node)
+        if _is_replaced(member, totals, layout):
+            absent.replaced.append(member.node)
+        elif member.node not in may_be_offline:
+            absent.missed.append(member)
+    return absent
+
+
+def _is_replaced(member: Member, totals: Totals, layout: Layout) -> bool:
+    """Return whether an absent node is marked out, and other nodes have taken over all its copies."""
+    if totals.under_chunks or totals.uncounted_partitions:
+        return False
+    wanted = _wanted_copies(totals, layout) or layout.copies
+    if len(layout.storing()) < wanted:
+        return False
+    is_failed_vault = member.node in totals.failed and layout.has_role(member.node, "vault")
+    if is_failed_vault and totals.off_vaults:  # the owner expects a running vault to have its copies
+        return False
+    return member.state == "out"
+
+
+def _wanted_copies(totals: Totals, layout: Layout) -> int:
+    """Return the highest target of copies. Older versions and snapshots may want more than any current file."""
+    unmet_targets = [target for _, target in totals.by_shortfall]
+    return max([totals.most_copies(layout), *unmet_targets])
+
+
+def _failed_storage(totals: Totals) -> _Verdict:
+    """Name the nodes whose storage has failed. They lower the state only while they are missed (`_missed_nodes`)."""
+    return _Verdict(HEALTHY, [failure_finding(node, storage) for node, storage in totals.failed.items()])
+
+
+def _expected_absences(nodes: Sequence[NodeId], totals: Totals) -> _Verdict:
+    if not nodes:
+        return _NOTHING_FOUND
+    fact = f"intermittent nodes that are offline, as expected: {_names(nodes)}"
+    steps = [START(it=it(len(nodes)))] if totals.under_chunks else []
+    return _Verdict(HEALTHY, [finding(fact, *steps, kind="unreachable", nodes=nodes)])
+
+
+def _missed_nodes(missed: Sequence[Member], reachable: Collection[NodeId], rejected: Collection[NodeId]) -> _Verdict:
+    state = DEGRADED if any(member.stores_chunks for member in missed) else HEALTHY
+    unreachable = [member.node for member in missed if member.node not in reachable]
+    return _Verdict(state, list(_unreachable_reasons(unreachable, rejected)))
+
+
+def _replaced_nodes(nodes: Sequence[NodeId]) -> _Verdict:
+    if not nodes:
+        return _NOTHING_FOUND
+    fact = f"nodes that are marked out, and whose copies were replaced: {_names(nodes)}"
+    return _Verdict(HEALTHY, [finding(fact, nodes=nodes)])
+
+
+def _lagging_nodes(totals: Totals, layout: Layout, behind: Collection[NodeId]) -> _Verdict:
+    lagging = [node for node in behind if node not in totals.failed]
+    if not lagging:
+        return _NOTHING_FOUND
+    full = [node for node in lagging if layout.has_role(node, "full")]
+    return _Verdict(DEGRADED, list(_lagging_reasons(full, lagging)))
+
+
+def _incomplete_count(
+    totals: Totals, layout: Layout, reachable: Collection[NodeId], counting: Collection[NodeId]
+) -> _Verdict:
+    if totals.uncounted_partitions:
+        done = PARTITION_COUNT - totals.uncounted_partitions
+        fact = f"copies are being counted: {done:,} of {PARTITION_COUNT:,} partitions are done"
+        return _Verdict(DEGRADED, [finding(fact, kind=COUNTING)])
+    uncounted = set(reachable).difference(counting, totals.failed)
+    storing = [member for member in layout.members if member.is_node and member.stores_chunks]
+    silent = [member.node for member in storing if member.node in uncounted and member.state != "out"]
+    if not silent:
+        return _NOTHING_FOUND
+    fact = f"the leader has no list of stored chunks yet from {_names(silent)}"
+    return _Verdict(DEGRADED, [finding(fact, kind=COUNTING)])
+
+
+def _lost_snapshot_chunks(totals: Totals) -> _Verdict:
+    if not totals.lost_of_snapshots:
+        return _NOTHING_FOUND
+    fact = (
+        f"in catalog snapshots, {_chunks(totals.lost_of_snapshots)} no copy anywhere; no file is affected, and"
+        f" this ends after {SNAPSHOTS_KEPT} newer snapshots"
+    )
+    return _Verdict(DEGRADED, [finding(fact)])
+
+
+def _lost_file_chunks(totals: Totals) -> _Verdict:
+    lost = totals.lost - totals.lost_of_snapshots
+    if not lost:
+        return _NOTHING_FOUND
+    return _Verdict(LOST, [finding(f"{_chunks(lost)} no copy anywhere", FIND_DISK(), IMPORT_CHUNKS(), kind=COPIES)])
+
+
+def _unreachable_chunks(totals: Totals) -> _Verdict:
+    if not totals.absent:
+        return _NOTHING_FOUND
+    fact = f"{_chunks(totals.absent)} no reachable copy; an offline node may have one"
+    return _Verdict(AT_RISK, [finding(fact, kind=COPIES)])
+
+
+def _under_replicated_chunks(totals: Totals) -> _Verdict:
+    state = HEALTHY
+    reasons = []
+    for (copies, target), chunks in sorted(totals.by_shortfall.items()):
+        if copies == 0:  # reported as lost or unreachable
+            continue
+        state = _worse(state, AT_RISK if copies == 1 else DEGRADED)
+        reasons.append(finding(f"{_chunks(chunks)} {copies} of {target} copies", kind=COPIES))
+    return _Verdict(state, reasons)
+
+
+def _single_copy_folders(totals: Totals) -> _Verdict:
+    folders = [path for path, copies in totals.folder_copies.items() if copies == 1]
+    if not folders:
+        return _NOTHING_FOUND
+    names = ", ".join(folders[:_NAMES_MAX])
+    if len(folders) > _NAMES_MAX:
+        names += " and others"
+    return _Verdict(HEALTHY, [finding(f"these folders are set to 1 copy, so a disk failure loses files: {names}")])
+
+
+def _nodes_without_space(without_space: Collection[NodeId], crowded: Collection[NodeId], chunk_bytes: int) -> _Verdict:
+    return _Verdict(HEALTHY, list(space_reasons(without_space, crowded, chunk_bytes)))
+
+
+def _vaults_without_space(layout: Layout, without_space: Collection[NodeId]) -> _Verdict:
+    uses_vaults = layout.vault_copies and layout.vaults
+    if not uses_vaults or not layout.vaults.issubset(without_space):
+        return _NOTHING_FOUND
+    fact = "new files get no copy on a vault, because every vault is full"
+    return _Verdict(HEALTHY, [finding(fact, MAKE_VAULT_SPACE())])
+
+
+def _too_few_nodes(totals: Totals, layout: Layout, missed: Sequence[Member], add_command: str) -> _Verdict:
+    wanted = _wanted_copies(totals, layout)
+    placed = len(layout.storing())
+    if placed >= wanted:
+        return _NOTHING_FOUND
+    state = AT_RISK if placed <= 1 else DEGRADED
+    return _Verdict(state, [_too_few_nodes_reason(totals, layout, wanted, missed, add_command)])
 
 
 def space_reasons(
