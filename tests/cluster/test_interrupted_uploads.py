@@ -8,6 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from dfs_core.encoding.commands import Commit
+from dfs_core.encoding.space_messages import ListRunningUploads
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.replication.files import writer
 from dfs_core.replication.workers import gc
@@ -19,15 +20,14 @@ from tests.support.memory_folder import memory_folder
 
 CHUNKS = 5
 LOST, RUNNING = (Random(seed).randbytes(CHUNKS * CHUNK_BYTES_MIN) for seed in (1, 2))
-KEPT_S = 15.0
+SILENCE_S = 60
 
 
 @pytest.fixture(autouse=True)
-def short_pages_and_hours(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make each upload record two manifest pages before its commit, and leave one chunk as an orphan."""
     monkeypatch.setattr(writer, "PAGE_CHUNKS_MAX", 2)
-    monkeypatch.setattr(gc, "KEPT_MS", int(KEPT_S * 1000))
-    monkeypatch.setattr(gc, "LATE_MS_MAX", int(KEPT_S * 1000) // 6)
+    monkeypatch.setattr(gc, "LATE_MS_MAX", 2500)
 
 
 def leader_of(cluster: SimCluster) -> SimNode:
@@ -41,7 +41,7 @@ async def until_commit(cluster: SimCluster, node: SimNode, content: bytes) -> tu
     return gate, storing
 
 
-def crash_during_an_upload(free: Callable[[SimCluster], Awaitable[None]], *, of_leader: bool) -> None:
+def crash_during_an_upload(free: Callable[[SimCluster], Awaitable[None]], *, of_leader: bool, **settings: int) -> None:
     async def scenario(cluster: SimCluster) -> None:
         leader = leader_of(cluster)
         follower, other = (node for node in cluster.nodes if node is not leader)
@@ -64,7 +64,7 @@ def crash_during_an_upload(free: Callable[[SimCluster], Awaitable[None]], *, of_
         }
 
     with memory_folder() as folder:
-        run_scenario(7, folder, scenario)
+        run_scenario(7, folder, scenario, settings=settings)
 
 
 @pytest.mark.parametrize("of_leader", [False, True])
@@ -89,5 +89,26 @@ def test_free_is_finished_by_the_next_leader():
     crash_during_an_upload(free_and_step_down, of_leader=False)
 
 
-def test_the_space_is_freed_after_an_hour_without_any_request():
-    crash_during_an_upload(lambda _: asyncio.sleep(2.5 * KEPT_S), of_leader=True)
+def test_the_space_is_freed_after_the_set_time_without_any_request():
+    async def wait(cluster: SimCluster) -> None:
+        await cluster.pause_worker("snapshot")  # its chunks would distort the counts
+        await asyncio.sleep(2 * SILENCE_S + 25)  # log time stands still until a new leader's first command
+
+    crash_during_an_upload(wait, of_leader=True, upload_silence_ms=SILENCE_S * 1000)
+
+
+def test_a_silent_upload_is_abandoned_although_one_node_is_dead_and_another_too_old_to_be_asked(monkeypatch):
+    monkeypatch.setattr(ListRunningUploads, "protocol", 1000)
+
+    async def scenario(cluster: SimCluster) -> None:
+        leader = leader_of(cluster)
+        crashing = next(node for node in cluster.nodes if node is not leader)
+        _, lost = await until_commit(cluster, crashing, LOST)
+        await cluster.kill(crashing, silently=True)
+        await asyncio.gather(lost, return_exceptions=True)
+        catalog = leader.ready.full.catalog
+        assert catalog.uploads()
+        await cluster.until(lambda: not catalog.uploads(), "the upload is abandoned", SILENCE_S + 25)
+
+    with memory_folder() as folder:
+        run_scenario(7, folder, scenario, settings={"upload_silence_ms": SILENCE_S * 1000, "out_ms": 600_000})

@@ -19,7 +19,7 @@ from itertools import compress
 
 from dfs_core.encoding.commands import Condemn
 from dfs_core.encoding.space_messages import AskRelied, ListRunningUploads, RunningUploads
-from dfs_core.errors import Refused
+from dfs_core.errors import DfsError, Refused
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.pins import (
@@ -106,13 +106,20 @@ class Condemnation:
     async def not_running(self, uploads: Collection[bytes], consent: Consent) -> list[bytes]:
         """Return those of the version ids in `uploads` whose upload no node is running.
 
-        Raises PeerError if a node cannot be queried. That includes older releases, next to which such uploads stay
-        until the setting `upload_silence_ms` ends them.
+        Raises DfsError if a node whose consent is needed cannot be queried, for example because its release is old.
         """
+        if not uploads:
+            return []
         running = set(self._chunks.pins.pinned_uploads())
-        for node in uploading_nodes(self._chunks, only_reachable=consent != Consent.ALL) if uploads else ():
-            if node != self._context.node:
+        for node in uploading_nodes(self._chunks, only_reachable=consent != Consent.ALL):
+            if node == self._context.node:
+                continue
+            try:
                 reply = await self._context.peers.call(node, ListRunningUploads(), timeout_s=PIN_QUERY_TIMEOUT_S)
-                assert isinstance(reply, RunningUploads)
-                running.update(reply.uploads)
+            except DfsError:
+                if consent == Consent.ANSWERING:
+                    continue
+                raise
+            assert isinstance(reply, RunningUploads)
+            running.update(reply.uploads)
         return [upload for upload in uploads if upload not in running]

@@ -1,4 +1,4 @@
-"""The leader's worker for the expiry of old versions and of abandoned uploads.
+"""The leader's worker for the expiry of versions, including the parts of unfinished multipart uploads.
 
 Ages are measured in log time, which advances only with new entries. The worker therefore sleeps until an entry was
 applied.
@@ -14,7 +14,7 @@ import msgspec
 
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.query import ClusterInfo
-from dfs_core.encoding.commands import Abandon, AnyCommand, Expire, Outcome, Remove
+from dfs_core.encoding.commands import AnyCommand, Expire, Outcome, Remove
 from dfs_core.errors import StoreFull
 from dfs_core.limits import PARTS_KEPT_MS
 from dfs_core.model.version_retention import Policy
@@ -38,7 +38,7 @@ PARTS_PERIOD_MS = 600_000  # the log time between searches for abandoned multipa
 
 
 class ExpiryWorker:
-    """The leader's worker that deletes expired versions and abandoned uploads.
+    """The leader's worker that deletes expired versions.
 
     It examines only the files that are due (`expiry_search.py`). Proposals name the versions explicitly,
     and applying them checks the retention policy again, so a wrong or repeated proposal deletes nothing that should
@@ -70,7 +70,7 @@ class ExpiryWorker:
         self._changed.set()
 
     async def step(self) -> bool:
-        """Check the next few files that are due, and all uploads in progress. Return whether more work may be due.
+        """Check the next few files that are due, and the multipart uploads. Return whether more work may be due.
 
         Does nothing unless this node is the leader. If a proposal fails, the next step checks the same files again.
         """
@@ -106,11 +106,6 @@ class ExpiryWorker:
         """Propose `commands` concurrently, so that they share a log entry, and return their outcomes."""
         return await asyncio.gather(*(self._consensus.propose(command) for command in commands))
 
-    def _abandon_idle_uploads(self, cluster: ClusterInfo) -> list[AnyCommand]:
-        latest_ms = cluster.log_ms - cluster.settings["upload_silence_ms"]
-        idle = [upload for upload in self._catalog.uploads() if upload.touched_ms <= latest_ms]
-        return [Abandon(self._token(ID_BYTES), upload.version_id) for upload in idle[:STEP_COMMANDS]]
-
     def _purge_stale_parts(self, cluster: ClusterInfo) -> list[AnyCommand]:
         """Return the commands that purge the parts of abandoned multipart uploads.
 
@@ -129,7 +124,7 @@ class ExpiryWorker:
         if self._search is None and (saved := self._state.get(DOCUMENT)) is not None:
             self._search = msgspec.msgpack.decode(saved, type=SearchState)
             self._saved_rows = self._search.rows
-        commands = [*self._abandon_idle_uploads(cluster), *self._purge_stale_parts(cluster)][:STEP_COMMANDS]
+        commands = self._purge_stale_parts(cluster)
         search = ExpirySearch(self._reader, self._search, Policy.of(cluster.settings), cluster.log_ms)
         room = STEP_COMMANDS - len(commands)
         has_more = room > 0 and search.run(room)

@@ -1,11 +1,11 @@
 """The collector: the one worker that decides when unused chunks are *condemned* (marked for deletion in the log).
 
-| chunks                          | listed by                          | due                          |
-|---------------------------------|------------------------------------|------------------------------|
-| lost their last reference       | the catalog                        | after the grace period       |
-| left by an upload that ended    | a hint of that upload              | after an hour, for a retry   |
-| orphans                         | the leader's audit                 | after an hour                |
-| of an upload whose node crashed | the catalog's unfinished uploads   | an hour after its last page  |
+| chunks                          | listed by                        | due                                     |
+|---------------------------------|----------------------------------|-----------------------------------------|
+| lost their last reference       | the catalog                      | after the grace period                  |
+| left by an upload that ended    | a hint of that upload            | after `upload_silence_ms`, for a retry  |
+| orphans                         | the leader's audit               | after `upload_silence_ms`               |
+| of an upload whose node crashed | the catalog's unfinished uploads | `upload_silence_ms` after its last page |
 
 A grace period of less than an hour also shortens the wait of hints and orphans.
 
@@ -29,8 +29,9 @@ from typing import NamedTuple
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.apply_context import ApplyResult
+from dfs_core.catalog.settings import SETTINGS
 from dfs_core.encoding.commands import Abandon, Forget
-from dfs_core.errors import DfsError, PeerError, StoreError
+from dfs_core.errors import DfsError, PeerError, PeerTooOld, StoreError
 from dfs_core.limits import CONDEMN_CHUNKS_MAX, PACKED_BYTES_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import partition_of
 from dfs_core.replication.chunks.condemnation import ID_BYTES, Condemnation, Consent
@@ -40,7 +41,8 @@ from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.node_state import NodeState
 
 STEP_S = 1.0  # the shortest sleep, however often the log changes
-KEPT_MS = 3_600_000
+SHORT_GRACE_MS = 3_600_000  # an owner who sets less wants all unused chunks deleted that soon
+CROWDED_MS = 3_600_000  # the longest wait in a full table of candidates, which keeps further orphans out
 STORING_MS = 3000  # the shortest wait of an orphan, which may belong to an upload that is about to commit
 RETRY_MS = 10_000  # after a node has pinned a chunk or has not answered
 # A log entry costs each holder a few fsyncs, and another one for each chunk that has a file of its own.
@@ -51,6 +53,13 @@ STEP_ORPHANS = 4096
 FORGET_AFTER_S = 60.0  # deletion records are kept this much longer, for uploads that use an older log index
 SAVE_S = 600.0
 POLL_S = 5.0  # while the collector waits for something that sends no notice
+
+
+def leftovers_kept_ms(settings: Mapping[str, int]) -> int:
+    """Return how long the chunks of an interrupted upload wait for a retry, given the cluster's settings."""
+    if settings["grace_ms"] < SHORT_GRACE_MS:
+        return min(settings["grace_ms"], settings["upload_silence_ms"])
+    return settings["upload_silence_ms"]
 
 
 class _Scope(Enum):
@@ -128,7 +137,7 @@ class GcWorker:
         self._changed.set()
 
     def hint_upload(self, version_id: bytes, other_chunks: Mapping[bytes, int], *, is_hurried: bool) -> None:
-        """Add a failed upload that has recorded manifest pages in the log. The next round abandons it."""
+        """Add a failed upload that has recorded manifest pages in the log, for `_abandon_ended_uploads`."""
         self._ended[version_id] = other_chunks, is_hurried
         self.hint(other_chunks, Reason.ABORTED, is_hurried=is_hurried)
 
@@ -165,6 +174,12 @@ class GcWorker:
         if self._applied_at is None:
             self._applied_at = self._clock.now()
         return self._applier.log_ms + int((self._clock.now() - self._applied_at) * 1000)
+
+    async def _settings(self) -> Mapping[str, int]:
+        cluster = await asyncio.to_thread(self._catalog.cluster)
+        if cluster is None:
+            return {name: setting.default for name, setting in SETTINGS.items()}
+        return cluster.settings
 
     # -- the worker
 
@@ -231,6 +246,12 @@ class GcWorker:
 
     async def _abandon_ended_uploads(self) -> None:
         """Release the chunks that ended uploads have recorded in the log, and make them candidates."""
+        if not self._ended:
+            return
+        settings = await self._settings()
+        if leftovers_kept_ms(settings) > settings["grace_ms"]:
+            # Released chunks would last only for the grace period, so their uploads stay until they are due.
+            self._ended = {upload: (chunks, True) for upload, (chunks, is_hurried) in self._ended.items() if is_hurried}
         while self._ended:
             upload = next(iter(self._ended))
             try:
@@ -295,17 +316,25 @@ class GcWorker:
         is_hurried = self._clock.now() < self._hurry_until
         if not is_hurried and (scope == _Scope.HURRIED or not self._consensus.leads):
             return math.inf
-        due_ms = {
-            each.version_id: max(0 if is_hurried else each.touched_ms + KEPT_MS, self._retry_ms.get(each.version_id, 0))
-            for each in await asyncio.to_thread(self._catalog.uploads)
-        }
-        due = [upload for upload, at_ms in due_ms.items() if at_ms <= now_ms]
-        self._retry_ms |= (postponed := dict.fromkeys(due, now_ms + RETRY_MS))
-        with suppress(PeerError):
-            for upload in await self.condemnation.not_running(due, Consent.CONNECTED if is_hurried else Consent.ALL):
+        uploads = await asyncio.to_thread(self._catalog.uploads)
+        if not uploads:
+            return math.inf
+        silence_ms = (await self._settings())["upload_silence_ms"]
+        silent_at = {each.version_id: each.touched_ms + silence_ms for each in uploads}
+        ready = [upload for upload in silent_at if upload not in self._retry_ms]
+        silent = [upload for upload in ready if silent_at[upload] <= now_ms]
+        await self._end_unless_running(silent, Consent.ANSWERING, now_ms)
+        if is_hurried:
+            recent = [upload for upload in ready if silent_at[upload] > now_ms]
+            await self._end_unless_running(recent, Consent.CONNECTED, now_ms)
+        return min(self._retry_ms.get(upload, at_ms) for upload, at_ms in silent_at.items())
+
+    async def _end_unless_running(self, uploads: Collection[bytes], consent: Consent, now_ms: int) -> None:
+        self._retry_ms |= dict.fromkeys(uploads, now_ms + RETRY_MS)
+        with suppress(PeerError, PeerTooOld):
+            for upload in await self.condemnation.not_running(uploads, consent):
                 self._ended[upload] = {}, True
         await self._abandon_ended_uploads()
-        return min((due_ms | postponed).values(), default=math.inf)
 
     # -- choosing a batch
 
@@ -318,12 +347,12 @@ class GcWorker:
         due: list[_Due] = []
         late_ms = 0
         if self.candidates.chunks or has_unreferenced or self._freed_ms >= 0:
-            cluster = await asyncio.to_thread(self._catalog.cluster)
-            grace_ms = cluster.settings["grace_ms"] if cluster else 0
+            settings = await self._settings()
+            grace_ms = settings["grace_ms"]
             late_ms = min(grace_ms // LATE_DIVISOR, LATE_MS_MAX) if scope == _Scope.SCHEDULED else 0
             if has_unreferenced or self._freed_ms >= 0:
                 due += await self._unreferenced(grace_ms, only_hurried=not has_unreferenced)
-            due += self._from_table(grace_ms, now_ms, only_hurried=scope == _Scope.HURRIED)
+            due += self._from_table(settings, now_ms, only_hurried=scope == _Scope.HURRIED)
         batch = _first_batch(due, max(now_ms, min(each.at_ms for each in due) + late_ms) if due else 0)
         batch_ms = batch[-1].at_ms if batch and batch[0].at_ms else 0 if batch else math.inf
         if scope != _Scope.HURRIED:
@@ -348,8 +377,11 @@ class GcWorker:
             if since_ms <= freed_ms or not only_hurried
         ]
 
-    def _from_table(self, grace_ms: int, now_ms: int, *, only_hurried: bool) -> Iterator[_Due]:
-        grace_ms = max(grace_ms, STORING_MS)
+    def _from_table(self, settings: Mapping[str, int], now_ms: int, *, only_hurried: bool) -> Iterator[_Due]:
+        grace_ms = max(settings["grace_ms"], STORING_MS)
+        kept_ms = max(leftovers_kept_ms(settings), STORING_MS)
+        if self.candidates.is_full:
+            kept_ms = min(kept_ms, CROWDED_MS)
         is_leader, can_ask = self._consensus.leads, self.condemnation.can_ask_for_pins()
         for address, each in self.candidates.chunks.items():
             consent = Consent.CONNECTED
@@ -360,7 +392,7 @@ class GcWorker:
                 if not each.is_hurried:
                     consent = Consent.ALL if now_ms < each.since_ms + grace_ms else Consent.ANSWERING
             if each.is_hurried or not only_hurried:
-                at_ms = 0 if each.is_hurried else each.since_ms + min(KEPT_MS, grace_ms)
+                at_ms = 0 if each.is_hurried else each.since_ms + kept_ms
                 yield _Due(max(at_ms, each.retry_ms), address, each.size, consent)
 
     # -- deleting

@@ -1,6 +1,6 @@
 """Pass the chunks of failed and cancelled uploads to the collector, and report how much space they use.
 
-The collector (`replication/workers/gc.py`) keeps such chunks for an hour, so that a retry need not send them again. It
+The collector (`replication/workers/gc.py`) keeps such chunks for a while, so that a retry need not send them again. It
 deletes them as soon as another upload needs the space, so they count as free space in the meantime.
 """
 

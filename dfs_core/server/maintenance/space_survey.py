@@ -48,6 +48,7 @@ from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.chunks.pins import PIN_QUERY_CHUNKS_MAX, PIN_QUERY_TIMEOUT_S, ChunkPins
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.workers.gc import leftovers_kept_ms
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.maintenance.chunk_census import ChunkCensus
@@ -190,8 +191,9 @@ class SpaceSurvey:
             return dict.fromkeys(KINDS, "not until 'dfs-core recovery lift'")
         kept = {name: format_duration(ms / 1000) for name, ms in cluster.settings.items() if name.endswith("_ms")}
         surplus_s, newest = self._surplus_kept_s(), cluster.settings["history_versions"]
+        orphans_ms = max(cluster.settings["grace_ms"], leftovers_kept_ms(cluster.settings))
         return {
-            DELETED: f"within {kept['grace_ms']}",
+            DELETED: f"within {format_duration(orphans_ms / 1000)}",
             UNFINISHED: f"if idle {kept['upload_silence_ms']}; S3 parts {format_duration(PARTS_KEPT_MS / 1000)}",
             COPIES: f"in {format_duration(surplus_s)}, as a node was away" if surplus_s > 0 else "now",
             REMOVED: f"{kept['removed_ms']} after their removal",

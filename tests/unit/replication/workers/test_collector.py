@@ -7,14 +7,23 @@ from unittest.mock import patch
 
 import pytest
 
-from dfs_core.encoding.commands import Condemn, Forget, SetSetting, Tick, encode_batch, encode_command
+from dfs_core.encoding.commands import (
+    Condemn,
+    Forget,
+    ManifestPage,
+    Refer,
+    SetSetting,
+    Tick,
+    encode_batch,
+    encode_command,
+)
 from dfs_core.errors import NoMajority, StoreError, StoreFull
 from dfs_core.limits import CHUNK_BYTES_MIN, PACKED_BYTES_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, partition_of
 from dfs_core.model.raft_types import COMMAND, LogEntry
 from dfs_core.replication.chunks.condemnation import Condemnation
 from dfs_core.replication.workers import gc, gc_candidates
-from dfs_core.replication.workers.gc import KEPT_MS, STORING_MS, GcWorker
+from dfs_core.replication.workers.gc import STORING_MS, GcWorker
 from dfs_core.replication.workers.gc_candidates import Reason
 from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
@@ -167,11 +176,11 @@ async def test_a_purged_chunk_stays_while_an_upload_relies_on_it_and_delays_no_o
     assert await bench.condemned() == [1]
 
 
-@pytest.mark.parametrize(("grace_ms", "waits_ms"), [(DAY, KEPT_MS), (0, STORING_MS)])
+@pytest.mark.parametrize(("grace_ms", "waits_ms"), [(DAY, DAY), (0, STORING_MS)])
 async def test_an_orphan_waits_from_its_discovery(bench, grace_ms, waits_ms):
     """Even if there is no grace period: an upload may still commit it."""
     bench.log.apply(SetSetting(os.urandom(16), "grace_ms", grace_ms))
-    bench.pass_time(2 * KEPT_MS)
+    bench.pass_time(DAY)
     bench.audit({STRAY: 77, b"d" * 32: SEALED_BYTES_MAX + 1})  # the second is damaged
     assert await bench.condemned() == []
     bench.pass_time(waits_ms - 1)
@@ -181,16 +190,35 @@ async def test_an_orphan_waits_from_its_discovery(bench, grace_ms, waits_ms):
     assert bench.files.catalog.counts().condemned_bytes == 77
 
 
+@pytest.mark.parametrize("silence_ms", [2 * MINUTE, 180 * MINUTE])
+@pytest.mark.parametrize("has_node_crashed", [False, True])
+async def test_an_interrupted_upload_is_kept_as_long_as_the_setting_says(bench, silence_ms, has_node_crashed):
+    bench.log.apply(SetSetting(os.urandom(16), "grace_ms", 120 * MINUTE))
+    bench.log.apply(SetSetting(os.urandom(16), "upload_silence_ms", silence_ms))
+    upload = os.urandom(16)
+    page = ManifestPage(1, os.urandom(32), 65_552, 65_552, b"sealed")
+    bench.log.apply(Refer(os.urandom(16), upload, page, 0))
+    bench.audit({STRAY: 77})  # its last chunk, which is in no page yet
+    if not has_node_crashed:
+        bench.collect.hint_upload(upload, {STRAY: 77}, is_hurried=False)
+    assert await bench.condemned() == []
+    bench.pass_time(silence_ms - 1)
+    assert await bench.condemned() == []
+    bench.pass_time(1)
+    assert sum(await bench.condemned()) == 2
+    assert bench.files.catalog.uploads() == []
+
+
 async def test_a_condemned_chunk_is_not_condemned_again_before_all_have_deleted_it(bench):
     bench.audit({STRAY: 77})
     for expected in ([], [1], [], []):
         assert await bench.condemned() == expected
         bench.audit({STRAY: 77})
-        bench.pass_time(KEPT_MS)
+        bench.pass_time(DAY)
     await bench.condemned()
     bench.carried_out = bench.files.applier.condemned_at
     assert await bench.condemned() == [], "it is a new copy, which waits like any orphan"
-    bench.pass_time(KEPT_MS)
+    bench.pass_time(DAY)
     assert await bench.condemned() == [1]
 
 
@@ -201,7 +229,7 @@ async def test_an_orphan_that_the_audit_no_longer_lists_is_collected_only_if_a_n
     bench.audit({})
     with patch.object(bench.files.world, "layout", World(nodes=1 + is_asleep).layout):
         await bench.condemned()
-    bench.pass_time(KEPT_MS)
+    bench.pass_time(DAY)
     assert await bench.condemned() == [1] * is_asleep
 
 
@@ -217,7 +245,7 @@ async def test_the_wait_of_an_orphan_continues_after_a_restart_even_if_saving_fa
     bench.clock.advance(gc.SAVE_S)
     await bench.collect.step()
     bench.start()
-    bench.pass_time(KEPT_MS)
+    bench.pass_time(DAY)
     assert await bench.condemned() == [1]
 
 
@@ -227,7 +255,7 @@ async def test_orphans_that_do_not_fit_the_table_are_collected_later(bench, monk
     bench.audit({STRAY: 77, b"t" * 32: 77})
     await bench.condemned()
     for _ in range(2):
-        bench.pass_time(KEPT_MS)
+        bench.pass_time(gc.CROWDED_MS)
         assert await bench.condemned() == [1]
         bench.carried_out = bench.files.applier.condemned_at
         await bench.condemned()
@@ -241,7 +269,7 @@ async def test_a_follower_collects_its_hints_but_not_a_chunk_that_is_in_a_file(b
     bench.log.leads = False
     bench.collect.hint({STRAY: 77, stored.digest: 77}, reason)
     assert await bench.condemned() == []
-    bench.pass_time(min(KEPT_MS, grace_ms))
+    bench.pass_time(grace_ms)
     assert await bench.condemned() == [1]
     assert not bench.collect.left_over()
 

@@ -6,13 +6,10 @@ from unittest.mock import Mock
 import pytest
 
 from dfs_core.encoding.commands import (
-    Abandon,
     Commit,
     Expire,
     LockVersion,
-    ManifestPage,
     RaiseLevel,
-    Refer,
     Remove,
     SetSetting,
     Tick,
@@ -192,27 +189,6 @@ async def test_a_key_with_many_versions_is_finished_in_consecutive_steps(expirin
     assert (len(expiring.numbers("busy")), len(expiring.numbers("other"))) == (2, 2)
     sizes = [len(command.numbers) for command in expiring.log.commands if isinstance(command, Expire)]
     assert sizes == [EXPIRE_VERSIONS_MAX, 1, EXPIRE_VERSIONS_MAX, 5]
-
-
-async def test_an_upload_without_activity_is_abandoned_and_versions_that_this_delays_come_next(expiring, monkeypatch):
-    monkeypatch.setattr(expiry, "STEP_COMMANDS", 1)
-    expiring.keep(upload_silence_ms=2 * MINUTE)
-    silent, alive = os.urandom(16), os.urandom(16)
-    page = ManifestPage(1, os.urandom(32), 65_552, 65_552, b"sealed")
-    for upload in (silent, alive):
-        expiring.log.apply(Refer(os.urandom(16), upload, page, 0))
-    expiring.pass_time(MINUTE)
-    expiring.log.apply(Refer(os.urandom(16), alive, page, 0))
-    assert await expiring.expire() == 0
-    expiring.store("a", 4)
-    expiring.pass_time(MINUTE)
-    assert await expiring.expire() == 1
-    assert isinstance(expiring.log.commands[0], Abandon)
-    assert [upload.version_id for upload in expiring.files.catalog.uploads()] == [alive]
-    assert expiring.files.catalog.references([page.addresses]) == {page.addresses: 1}
-    assert len(expiring.numbers("a")) == 4
-    assert await expiring.expire() == 1
-    assert len(expiring.numbers("a")) == 2
 
 
 async def test_parts_of_an_unfinished_multipart_upload_are_purged(expiring, monkeypatch):
