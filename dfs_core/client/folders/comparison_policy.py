@@ -1,4 +1,4 @@
-"""The policies that distinguish `store -r`, `check` and `sync`. Apart from these, the commands share their code."""
+"""The policies by which `store -r`, `check` and `sync` differ when they compare a directory with a folder."""
 
 from __future__ import annotations
 
