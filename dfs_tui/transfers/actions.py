@@ -30,6 +30,7 @@ from dfs_tui.transfers import open_with, scan
 from dfs_tui.transfers.render import STATE_FILTERS, transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
 from dfs_tui.transfers.state import DownloadRequest, PendingUpload, Transfer, UploadRequest, in_order
+from dfs_tui.transfers.sync_problems import folders_with_problems, problem_lines
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.transfers.temp_dirs import PrivateTempDir, mark_opened, mark_stored, mtime_ns
 from dfs_tui.transfers.upload_plan import NO_EXCLUDES
@@ -397,11 +398,15 @@ class TransferActions(Controller):
 
     def do_transfer_detail(self) -> None:
         row = self.app.pane.selected_transfer()
+        view = self.bridge.view
+        width = self.app.size.width - 12
+        if folder := folders_with_problems(view).get(row):
+            self.show_dialog(TextDialog("Synced folder", problem_lines(folder, width), self.glyphs))
+            return
         transfer = self.bridge.transfers.get(row)
         if transfer is None:
             self.show_message("No transfer is selected.", Level.WARNING)
             return
-        view, width = self.bridge.view, self.app.size.width - 12
         lines = transfer_lines(transfer, self.bridge.now(), self.glyphs, node_names(view), width)
         self.show_dialog(TextDialog("Transfer", lines, self.glyphs))
 

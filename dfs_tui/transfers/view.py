@@ -21,6 +21,7 @@ from dfs_tui.transfers.render import (
     unseen_note,
 )
 from dfs_tui.transfers.state import ENDED_MAX, Transfer, in_order, summarise
+from dfs_tui.transfers.sync_problems import folders_with_problems, problem_cells, problem_lines
 from dfs_tui.transfers.traffic_graphs import traffic_lines
 from dfs_tui.widgets.cells import Cell, Row
 from dfs_tui.widgets.sections import Section, SectionsBox, paragraph
@@ -41,7 +42,7 @@ def list_transfers(
     *,
     activity: bool = False,
 ) -> None:
-    """Fill `table`, which has TRANSFER_COLUMNS, with the transfers `shown`.
+    """Fill `table`, which has TRANSFER_COLUMNS, with the transfers `shown` and the problems of synced folders.
 
     If `activity` is set, a transfer of several files is followed by a row with its current file, whose id ends with
     ACTIVITY_ROW.
@@ -56,8 +57,13 @@ def list_transfers(
         if activity and (line := activity_line(transfer, view_model.now, view_model.glyphs, table.size.width - 5)):
             details[name + ACTIVITY_ROW] = (("  ", ""), *line)
             ids.append(name + ACTIVITY_ROW)
+    problems = folders_with_problems(view_model.view)
+    first_ended = len(ids) - sum(transfer.ended for transfer in by_id.values())
+    ids[first_ended:first_ended] = problems
 
     def draw(row: str) -> Row:
+        if row in problems:
+            return problem_cells(problems[row], view_model.glyphs)
         if row in details:
             return {">name": details[row]}
         return transfer_cells(by_id[row], view_model.now, view_model.glyphs, name_width=width, names=names)
@@ -128,6 +134,8 @@ class TransfersPane(Pane):
 
 
 def _selected_section(view_model: ViewModel, row: str, width: int) -> Section:
+    if folder := folders_with_problems(view_model.view).get(row):
+        return Section("Synced folder", problem_lines(folder, width))
     transfer = view_model.transfers.get(row)
     if transfer is None:
         return Section("Selected transfer", paragraph("No transfer is selected.", width))

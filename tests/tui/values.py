@@ -57,11 +57,6 @@ def transfer_of(name, direction, key, state, done, size, *, copied_bytes=0, elap
     return api.Transfer(name, direction, key, state, done, size, 0.0, elapsed_s, bytes_copied=copied_bytes, **known)
 
 
-def watched_of(path, key, direction, since_s, changed="", changed_s=0.0, problem=""):
-    """Return a `WatchedFolder`: a synced folder as a node reports it."""
-    return api.WatchedFolder(path, key, direction, int(since_s * 1000), changed, int(changed_s * 1000), problem)
-
-
 def preview_of(moved_chunks, moved_bytes, usable_before, usable_after, **known):
     """Return the preview of a layout change. The keyword `shares` takes tuples of (node, bytes before, bytes after)."""
     usual = {"copies_before": 3, "copies_after": 3, "exact": True}

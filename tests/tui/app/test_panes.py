@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from dfs_core.client import Load
+from dfs_core.client import Load, WatchedFolder
 from dfs_tui.app.home_view import ClusterPane
 from dfs_tui.app.nodes_view import NodesPane
 from dfs_tui.cluster import events
@@ -96,3 +96,15 @@ async def test_home_leaves_the_messages_about_connections_to_the_log():
         assert "connected to n2" not in drive.text
         await drive.press("6")
         await drive.sees("connected to n2")
+
+
+async def test_a_folder_that_another_program_syncs_has_a_row_only_if_it_has_a_problem(drive):
+    folders = [WatchedFolder("/srv/scans", "scans", "up", problem="disk full"), WatchedFolder("/srv/calm", "calm")]
+    status = drive.app.bridge.view.reports["n1"].report
+    drive.app.bridge.receive(events.NodeReported("n1", replace(status, folders=folders)))
+    for view in "15":
+        await drive.press(view)
+        assert "disk full" in drive.text
+        assert "calm" not in drive.text
+    await drive.press("enter")
+    assert "/srv/scans" in drive.text
