@@ -14,6 +14,7 @@ from dfs_core.client import KeyEntry
 from dfs_core.client.change_preview_text import SYNC_ACTION_WORDS
 from dfs_core.client.filename_key_mapping import is_folder_key, key_part
 from dfs_core.client.jobs import RunningJob
+from dfs_core.client.upload_scope import track_uploads
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import KeysListed
 from dfs_tui.cluster.shared_value_types import Level
@@ -27,7 +28,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import path_and_key
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client, Found, Problem
+    from dfs_core.client import Client, Found, Problem, StoreSettled
     from dfs_core.client.folders.check import Mismatch
     from dfs_core.client.folders.plan import Step
     from dfs_core.client.folders.sync import Synchroniser, Unconfirmed
@@ -216,15 +217,18 @@ class SyncPreview(NamedTuple):
 class _SyncWatcher:
     """Collects the steps, notes and errors that a `Synchroniser` reports.
 
-    The transfers are counted in `job`.
+    The transfers are counted in the job `own`. `sizes` has the planned ones, by key.
     """
 
-    def __init__(self, job: RunningJob) -> None:
+    def __init__(self, own: OwnJob, sizes: Mapping[str, int]) -> None:
         self.steps: list[SyncOutcome] = []
         self.counts: Counter[str] = Counter()
         self.notes: list[str] = []
         self.failures: list[Problem] = []
-        self._job, self._moved = job, 0  # the bytes of this attempt that belong to no finished file
+        self._job = own.job
+        self._history = own.history
+        self._sizes = sizes
+        self._moved = 0  # the bytes of this attempt that belong to no finished file
 
     @property
     def problems(self) -> list[str]:
@@ -237,11 +241,28 @@ class _SyncWatcher:
         self.notes.clear()
 
     def synced(self, done: SyncOutcome, sent: int) -> None:
-        self.counts[done.act] += 1
         self.steps.append(done)
-        if done.act in ("store", "retrieve") and not is_folder_key(done.key):
-            self._moved -= done.size
-            self._job.file_done(done.key, done.size)
+        self._history.in_flight.pop(done.key, None)
+        self._count(done.act, done.key, done.size)
+
+    def _count(self, act: str, key: str, size: int) -> None:
+        self.counts[act] += 1
+        if act in ("store", "retrieve") and not is_folder_key(key):
+            self._moved -= size
+            self._job.file_done(key, size)
+
+    def sending(self, upload_ids: dict[str, bytes]) -> None:
+        self._history.in_flight |= {key: each for key, each in upload_ids.items() if key in self._sizes}
+
+    async def settle(self, client: Client) -> None:
+        """Count the files in flight that the cluster has stored, because the next attempt finds them in sync."""
+        self.moved(-self._moved)
+        await self._history.settle(client, self._settled)
+
+    def _settled(self, key: str, outcome: StoreSettled) -> None:
+        if outcome.stored:
+            self.moved(self._sizes[key])
+            self._count("store", key, self._sizes[key])
 
     def failed(self, problem: Problem) -> None:
         self.failures.append(problem)
@@ -283,7 +304,7 @@ async def preview_sync(bridge: Bridge, pair: FolderPair, request: SyncRequest) -
     """Do a dry run of the sync and return what it would change, or an error message."""
     from dfs_core.client.folders.change_detection import newer_side
 
-    watcher = _SyncWatcher(RunningJob())
+    watcher = _SyncWatcher(OwnJob("", RunningJob()), {})
     planned: list[Step] = []
 
     async def run(client: Client) -> None:
@@ -320,7 +341,8 @@ async def synchronise(
     job = RunningJob("retrieve" if request.direction == "down" else "store", pair.key, fmt.tilde(pair.path), syncs=True)
     job.set_total(sum(sizes.values()), max(len(sizes), 1))
     own = OwnJob("", job, frozenset(sizes), advice="To resume the sync, press ctrl+s in Files (4).")
-    watcher = _SyncWatcher(job)
+    watcher = _SyncWatcher(own, sizes)
+    transfers = bridge.own_transfers
     questions: list[Unconfirmed] = []
     began = time.monotonic()
 
@@ -329,15 +351,18 @@ async def synchronise(
         watcher.begin()
         synchroniser = await asyncio.to_thread(_synchroniser, client, pair, request, watcher, confirmed=confirmed)
         try:
-            await synchroniser.run()
+            with track_uploads(watcher.sending):
+                await synchroniser.run()
         except Unconfirmed as question:
             questions.append(question)
 
     with bridge.track_action(request.line(pair), f"{pair.shown} are not in sync yet", own.advice) as action:
-        async with bridge.own_transfers.track(own):
+        async with transfers.track(own):
             job.moved(0)
             try:
-                await own.gate.run_unpaused(lambda: bridge.source.call(run, wait_s=SYNC_TIMEOUT_S))
+                await transfers.run_and_settle(
+                    own, run, watcher.settle, lambda: transfers.show(own), wait_s=SYNC_TIMEOUT_S
+                )
             except SourceError as error:
                 own.text = f"{error}. ctrl+s in Files resumes the sync"
                 raise

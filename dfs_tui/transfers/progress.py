@@ -34,7 +34,7 @@ from dfs_tui.transfers.upload_history import NOT_OWN
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client, FileStored, Found, KeyEntry, Problem, Retrieved
+    from dfs_core.client import Client, FileStored, Found, KeyEntry, Problem, Retrieved, StoreSettled
     from dfs_core.client.folders.store import Turn
     from dfs_core.client.jobs import RunningJob
     from dfs_tui.transfers.own_job import OwnJob
@@ -44,7 +44,6 @@ if TYPE_CHECKING:
 SOURCE = "dashboard"  # as other dashboards name this one
 Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]
 ELECTIONS_MAX = 3  # how often an upload continues after an election has interrupted it
-SETTLED_AT_ONCE = 256  # the log commits this many queries in one batch
 CHANGED_BY_OTHERS = "changed in the cluster since the upload began"
 _RETRY_HINT = "R retries and sends only what is missing"
 UPLOAD_ADVICE: Advice = (
@@ -193,23 +192,20 @@ class UploadTracker:
         return self._history.is_own(current) or not self.plan.keeps_existing
 
     async def settle(self, client: Client) -> None:
-        """Count the files in flight that the cluster has stored. It will not store the others any more."""
-        from dfs_core.client.concurrent_work import as_async, run_concurrently  # imported here for a faster start
-
-        async def settle_one(key: str) -> None:
-            outcome = await client.settle(self._history.in_flight[key])
-            self._note_outcome(key)
-            if not outcome.stored:
-                return
-            self._note_version(key, outcome.version)
-            if key in self.files and self._is_repeated:  # a file of an earlier run is compared first
-                self.failures.pop(key, None)
-                self.moved(self.files[key].size_bytes)
-                self._count(key)
-
+        """Count the files in flight that the cluster has stored."""
         self.moved(-self._moved)
-        await run_concurrently(as_async([*self._history.in_flight]), settle_one, SETTLED_AT_ONCE)
+        await self._history.settle(client, self._settled)
         self._save({})
+
+    def _settled(self, key: str, outcome: StoreSettled) -> None:
+        self._note_outcome(key)
+        if not outcome.stored:
+            return
+        self._note_version(key, outcome.version)
+        if key in self.files and self._is_repeated:  # a file of an earlier run is compared first
+            self.failures.pop(key, None)
+            self.moved(self.files[key].size_bytes)
+            self._count(key)
 
     def _note_outcome(self, key: str) -> None:
         self._history.in_flight.pop(key, None)

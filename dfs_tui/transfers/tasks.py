@@ -54,6 +54,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 R = TypeVar("R")
+ClientWork = Callable[["Client"], Awaitable[None]]
 LARGE_CONCURRENCY = 4  # concurrent large files across all transfers; more would only slow each one down
 SMALL_CONCURRENCY = 32  # small files are limited by disk and consensus latency, not bandwidth, and overlap well
 SMALL_BYTES = 1 << 20
@@ -189,7 +190,7 @@ class OwnTransfers:
                 before.record.delete()
         own.row, own.task = own.row or self.new_id(), task
         self.jobs[own.row] = own
-        self._show(own)
+        self.show(own)
         job.on_progress = lambda: self.bridge.receive(
             events.TransferAdvanced(own.row, job.bytes_done, job.files_done, job.bytes_complete, job.current)
         )
@@ -214,7 +215,8 @@ class OwnTransfers:
         finally:
             self._end(own)
 
-    def _show(self, own: OwnJob) -> None:
+    def show(self, own: OwnJob) -> None:
+        """Give `own` a row with its present counts."""
         job = own.state
         way = Direction(job.direction)
         self.bridge.receive(
@@ -250,7 +252,7 @@ class OwnTransfers:
             own.job.done = done
             own.history = history
             self.jobs[own.row] = own
-            self._show(own)
+            self.show(own)
             self._end(own)
             adopted.append(own)
         return adopted
@@ -349,34 +351,53 @@ class OwnTransfers:
     async def _upload(self, own: OwnJob, tracker: UploadTracker) -> str | None:
         """Run the attempts of an upload, and return the error that has ended it early, if any."""
 
-        async def on_pause() -> None:
-            await self._settle(own, tracker)
+        def on_pause() -> None:
             tracker.plan_again = partial(self._plan_again, own, tracker)
-            self._show_pause(own)
 
         is_complete = False
         try:
-            await own.gate.run_unpaused(lambda: self.bridge.source.call(tracker.run, wait_s=None), on_pause)
+            await self.run_and_settle(own, tracker.run, tracker.settle, on_pause, wait_s=None)
             is_complete = True
-            await self._settle(own, tracker)
-        except asyncio.CancelledError:
-            await self._settle(own, tracker)
-            raise
         except SourceError as error:
             own.hint = hint_for(error.__cause__, UPLOAD_ADVICE)
-            if not isinstance(error.__cause__, NoMajority | OutcomeUnknown):  # no node could answer now
-                await self._settle(own, tracker)
             return str(error)
         finally:
             tracker.end(is_complete=is_complete)
         return None
 
-    async def _settle(self, own: OwnJob, tracker: UploadTracker) -> None:
+    async def run_and_settle(
+        self,
+        own: OwnJob,
+        attempt: ClientWork,
+        settle: ClientWork,
+        on_pause: Callable[[], None],
+        *,
+        wait_s: float | None,
+    ) -> None:
+        """Run `attempt`, again after each pause. However it ends, `settle` then counts the uploads in flight."""
+
+        async def paused() -> None:
+            await self._settle(own, settle)
+            on_pause()
+            self._show_pause(own)
+
+        try:
+            await own.gate.run_unpaused(lambda: self.bridge.source.call(attempt, wait_s=wait_s), paused)
+            await self._settle(own, settle)
+        except asyncio.CancelledError:
+            await self._settle(own, settle)
+            raise
+        except SourceError as error:
+            if not isinstance(error.__cause__, NoMajority | OutcomeUnknown):  # no node could answer now
+                await self._settle(own, settle)
+            raise
+
+    async def _settle(self, own: OwnJob, settle: ClientWork) -> None:
         """Wait for the outcome of the files in flight, so that the job's count and its undo include them."""
         if not own.history.in_flight:
             return
         try:
-            await self.bridge.source.call(tracker.settle, wait_s=SETTLE_S)
+            await self.bridge.source.call(settle, wait_s=SETTLE_S)
         except SourceError as error:
             files = fmt.plural(len(own.history.in_flight), "more file")
             self.bridge.note(Level.WARNING, f"Up to {files} of {own.job.name} may have been stored: {error}")
@@ -398,7 +419,7 @@ class OwnTransfers:
         own.save_work()
         tracker.follow(plan)
         own.keys = frozenset(tracker.files)
-        self._show(own)
+        self.show(own)
 
     def _push_undo(self, own: OwnJob, tracker: UploadTracker) -> str:
         """Make the versions that an upload has created undoable, and return the end of a message that says so."""
@@ -560,7 +581,7 @@ class OwnTransfers:
                 return await self.bridge.source.call(use, wait_s=None)
 
         async def on_pause() -> None:
-            self._show(own)  # with the batch that was still being written
+            self.show(own)  # with the batch that was still being written
             self._show_pause(own)
 
         return await own.gate.run_unpaused(attempt, on_pause)

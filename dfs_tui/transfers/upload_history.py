@@ -6,6 +6,7 @@ job also remembers which of its keys have existed.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -15,9 +16,10 @@ from dfs_core.client import Refused
 from dfs_core.client.paged_listing import pages
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client, KeyEntry
+    from dfs_core.client import Client, KeyEntry, StoreSettled
 
 NOT_OWN = 0  # in place of the version of a key that has existed, but is not known to be the job's
+SETTLED_AT_ONCE = 256  # the log commits this many queries in one batch
 _CHECKPOINT_ID = b"dashboard upload"  # the node keeps a checkpoint for each id, so all jobs share one
 
 
@@ -34,6 +36,17 @@ class UploadHistory(msgspec.Struct):
         await client.page_keys(limit=1)  # makes the node catch up
         with suppress(Refused):  # a node older than release 0.9.0
             self.begun_version = await client.sync_checkpoint(_CHECKPOINT_ID, advance=True)
+
+    async def settle(self, client: Client, settled: Callable[[str, StoreSettled], None]) -> None:
+        """Call `settled` with each key in flight and its outcome. A file that is not stored by now never will be."""
+        from dfs_core.client.concurrent_work import as_async, run_concurrently  # imported here for a faster start
+
+        async def settle_one(key: str) -> None:
+            outcome = await client.settle(self.in_flight[key])
+            del self.in_flight[key]
+            settled(key, outcome)
+
+        await run_concurrently(as_async([*self.in_flight]), settle_one, SETTLED_AT_ONCE)
 
     async def note_removals(self, client: Client, prefix: str) -> None:
         """Note the keys below `prefix` that were deleted or renamed after the start."""

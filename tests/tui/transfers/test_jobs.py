@@ -14,6 +14,7 @@ from dfs_core.encoding.control_messages import RetrieveFile, StoreFiles
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock
+from dfs_tui.local_pane.tasks import FolderPair, SyncRequest, synchronise
 from dfs_tui.transfers.job_records import JobRecords
 from dfs_tui.transfers.render import transfer_lines
 from dfs_tui.transfers.scan import scan
@@ -94,7 +95,11 @@ async def test_a_dropped_folder_can_be_undone(world, tmp_path):
 
 
 async def in_flight(world, bridge, request, monkeypatch):
-    """Start an upload, and return its task once the node has stored a batch whose reply never arrives."""
+    return await batch_in_flight(world, bridge.own_transfers.store(request), monkeypatch)
+
+
+async def batch_in_flight(world, work, monkeypatch):
+    """Start `work`, and return its task once the node has stored a batch whose reply never arrives."""
     store_files = world.client.store_files
     stored = asyncio.Event()
 
@@ -105,7 +110,7 @@ async def in_flight(world, bridge, request, monkeypatch):
 
     with monkeypatch.context() as patch:
         patch.setattr(world.client, "store_files", without_reply)
-        task = asyncio.create_task(bridge.own_transfers.store(request))
+        task = asyncio.create_task(work)
         await stored.wait()
     return task
 
@@ -119,6 +124,20 @@ async def test_the_count_and_the_undo_of_a_cancelled_upload_include_the_batch_in
     await bridge.steps.undo()
     assert await world.names() == []
     assert not list((tmp_path / "jobs").iterdir()), "an upload that was undone is not offered again"
+
+
+async def test_the_count_of_a_paused_sync_includes_the_batch_in_flight(world, tmp_path, monkeypatch):
+    request = await upload_of(world, tmp_path / "card", "1", "2")
+    sizes = {file.key: file.size_bytes for file in request.plan.files}
+    bridge = started(world, tmp_path)
+    sync = synchronise(bridge, FolderPair(request.origin, world.key("card/")), SyncRequest("up"), sizes)
+    task = await batch_in_flight(world, sync, monkeypatch)
+    bridge.own_transfers.toggle_pause(row_of(bridge).id)
+    await advance_until(lambda: row_of(bridge).state is TransferState.PAUSED)
+    assert row_of(bridge).files_done == 2
+    bridge.own_transfers.toggle_pause(row_of(bridge).id)
+    await task
+    assert (row_of(bridge).files, row_of(bridge).size_bytes) == (2, 2)
 
 
 @pytest.mark.parametrize("interruption", ["pause", "cancel", "quit", "kill"])
