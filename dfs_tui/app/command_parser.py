@@ -20,6 +20,7 @@ from dfs_core.client import IfExists
 from dfs_core.client.change_preview_text import survival
 from dfs_core.client.excludes import Excluded
 from dfs_core.util.format import shell_word
+from dfs_tui.files.actions import COPIES_OFFERED
 from dfs_tui.keymap import VIEW_ALIASES, VIEW_NAMES
 from dfs_tui.nodes.new_node_form import OPTIONS, parse_add_arguments
 from dfs_tui.repair.state import ALL_WORKERS, WORKER_ACTIONS, parse_worker_request
@@ -119,7 +120,6 @@ FILE_EXISTS_CHOICES: Mapping[str, IfExists] = {  # the values of --if-exists in 
     "overwrite": IfExists.REPLACE,
 }
 INHERIT_COPIES = "--default"
-COPIES_OFFERED = 4
 LINK_ACTIONS = ("disconnect", "ban", "allow")
 
 

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import KeyEntry
-from dfs_core.util.format import shell_word
+from dfs_core.client.change_preview_text import survival
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level, with_defaults
 from dfs_tui.cluster.source import SourceError
@@ -17,6 +17,8 @@ from dfs_tui.files.version_list_and_diff import comparison_lines
 from dfs_tui.files.view import KeysPane
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
+from dfs_tui.widgets.cells import MenuItem
+from dfs_tui.widgets.confirm_dialogs import MenuDialog
 from dfs_tui.widgets.text_dialog import TextDialog
 
 if TYPE_CHECKING:
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
     from dfs_tui.files.versions_dialog import VersionRequest
 
 KEYS_NAMED = 6  # keys listed by name in a confirmation dialog; the rest are only counted
+
+COPIES_OFFERED = 4  # `:copies` takes higher numbers too
 
 
 class KeyActions(Controller):
@@ -187,14 +191,23 @@ class KeyActions(Controller):
     # -- copies
 
     def do_copies(self) -> None:
-        """Open the command line, prefilled with a `copies` command for the folder or file under the cursor."""
+        """Offer the numbers of copies for the folder or file under the cursor."""
         row = self.pane.table.cursor_id
         if self.refuse_past():
             return
         if row in ("", PARENT):
             self.show_message("No folder or file is selected.", Level.WARNING)
-        else:
-            self.app.commands.begin(f"copies {shell_word(row)} ")
+            return
+        path = row.rstrip("/")
+        wanted = self.app.view_model().wanted
+        current = wanted.chosen.get(path, 0)
+        inherited = wanted.of(path.rpartition("/")[0])
+        most = max(COPIES_OFFERED, current)
+        items = [MenuItem("0", "Default", f"as many as the parent folder: {inherited}")]
+        for number in range(1, most + 1):
+            items.append(MenuItem(str(number), fmt.plural(number, "copy", "copies"), survival(number)))
+        menu = MenuDialog(f"Copies of {row}", items, self.glyphs, chosen=str(current))
+        self.ask(menu, lambda chosen: self.run(self.choose_copies(path, int(chosen)), "copies"))
 
     async def choose_copies(self, path: str, copies: int) -> None:
         """Set the number of copies of a folder or key. If existing files are affected, ask the user to confirm first.
