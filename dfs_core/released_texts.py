@@ -122,6 +122,11 @@ def decode_event(text: str) -> LoggedEvent | None:
     return LoggedEvent(bool(found[1]), found[2] or "", found[3] or "") if found else None
 
 
+def says_invited(text: str) -> bool:
+    """Return whether a line of the event log says that an invitation was created."""
+    return text.startswith("an invitation for ")
+
+
 # -- why a node refuses a link
 
 GOODBYE = "it said goodbye: "  # in the error of a link, this precedes the reason that the other side has sent

@@ -15,7 +15,7 @@ from textual.app import ComposeResult
 from textual.containers import Container
 from textual.widget import Widget
 
-from dfs_core.released_texts import decode_event
+from dfs_core.released_texts import decode_event, says_invited
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.pane_base import Pane
@@ -71,10 +71,12 @@ def large_row_heights(height: int, nodes: int, *, transfers: bool) -> list[int]:
 
 
 def _for_home(lines: Sequence[LogLine]) -> list[LogLine]:
-    """Return `lines` without those about connections, which the map shows, and with each change of health once."""
+    """Return `lines` without those about connections and invitations, and with each change of health once."""
     kept: list[LogLine] = []
     state = ""
     for line in lines:
+        if says_invited(line.text):
+            continue
         event = decode_event(line.text)
         if event is None:
             kept.append(line)

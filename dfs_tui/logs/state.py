@@ -182,7 +182,7 @@ def file_line(line: LogLine) -> str:
     return f"{fmt.exact_time(line.wall_s)} {line.level.upper():<7} {node} {fmt.printable(text)}"
 
 
-# The menu of time windows: shortcut, seconds (0 for no limit), label.
+# The menu of time windows: seconds (0 for no limit), label.
 WINDOWS: tuple[tuple[float, str], ...] = (
     (0.0, "everything"),
     (60.0, "1 minute"),

@@ -88,12 +88,17 @@ async def test_the_log_has_events_incidents_and_actions_and_its_filters_combine(
         assert [text for text in (event, incident, action) if text in listed] == expected
 
 
-async def test_home_leaves_the_messages_about_connections_to_the_log():
+async def test_home_leaves_the_messages_about_connections_and_invitations_to_the_log():
     async with dashboard(size=(120, 36)) as drive:
-        for text in ("a disk was added", "connected to n2 at 127.0.0.1:3002"):
+        for text in (
+            "a disk was added",
+            "connected to n2 at 127.0.0.1:3002",
+            "an invitation for a full node was created",
+        ):
             drive.app.bridge.receive(Noted(Level.INFO, text, "n1"))
         await drive.sees("a disk was added")
         assert "connected to n2" not in drive.text
+        assert "invitation" not in drive.text
         await drive.press("6")
         await drive.sees("connected to n2")
 
