@@ -5,9 +5,10 @@ import os
 from contextlib import asynccontextmanager
 from functools import partial
 
+import pytest
 import pytest_asyncio
 
-from dfs_core.client import Client
+from dfs_core.client import Client, NotAllowed
 from dfs_core.client.jobs import RunningJob
 from dfs_core.clock import SystemClock
 from dfs_core.server.api.jobs import SHARED_MAX
@@ -107,19 +108,31 @@ async def test_a_failed_job_is_logged_once_and_shown_to_later_dashboards(world, 
     assert lines == ["upload of broken failed (command line): no space"]
 
 
-async def test_full_nodes_get_a_bounded_number_of_jobs_and_a_vault_gets_none(world, other, bridge):
-    vault = await world.join("vault")
-    jobs = [RunningJob("store", f"secret {number}") for number in range(SHARED_MAX + 1)]
+async def test_full_nodes_get_a_bounded_number_of_jobs(world, other, bridge):
+    jobs = [RunningJob("store", f"job {number}") for number in range(SHARED_MAX + 1)]
     client = await world.client_of(other)
     for job in jobs:
         client.jobs.add(job, "command line")
-    await row_of(bridge, f"secret {SHARED_MAX - 1}", "active")
-    async with bridge_to(vault) as of_vault:
-        await advance(2)
-        await until(of_vault, lambda: unseen_note(of_vault.view_model(ASCII)))
-        assert not of_vault.transfers
+    await row_of(bridge, f"job {SHARED_MAX - 1}", "active")
     assert sum(not row.ended for row in bridge.transfers.values()) == SHARED_MAX
     for job in jobs:
+        job.refuse()
+
+
+@pytest.mark.parametrize("role", ["vault", "witness"])
+async def test_a_viewer_who_may_not_list_files_learns_of_no_job_and_no_source(world, other, bridge, role):
+    untrusted = await world.join(role)
+    with pytest.raises(NotAllowed):
+        await (await world.client_of(untrusted)).page_keys()
+    async with bridge_to(untrusted) as viewer:
+        job = RunningJob("store", f"hidden from a {role}")
+        (await world.client_of(other)).jobs.add(job, "command line")
+        await (await world.client_of(other)).store("secret", bytes(5000))
+        await row_of(bridge, job.name, "active")
+        await row_of(bridge, "local programs", "active")
+        await advance(2)
+        await until(viewer, lambda: unseen_note(viewer.view_model(ASCII)))
+        assert not viewer.transfers
         job.refuse()
 
 

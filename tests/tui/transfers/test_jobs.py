@@ -8,10 +8,11 @@ from contextlib import closing
 
 import pytest
 
-from dfs_core.client import IfExists
+from dfs_core.client import Client, IfExists
 from dfs_core.client.folders import retrieve
 from dfs_core.encoding.control_messages import RetrieveFile, StoreFiles
 from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.local_pane.tasks import FolderPair, SyncRequest, synchronise
@@ -23,6 +24,7 @@ from dfs_tui.transfers.upload_plan import Conflict, plan
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.support.damaged_files import unlistable
 from tests.support.virtual_time import advance_until
+from tests.tui.app_driver import dashboard
 from tests.tui.worlds import RealSource
 
 
@@ -84,6 +86,22 @@ async def test_the_job_of_a_killed_dashboard_is_offered_and_can_be_forgotten(wor
     again.own_transfers.forget([row_of(again).id])
     again.pump()
     assert not again.transfers and not list((tmp_path / "killed/jobs").iterdir())
+
+
+async def test_enter_continues_the_job_that_a_new_dashboard_offers(world, tmp_path, monkeypatch):
+    first = started(world, tmp_path)
+    first.own_transfers.records = JobRecords(tmp_path / (await world.client.status()).cluster)
+    await in_flight(world, first, await upload_of(world, tmp_path / "card", "1", "2"), monkeypatch)
+    await first.own_transfers.close()
+    (tmp_path / "card/3").touch()
+    source = LiveSource(SystemClock(), "", dial=lambda: Client.connect(world.control))
+    async with dashboard(source=source) as drive:
+        drive.app.unfinished_jobs.directory = tmp_path
+        drive.app.unfinished_jobs.attach()
+        await drive.sees("Continue 1 unfinished transfer?")
+        drive.app.ignore_keys_until = 0.0
+        await drive.press("enter")
+        await drive.sees("(3 files)")
 
 
 async def test_a_dropped_folder_can_be_undone(world, tmp_path):
