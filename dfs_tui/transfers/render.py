@@ -98,6 +98,14 @@ def transfer_cells(
     }
 
 
+def with_amount_inline(transfer: Transfer, row: Row) -> Row:
+    """Return `row` for a table without room for DONE / SIZE. At rest, the amount replaces the rate and the time."""
+    if transfer.state is TransferState.ACTIVE or "size" not in row:
+        return row
+    gap = " " * (BAR_CELLS + 5 + GAP - len(text_of(row["progress"])))
+    return {**row, ">progress": (*row["progress"], (gap, ""), *row["size"])}
+
+
 def _node_name(transfer: Transfer, names: Mapping[str, str]) -> str:
     """Return the name of the node that another program's transfer goes through, or "" for an own one."""
     node = transfer.job.node

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 
 from textual.app import ComposeResult
 
-from dfs_core.client.job_progress import PROBLEMS_MAX
+from dfs_core.client.job_progress import PROBLEMS_MAX, amount_text
 from dfs_tui.cluster.pane_base import Pane
+from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.state import node_names
 from dfs_tui.transfers.render import (
     TRANSFER_COLUMNS,
@@ -19,6 +20,7 @@ from dfs_tui.transfers.render import (
     transfer_lines,
     transfers_empty,
     unseen_note,
+    with_amount_inline,
 )
 from dfs_tui.transfers.state import ENDED_MAX, Transfer, in_order, summarise
 from dfs_tui.transfers.sync_problems import folders_with_problems, problem_cells, problem_lines
@@ -66,7 +68,10 @@ def list_transfers(
             return problem_cells(problems[row], view_model.glyphs)
         if row in details:
             return {">name": details[row]}
-        return transfer_cells(by_id[row], view_model.now, view_model.glyphs, name_width=width, names=names)
+        cells = transfer_cells(by_id[row], view_model.now, view_model.glyphs, name_width=width, names=names)
+        if table.column_width("rate") and not table.column_width("size"):
+            return with_amount_inline(by_id[row], cells)
+        return cells
 
     table.set_rows(ids, draw, empty=empty)
 
@@ -120,7 +125,7 @@ class TransfersPane(Pane):
             marks.keep(view_model.transfers)
         subtitle = [f"{len(marks)} marked"] if marks else []
         subtitle += ["range: v ends it"] if marks is not None and marks.anchor else []
-        subtitle += [*unseen_note(view_model), *counts(summary)]
+        subtitle += [*unseen_note(view_model), *self._hidden_amount(every), *counts(summary)]
         subtitle += [f"{summary.failed} failed"] if summary.failed else []
         subtitle += [f"the last {ENDED_MAX} finished"] if len(every) - summary.under_way >= ENDED_MAX else []
         self.table.set_title("Transfers", f" {view_model.glyphs.dot} ".join(subtitle))
@@ -131,6 +136,14 @@ class TransfersPane(Pane):
         self.detail.set_title("Details")
         self.detail.show(partial(_selected_section, view_model, self.table.cursor_id))
         show_traffic(self.traffic, view_model)
+
+    def _hidden_amount(self, transfers: Sequence[Transfer]) -> list[str]:
+        """Return how far the selected or else the first moving job is, if the table has no room for DONE / SIZE."""
+        moving = [each for each in transfers if each.state is TransferState.ACTIVE and not each.is_source]
+        if not moving or self.table.column_width("size"):
+            return []
+        shown = next((each for each in moving if each.id == self.table.cursor_id), moving[0])
+        return [amount_text(shown.job)]
 
 
 def _selected_section(view_model: ViewModel, row: str, width: int) -> Section:
