@@ -22,8 +22,8 @@ OTHER_VIEWS = {
     "peers": "2 tab",
     "repair": "tab",
     "logs": "6",
-    "timeline": "t",
-    "activity": "at",
+    "timeline": "right_square_bracket",
+    "activity": "right_square_bracket",
     "help": "question_mark",
 }
 Screens = dict[str, Screen]
@@ -146,7 +146,7 @@ async def _failure(camera: Camera, screens: Screens) -> None:
     await camera.press("2", "G", "ctrl+k")
     await camera.until(lambda: len(camera.app.screen_stack) > 1)
     await asyncio.sleep(1)  # a dialog ignores keys at first
-    await camera.press("k", "1")
+    await camera.press("y", "1")
     await camera.until(lambda: 2 in camera.app.bridge.keys.by_copies)
     await camera.until_no_message()
     screens["node-down"] = await camera.capture()
