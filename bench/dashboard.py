@@ -110,7 +110,7 @@ def killed(home: str) -> Figure:
     drain(child, 0.5)
     child.delaybeforesend = None  # by default pexpect waits 50 ms before it sends a key
     started = time.perf_counter()
-    child.send("k")
+    child.send("y")
     child.expect("\N{HEAVY MULTIPLICATION X} killed".encode())
     took = time.perf_counter() - started
     child.close(force=True)
