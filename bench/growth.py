@@ -22,7 +22,7 @@ from pathlib import Path
 from bench.transfers import Bench, Workload, fill, used_s
 from dfs_core.catalog.log import LogStore
 from dfs_core.client import Client
-from dfs_core.client.upload import new_upload_id
+from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.encoding.commands import AnyCommand, Commit, encode_batch, encode_command
 from dfs_core.errors import DfsError
 from dfs_core.local import LocalCluster, LocalNode

@@ -41,8 +41,8 @@ from dfs_core.client import (
     confirmed_reads,
     track_reads,
 )
-from dfs_core.client.blocking_client import run
-from dfs_core.client.connection import is_node_unreachable, with_reconnect
+from dfs_core.client.api.blocking_client import run
+from dfs_core.client.connections.connection import is_node_unreachable, with_reconnect
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_folder_key
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal

@@ -327,7 +327,7 @@ def _own_cluster(data_dir: Path) -> Cluster:
 def _joined_cluster(options: argparse.Namespace) -> Cluster:
     """Return the cluster of this machine's operator certificate. Raises ConfigError if no node's address is known."""
     from dfs_core.client import ConfigError
-    from dfs_core.client.operator_connection import Operator
+    from dfs_core.client.connections.operator_connection import Operator
     from dfs_core.paths import expand_path, operator_dir
     from dfs_tui.cluster.connect import connected
 

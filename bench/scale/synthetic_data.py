@@ -17,7 +17,7 @@ from pathlib import Path
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.client.upload import new_upload_id
+from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.encoding.commands import AnyCommand, Commit, ManifestPage, RaiseLevel, encode_batch, encode_command
 from dfs_core.limits import MIB
 from dfs_core.model.ids import PARTITION_COUNT, Address

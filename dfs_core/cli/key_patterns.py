@@ -11,8 +11,8 @@ import re
 from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, NamedTuple
 
+from dfs_core.client.exclusions.gitignore_pattern import translate_wildcards
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
-from dfs_core.client.gitignore_pattern import translate_wildcards
 from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import to_nfc
 

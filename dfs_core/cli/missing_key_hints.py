@@ -18,7 +18,7 @@ from dfs_core.cli.key_lookup import has_existed, is_folder, outermost_matches
 from dfs_core.cli.key_patterns import has_wildcards, matching
 from dfs_core.cli.keys_in_synced_folders import synced_path_hint
 from dfs_core.cli.terminal import say
-from dfs_core.client.client import Client
+from dfs_core.client.api.client import Client
 from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, KeyNotFound, NotFound, VersionNotFound
 from dfs_core.model.ids import slash_error
 from dfs_core.util.format import command_line, format_wall, shell_word, suggest

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from posixpath import commonpath
 from typing import TYPE_CHECKING, NamedTuple
 
+from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.filename_key_mapping import is_below, is_folder_key
-from dfs_core.client.paged_listing import pages
 from dfs_core.util.format import command_line, counted
 
 if TYPE_CHECKING:

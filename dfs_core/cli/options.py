@@ -14,7 +14,7 @@ import click
 from dfs_core.cli.command_hints import IGNORED, IN_MOUNT, is_marked_remote, plain_key
 from dfs_core.cli.run import QUEUED_ARGUMENTS, NodeSelector, with_client
 from dfs_core.cli.terminal import say
-from dfs_core.client.timespec import parse_duration, parse_moment
+from dfs_core.client.texts.timespec import parse_duration, parse_moment
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import MIB
 from dfs_core.model.quantities import parse_size
@@ -298,8 +298,8 @@ outside_links_option = click.option(
 
 def exclude_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add --exclude, --include and --exclude-caches to a command, which receives them as `excluded`."""
-    from dfs_core.client.excludes import Excluded  # most commands do not need these
-    from dfs_core.client.ignore_file_syntax import mistake_in
+    from dfs_core.client.exclusions.excludes import Excluded  # most commands do not need these
+    from dfs_core.client.exclusions.ignore_file_syntax import mistake_in
 
     @functools.wraps(command)
     def with_excluded(

@@ -12,9 +12,9 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from dfs_core.cli.terminal import ProgressBarState, say
-from dfs_core.client.client import Client
-from dfs_core.client.job_progress import JobProgress, amount_text, has_many_files
-from dfs_core.client.jobs import RunningJob
+from dfs_core.client.api.client import Client
+from dfs_core.client.progress.job_progress import JobProgress, amount_text, has_many_files
+from dfs_core.client.progress.jobs import RunningJob
 from dfs_core.errors import DfsError
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 from dfs_core.util.rate_estimator import format_file_rate

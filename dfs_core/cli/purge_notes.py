@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 from dfs_core.cli.moved_files import MovedFiles, group_by_folder, has_only
 from dfs_core.cli.terminal import printable
+from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.restore import removed_below
 from dfs_core.client.operations.warning_types import EarlierNames, OperationWarning, VersionsKept, of_type
-from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import DfsError
 from dfs_core.util.format import command_line, counted, shell_word
 

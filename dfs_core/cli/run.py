@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
     from pathlib import Path
 
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
 
 
 OK, PARTIAL, USAGE = 0, 1, 2
@@ -179,7 +179,7 @@ def with_client(
     --watch`: they use the faster uvloop, and fail over to any other node if the --connect node is down. Any other
     command warns once if it reads a stale result.
     """
-    from dfs_core.client.read_scope import track_reads  # `--help` needs no client
+    from dfs_core.client.connections.read_scope import track_reads  # `--help` needs no client
     from dfs_core.paths import local_cluster_warning
 
     if where.is_default and (warning := local_cluster_warning()):
@@ -241,7 +241,7 @@ async def connected(where: NodeSelector, *, moves: bool = False) -> Client:
 
     If `moves` is set, a TLS client uses any other full node while its node is down.
     """
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
     from dfs_core.paths import SelectedNode, meant_node, operator_dir
 
     if where.is_remote:

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:  # `as` exports a name for type checkers
     # isort: off
-    from dfs_core.client.blocking_client import SyncClient as SyncClient
-    from dfs_core.client.client import Client as Client, NamePage as NamePage
-    from dfs_core.client.connection import Connecting as Connecting
-    from dfs_core.client.download_destination import IfExists as IfExists, Place as Place
-    from dfs_core.client.download import Retrieval as Retrieval, Retrieved as Retrieved
-    from dfs_core.client.excludes import Excluded as Excluded, Rules as Rules
+    from dfs_core.client.api.blocking_client import SyncClient as SyncClient
+    from dfs_core.client.api.client import Client as Client, NamePage as NamePage
+    from dfs_core.client.connections.connection import Connecting as Connecting
+    from dfs_core.client.local_files.download_destination import IfExists as IfExists, Place as Place
+    from dfs_core.client.transfers.download import Retrieval as Retrieval, Retrieved as Retrieved
+    from dfs_core.client.exclusions.excludes import Excluded as Excluded, Rules as Rules
     from dfs_core.client.operations.folder_transfer import transfer_folder as transfer_folder
     from dfs_core.client.operations.restore import (
         RestoreWatcher as RestoreWatcher,
@@ -25,13 +25,13 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     )
     from dfs_core.client.folders.retrieve import RetrieveWatcher as RetrieveWatcher, retrieve_folder as retrieve_folder
     from dfs_core.client.folders.store import StoreWatcher as StoreWatcher, store_roots as store_roots
-    from dfs_core.client.local_writer import Afterwards as Afterwards
-    from dfs_core.client.read_scope import (
+    from dfs_core.client.local_files.local_writer import Afterwards as Afterwards
+    from dfs_core.client.connections.read_scope import (
         TrackedReads as TrackedReads,
         confirmed_reads as confirmed_reads,
         track_reads as track_reads,
     )
-    from dfs_core.client.timespec import parse_moment as parse_moment
+    from dfs_core.client.texts.timespec import parse_moment as parse_moment
     from dfs_core.client.tree import (
         Found as Found,
         Problem as Problem,
@@ -43,7 +43,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         root_of as root_of,
         walk as walk,
     )
-    from dfs_core.client.upload import Progress as Progress, Source as Source, hash_file as hash_file
+    from dfs_core.client.transfers.upload import Progress as Progress, Source as Source, hash_file as hash_file
     from dfs_core.model.access_rules import (
         BucketScope as BucketScope,
         KeyPolicy as KeyPolicy,
@@ -172,21 +172,21 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     # isort: on
 
 _EXPORTS = {  # module → the public names that it defines
-    "dfs_core.client.blocking_client": "SyncClient",
-    "dfs_core.client.client": "Client NamePage",
-    "dfs_core.client.connection": "Connecting",
-    "dfs_core.client.download_destination": "IfExists Place",
-    "dfs_core.client.download": "Retrieval Retrieved",
-    "dfs_core.client.excludes": "Excluded Rules",
+    "dfs_core.client.api.blocking_client": "SyncClient",
+    "dfs_core.client.api.client": "Client NamePage",
+    "dfs_core.client.connections.connection": "Connecting",
+    "dfs_core.client.local_files.download_destination": "IfExists Place",
+    "dfs_core.client.transfers.download": "Retrieval Retrieved",
+    "dfs_core.client.exclusions.excludes": "Excluded Rules",
     "dfs_core.client.operations.folder_transfer": "transfer_folder",
     "dfs_core.client.operations.restore": "RestoreWatcher removed_below restore_all",
     "dfs_core.client.folders.retrieve": "RetrieveWatcher retrieve_folder",
     "dfs_core.client.folders.store": "StoreWatcher store_roots",
-    "dfs_core.client.local_writer": "Afterwards",
-    "dfs_core.client.read_scope": "TrackedReads confirmed_reads track_reads",
-    "dfs_core.client.timespec": "parse_moment",
+    "dfs_core.client.local_files.local_writer": "Afterwards",
+    "dfs_core.client.connections.read_scope": "TrackedReads confirmed_reads track_reads",
+    "dfs_core.client.texts.timespec": "parse_moment",
     "dfs_core.client.tree": "Found Problem Root Walked check_distinct is_unchanged path_below root_of walk",
-    "dfs_core.client.upload": "Progress Source hash_file",
+    "dfs_core.client.transfers.upload": "Progress Source hash_file",
     "dfs_core.model.access_rules": "BucketScope KeyPolicy KeyStatement",
     "dfs_core.model.disk_report": "DiskReport",
     "dfs_core.encoding.disk_messages": "DiskChanged",

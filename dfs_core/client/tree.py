@@ -23,10 +23,10 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.excludes import Excluded, Rules
+from dfs_core.client.exclusions.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, folder_key, is_folder_key, key_part
-from dfs_core.client.symlink_following import STORED_LINK, is_from_cluster, is_stored_link, stat_followed
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.symlink_following import STORED_LINK, is_from_cluster, is_stored_link, stat_followed
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
 from dfs_core.macos_privacy import file_error_text
 from dfs_core.model.ids import as_list, check_key

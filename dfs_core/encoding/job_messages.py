@@ -1,4 +1,4 @@
-"""Jobs, which a client reports to its node so that dashboards can show them (`client/jobs.py`)."""
+"""Jobs, which a client reports to its node so that dashboards can show them (`client/progress/jobs.py`)."""
 
 from __future__ import annotations
 

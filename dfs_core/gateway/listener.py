@@ -14,7 +14,7 @@ from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
 from dfs_core.client import Client
-from dfs_core.client.gateway_sync_registration import keep_announced
+from dfs_core.client.api.gateway_sync_registration import keep_announced
 from dfs_core.gateway.certificates import GeneratedCertificates, tls_context, watch_certificate
 from dfs_core.gateway.client_url import url_for_clients
 from dfs_core.gateway.endpoint import AUTHORITY_PATH, Endpoint

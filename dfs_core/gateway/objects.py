@@ -22,7 +22,7 @@ from dfs_core.client import (
     VersionLock,
     VersionNotFound,
 )
-from dfs_core.client.connection import is_node_unreachable, with_reconnect
+from dfs_core.client.connections.connection import is_node_unreachable, with_reconnect
 from dfs_core.gateway import checksums, metadata
 from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.buckets import NULL, Bucket, Buckets, acl_document, timestamp

@@ -25,7 +25,7 @@ from dfs_core.client import (
     Refused,
     StoreFull,
 )
-from dfs_core.client.connection import is_node_unreachable
+from dfs_core.client.connections.connection import is_node_unreachable
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import CopySource, copy_source, has_prefix

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from typing import TypeVar
 
 from dfs_core.client import PeerUnreachable
-from dfs_core.client.connection import is_node_unreachable
+from dfs_core.client.connections.connection import is_node_unreachable
 
 BUFFERED_BYTES_MAX = 64 * 1024 * 1024  # for all uploads together; most clients send parts of 5 to 16 MiB
 

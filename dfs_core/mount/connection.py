@@ -33,7 +33,7 @@ from dfs_core.client import (
     VersionNotFound,
     confirmed_reads,
 )
-from dfs_core.client.connection import is_node_unreachable
+from dfs_core.client.connections.connection import is_node_unreachable
 
 _log = logging.getLogger(__name__)
 

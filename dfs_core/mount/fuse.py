@@ -18,7 +18,7 @@ import struct
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
-from dfs_core.client.symlink_following import MARK_NS
+from dfs_core.client.local_files.symlink_following import MARK_NS
 from dfs_core.mount.connection import Connection, os_error
 from dfs_core.mount.inodes import InodeTable
 from dfs_core.mount.reader import BLOCK_BYTES, OpenFile, Reader

@@ -17,7 +17,7 @@ from typing import Any
 from blake3 import blake3
 
 from dfs_core.client import Client, KeyEntry, VersionNotFound
-from dfs_core.client.download import check_received
+from dfs_core.client.transfers.download import check_received
 from dfs_core.mount.connection import Connection, is_offline_error, os_error
 from dfs_core.mount.disk_cache import DiskCache
 from dfs_core.mount.listings import Listings

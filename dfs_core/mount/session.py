@@ -20,8 +20,8 @@ from dfs_core.client import (
     NotFound,
     PeerError,
 )
+from dfs_core.client.api.version_history import wall_ms
 from dfs_core.client.folders.name_mapping import find_folder
-from dfs_core.client.version_history import wall_ms
 from dfs_core.disk.mounts import DFS_FOLDER_LENGTH_MAX
 from dfs_core.mount import mount_point
 from dfs_core.mount.connection import Connect, Connection

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, closing
 
 from dfs_core.client import Client, DfsError, VersionChanged
-from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.gateway.acls import PUBLIC_READ
 from dfs_core.gateway.errors import S3Error
 from dfs_core.s3_import.comparison import Comparison, Options, for_each

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from dfs_core.client import Client
-from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.s3_import.local_bucket import LocalBucket, LocalSettings
 from dfs_core.s3_import.own_folders import top_level_folders
 from dfs_core.s3_import.provenance import FROM, FolderRecord, Origin, Records

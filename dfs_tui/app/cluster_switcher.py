@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from dfs_core.client import NodeStatus
-from dfs_core.client.job_progress import job_name
+from dfs_core.client.progress.job_progress import job_name
 from dfs_tui.app.clusters_dialog import ClustersDialog
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import local_fs

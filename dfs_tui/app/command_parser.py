@@ -17,8 +17,8 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import IfExists
-from dfs_core.client.change_preview_text import survival
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
+from dfs_core.client.texts.change_preview_text import survival
 from dfs_core.util.format import shell_word
 from dfs_tui.files.actions import COPIES_OFFERED
 from dfs_tui.keymap import VIEW_ALIASES, VIEW_NAMES

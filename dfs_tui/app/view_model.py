@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING
 
 from dfs_core.client import KeyDetail
-from dfs_core.client.missing_space import small_file_copies_max
+from dfs_core.client.texts.missing_space import small_file_copies_max
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.cluster.trends import CounterId, CounterTrends
 from dfs_tui.files.folder_listing import FolderList

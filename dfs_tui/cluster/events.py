@@ -11,7 +11,7 @@ import msgspec
 
 from dfs_core.client import AccessEntry, FreeableFound, KeyEntry, NodeStatus, OperatorStatus, WorkerStatus
 from dfs_core.client import Transfer as NodeTransfer
-from dfs_core.client.job_progress import Job
+from dfs_core.client.progress.job_progress import Job
 from dfs_core.util.traffic_meter import ClientTraffic
 from dfs_tui.cluster.shared_value_types import Direction, DrainReport, Level, LocalNode, TransferState
 

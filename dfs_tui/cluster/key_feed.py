@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from operator import methodcaller
 
 from dfs_core.client import Client, KeyPage
-from dfs_core.client.read_scope import track_reads
+from dfs_core.client.connections.read_scope import track_reads
 from dfs_tui.cluster import events
 from dfs_tui.cluster.node_link import NodeLink
 from dfs_tui.cluster.shared_value_types import Level

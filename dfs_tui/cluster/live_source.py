@@ -21,8 +21,8 @@ from dfs_core.client import (
     DfsError,
     LayoutFound,
 )
-from dfs_core.client.change_preview_text import drain_needs, drain_targets
-from dfs_core.client.connection import with_reconnect
+from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.texts.change_preview_text import drain_needs, drain_targets
 from dfs_core.local import LocalCluster
 from dfs_core.util.format import short_id
 from dfs_tui.cluster import events

@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from dfs_core.client import IfExists
 from dfs_core.client.filename_key_mapping import file_name
-from dfs_core.client.symlink_following import STORED_LINK, is_from_cluster
+from dfs_core.client.local_files.symlink_following import STORED_LINK, is_from_cluster
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.widgets.path_completion import free_name, numbered
 
@@ -69,7 +69,7 @@ def expand_home(text: str) -> Path:
 def parse_point_in_time(text: str) -> float | str:
     """Parse a point in time that the user typed. Return it in seconds since 1970, or an error message if invalid."""
     from dfs_core.client import InvalidInput
-    from dfs_core.client.timespec import parse_moment
+    from dfs_core.client.texts.timespec import parse_moment
 
     try:
         return parse_moment(text).timestamp()

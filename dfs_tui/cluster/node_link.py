@@ -34,7 +34,7 @@ from dfs_core.client import (
     findings_of,
 )
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.job_progress import JobReported
+from dfs_core.client.progress.job_progress import JobReported
 from dfs_core.clock import awake_timeout
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.events import JobReported as ReportedJob

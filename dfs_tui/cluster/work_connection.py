@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client import Client
-from dfs_core.client.connection import dial_first, label_dial_errors
+from dfs_core.client.connections.connection import dial_first, label_dial_errors
 from dfs_core.paths import SelectedNode
 from dfs_tui.cluster.node_link import DIAL_S
 

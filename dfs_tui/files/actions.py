@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import KeyEntry
-from dfs_core.client.change_preview_text import survival
+from dfs_core.client.texts.change_preview_text import survival
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level, with_defaults
 from dfs_tui.cluster.source import SourceError

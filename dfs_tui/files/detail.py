@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from rich.cells import cell_len
 
 from dfs_core.client import KeyDetail, KeyEntry
-from dfs_core.client.rename_text import rename_note
+from dfs_core.client.texts.rename_text import rename_note
 from dfs_tui.cluster.shared_value_types import is_symlink
 from dfs_tui.cluster.state import node_names
 from dfs_tui.widgets import charts

@@ -12,12 +12,17 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage
-from dfs_core.client.change_preview_text import change_of_copies, disk_usage_notes, no_files_note, verification_summary
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.removal import plan_removal
 from dfs_core.client.operations.restore_plan import RestorePlan, plan_return_to, plan_undeletion, plan_versions
 from dfs_core.client.operations.warning_types import LeftOut, of_type
+from dfs_core.client.texts.change_preview_text import (
+    change_of_copies,
+    disk_usage_notes,
+    no_files_note,
+    verification_summary,
+)
 from dfs_core.util.format import counted, format_size, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
 from dfs_tui.cluster.shared_value_types import Level

@@ -12,10 +12,10 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from dfs_core.client import DfsError, KeyEntry, KeyNotFound, NotFound, Refused, VersionChanged
-from dfs_core.client.connection import is_node_unreachable
+from dfs_core.client.connections.connection import is_node_unreachable
+from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.folder_transfer import transfer_folder
-from dfs_core.client.read_scope import confirmed_reads
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import NoResponse, SourceError, to_source_error
 from dfs_tui.widgets import format as fmt

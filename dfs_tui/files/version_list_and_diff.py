@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from dfs_core.client import KeyEntry
-from dfs_core.client.rename_text import rename_note
+from dfs_core.client.texts.rename_text import rename_note
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 

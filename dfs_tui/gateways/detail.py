@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from dfs_core.client import AccessEntry
-from dfs_core.client.change_preview_text import describe_access
+from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_tui.gateways.state import Gateway
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.sections import Section, labelled, paragraph

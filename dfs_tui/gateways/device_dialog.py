@@ -12,7 +12,7 @@ from textual.app import ComposeResult
 from textual.containers import Horizontal
 
 from dfs_core.client import AccessEntry, InvalidInput
-from dfs_core.client.change_preview_text import describe_access
+from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.gateway.drive.login_token import LINK_S, login_link
 from dfs_core.gateway.endpoint import AUTHORITY_PATH
 from dfs_core.gateway.key_mapping import SIGNER

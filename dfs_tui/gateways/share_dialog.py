@@ -10,7 +10,7 @@ from textual.app import ComposeResult
 from textual.containers import Center
 
 from dfs_core.client import InvalidInput
-from dfs_core.client.timespec import parse_duration
+from dfs_core.client.texts.timespec import parse_duration
 from dfs_core.gateway.share_links import check_duration
 from dfs_tui.gateways.form_dialog import FormDialog
 from dfs_tui.gateways.render import terms, unbroken

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from rich.cells import cell_len
 
 from dfs_core.client import HealthFinding, NodeStatus, UnfinishedMove, findings_of
-from dfs_core.client.practice_cluster import needs_recovery_sheet
-from dfs_core.client.unfinished_move_text import finish_advice
+from dfs_core.client.texts.practice_cluster import needs_recovery_sheet
+from dfs_core.client.texts.unfinished_move_text import finish_advice
 from dfs_tui.cluster.empty_view_placeholders import brief, opening
 from dfs_tui.cluster.state import Connection
 from dfs_tui.home.storage import room_text

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from dfs_core.advice import ADD_VAULT
 from dfs_core.client import NodeStatus
-from dfs_core.client.practice_cluster import is_practice_cluster
-from dfs_core.client.space_text import saving_text
+from dfs_core.client.texts.practice_cluster import is_practice_cluster
+from dfs_core.client.texts.space_text import saving_text
 from dfs_core.released_texts import decode_vault_summary
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.nodes.state import GONE, node_rows

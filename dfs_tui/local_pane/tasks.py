@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import KeyEntry
-from dfs_core.client.change_preview_text import SYNC_ACTION_WORDS
 from dfs_core.client.filename_key_mapping import is_folder_key, key_part
-from dfs_core.client.jobs import RunningJob
-from dfs_core.client.upload_scope import track_uploads
+from dfs_core.client.progress.jobs import RunningJob
+from dfs_core.client.texts.change_preview_text import SYNC_ACTION_WORDS
+from dfs_core.client.transfers.upload_scope import track_uploads
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import KeysListed
 from dfs_tui.cluster.shared_value_types import Level

@@ -9,7 +9,7 @@ import msgspec
 from rich.cells import cell_len
 
 from dfs_core.client import DiskReport, LayoutPreviewed, NodeStatus, OperatorStatus
-from dfs_core.client.change_preview_text import Effect, changed_shares, effects_of
+from dfs_core.client.texts.change_preview_text import Effect, changed_shares, effects_of
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.nodes.metrics_history import NodeRates

@@ -7,8 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import Freeable, FreeableFound
-from dfs_core.client.change_preview_text import HARMLESS
-from dfs_core.client.space_text import available, freed_text
+from dfs_core.client.texts.change_preview_text import HARMLESS
+from dfs_core.client.texts.space_text import available, freed_text
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import SpaceMeasured
 from dfs_tui.cluster.shared_value_types import Level

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dfs_core.client import Freeable, FreeableFound, NodeStatus, SpaceAccount
-from dfs_core.client.change_preview_text import FREEABLE
-from dfs_core.client.space_text import (
+from dfs_core.client.texts.change_preview_text import FREEABLE
+from dfs_core.client.texts.space_text import (
     categories_in,
     count_text,
     data_size_text,

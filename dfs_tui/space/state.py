@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from dfs_core.client import Freeable, FreeableFound, SpaceAccount
-from dfs_core.client.space_text import available
+from dfs_core.client.texts.space_text import available
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.widgets.cells import Tone
 

@@ -21,7 +21,7 @@ DEFERRED_PACKAGES = (
     "dfs_core.client.sync_service",
     "dfs_core.local",
 )  # including all their submodules
-DEFERRED_MODULES = ("dfs_core.client.timespec", "dfs_core.gateway.share_links")
+DEFERRED_MODULES = ("dfs_core.client.texts.timespec", "dfs_core.gateway.share_links")
 _FOREIGN_WATCHER = "fsevents" if sys.platform == "linux" else "inotify"  # its library is not installed
 EXCLUDED_MODULES = ("dfs_tui.__main__", "dfs_tui.web", f"dfs_core.client.folders.{_FOREIGN_WATCHER}")
 

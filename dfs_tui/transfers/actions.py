@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from textual.worker import Worker
 
 from dfs_core.client import IfExists, KeyEntry
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller, TaskOrigin
 from dfs_tui.cluster.events import FinishedCleared

@@ -18,7 +18,7 @@ from typing import Any, BinaryIO, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from dfs_core.client.job_progress import Job
+from dfs_core.client.progress.job_progress import Job
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload_history import NOT_OWN, UploadHistory
 from dfs_tui.transfers.upload_plan import Conflict, Plan

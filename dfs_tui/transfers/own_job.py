@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from dfs_core.client.job_progress import Job
-from dfs_core.client.jobs import RunningJob
+from dfs_core.client.progress.job_progress import Job
+from dfs_core.client.progress.jobs import RunningJob
 from dfs_tui.files.undo import Step
 from dfs_tui.transfers.job_records import JobRecord, Work
 from dfs_tui.transfers.pause_gate import PauseGate

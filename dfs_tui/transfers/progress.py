@@ -26,9 +26,9 @@ from dfs_core.client import (
     VersionChanged,
     VersionNotFound,
 )
+from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.client.upload_scope import track_uploads
+from dfs_core.client.transfers.upload_scope import track_uploads
 from dfs_tui.cluster.source import with_names
 from dfs_tui.transfers.upload_history import NOT_OWN
 from dfs_tui.widgets import format as fmt
@@ -36,7 +36,7 @@ from dfs_tui.widgets import format as fmt
 if TYPE_CHECKING:
     from dfs_core.client import Client, FileStored, Found, KeyEntry, Problem, Retrieved, StoreSettled
     from dfs_core.client.folders.store import Turn
-    from dfs_core.client.jobs import RunningJob
+    from dfs_core.client.progress.jobs import RunningJob
     from dfs_tui.transfers.own_job import OwnJob
     from dfs_tui.transfers.state import DownloadRequest, UploadRequest
     from dfs_tui.transfers.upload_plan import Plan, PlannedFile
@@ -333,7 +333,7 @@ class FolderDownloadTracker:
 
     async def _replace_older_version(self, client: Client, key: str, path: str) -> None:
         """Download `key` again if `path` has one of its older versions, which an earlier attempt has written."""
-        from dfs_core.client.upload import hash_file
+        from dfs_core.client.transfers.upload import hash_file
 
         facts = await asyncio.to_thread(os.lstat, path)
         versions = (await client.page_history(key, hashes=True)).entries

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING
 
-from dfs_core.client.job_progress import amount_text, has_many_files, job_name
+from dfs_core.client.progress.job_progress import amount_text, has_many_files, job_name
 from dfs_core.util.rate_estimator import format_file_rate
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.shared_value_types import Direction, TransferState

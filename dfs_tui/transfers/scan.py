@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from dfs_core.client.excludes import Excluded, Rules
+from dfs_core.client.exclusions.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import is_folder_key, key_part
-from dfs_core.client.symlink_following import STORED_LINK, is_stored_link
+from dfs_core.client.local_files.symlink_following import STORED_LINK, is_stored_link
 from dfs_tui.cluster.local_fs import DISK_TIMEOUT_S, with_deadline
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers.drop_parser import paths_in

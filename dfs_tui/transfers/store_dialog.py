@@ -19,7 +19,7 @@ from textual.binding import Binding, BindingType
 from textual.widgets import Input, Static
 
 from dfs_core.client import KeyEntry
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.util.format import shell_line
 from dfs_tui.transfers.file_list_dialog import FileListDialog
 from dfs_tui.transfers.retrieve_dialog import option_line

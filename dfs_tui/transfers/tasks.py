@@ -21,8 +21,8 @@ from msgspec.structs import replace
 
 from dfs_core.client import IfExists, NoMajority, OutcomeUnknown, Place
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.job_progress import RUNNING, job_name
-from dfs_core.client.jobs import RunningJob
+from dfs_core.client.progress.job_progress import RUNNING, job_name
+from dfs_core.client.progress.jobs import RunningJob
 from dfs_core.util.format import shell_line, shell_word
 from dfs_core.util.shield import shield
 from dfs_tui.cluster import events, local_fs
@@ -591,7 +591,7 @@ class OwnTransfers:
         progress = job.file_progress()
 
         async def download(client: Client) -> Retrieved:
-            from dfs_core.client.local_writer import replacing_unless  # imported here for a faster start
+            from dfs_core.client.local_files.local_writer import replacing_unless  # imported here for a faster start
 
             client.jobs.add(job, SOURCE)
             job.started(key)

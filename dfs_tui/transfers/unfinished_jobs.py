@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from dfs_core.client.job_progress import RUNNING, Job, amount_text
+from dfs_core.client.progress.job_progress import RUNNING, Job, amount_text
 from dfs_core.util.format import escaped
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dfs_core.client import Refused
-from dfs_core.client.paged_listing import pages
+from dfs_core.client.connections.paged_listing import pages
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, KeyEntry, StoreSettled

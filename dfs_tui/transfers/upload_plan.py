@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import InvalidInput
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.filename_key_mapping import check_key, folders_above, key_part
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell

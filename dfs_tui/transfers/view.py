@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from textual.app import ComposeResult
 
-from dfs_core.client.job_progress import PROBLEMS_MAX, amount_text
+from dfs_core.client.progress.job_progress import PROBLEMS_MAX, amount_text
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.state import node_names

@@ -4,7 +4,8 @@ import ast
 from pathlib import Path
 
 CLIENT = Path(__file__).parents[2] / "dfs_core/client"
-MODULES = """atomic_file_swap delta_download delta_upload download excludes local_writer symlink_following tree upload
+MODULES = """exclusions/excludes local_files/atomic_file_swap local_files/local_writer local_files/symlink_following
+transfers/delta_download transfers/delta_upload transfers/download transfers/upload tree
 sync_service/conflicts units/git/download units/git/rescue units/git/state units/git/upload"""
 
 _OS = """access chmod chown getxattr lchown link listdir listxattr lstat makedirs mkdir open readlink remove
@@ -20,8 +21,8 @@ NOT_PATHS = ("disk", "client", "link", "PartialFile")  # the last names of objec
 STATE_MODULES = ("state_db.py", "transfer_base.py")
 ALLOWED = {
     ("folders/inotify.py", "folder.stat"),  # the root, which the user has named
-    ("local_writer.py", "Path('/proc/self/status').open"),
-    ("download.py", "path.open"),  # a device that the user has named
+    ("local_files/local_writer.py", "Path('/proc/self/status').open"),
+    ("transfers/download.py", "path.open"),  # a device that the user has named
 }
 
 

@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from dfs_core.client.missing_space import SpaceForCopies
+from dfs_core.client.texts.missing_space import SpaceForCopies
 from dfs_core.disk import mounts
 from dfs_core.limits import GIB, MIB
 from dfs_core.model.storage_state import HUNG_S

@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 import pytest
 
-from dfs_core.client.administration import all_readable
+from dfs_core.client.api.administration import all_readable
 from dfs_core.encoding.admin_messages import GetHealth, MemberChange
 from dfs_core.errors import Expelled
 from dfs_core.limits import GIB

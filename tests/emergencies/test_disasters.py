@@ -4,7 +4,7 @@ import os
 import shutil
 import time
 
-from dfs_core.client.operator_connection import Operator
+from dfs_core.client.connections.operator_connection import Operator
 from dfs_core.server.maintenance.catalog_check import COMPARE_INTERVAL_S
 from tests.support.emergencies import FILM, advised, await_connected, content, follows, invitation_in
 from tests.support.waiting import eventually_sync

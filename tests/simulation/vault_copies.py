@@ -19,7 +19,8 @@ from random import Random
 from typing import NamedTuple
 from unittest.mock import patch
 
-from dfs_core.client import Client, upload
+from dfs_core.client import Client
+from dfs_core.client.transfers import upload
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, NodeId, VersionId

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from dfs_core.client import confined_disk
+from dfs_core.client.local_files import confined_disk
 from dfs_core.disk import io_error_classification
 
 UNREADABLE = errno.EUCLEAN if hasattr(errno, "EUCLEAN") else errno.EIO  # "Structure needs cleaning"

@@ -21,7 +21,7 @@ _NOT_CHANGED = re.compile(
     r"|server/(config|cluster_join|s3_process|members/(addresses|apply_listener|port_mapping)|maintenance/alert\w*)"
     r"|server/api/metrics"
     r"|gateway/(notifications|run|server|share_links)|store/object\w*|catalog/apply_cluster"
-    r"|client/(connection|operator_connection)"
+    r"|client/connections/(connection|operator_connection)"
     r"|cli/commands/(alerts|import_s3|serve|service)|local/(service|state))\b|dfs_tui/(web|cluster/connect)\b"
 )
 _ADDRESS = (

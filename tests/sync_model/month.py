@@ -12,9 +12,11 @@ from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
-from dfs_core.client import batch, client, connection, delta_upload
+from dfs_core.client.api import client
+from dfs_core.client.connections import connection
 from dfs_core.client.folders import scheduler
 from dfs_core.client.folders.excluded_paths import MOVED_MARK
+from dfs_core.client.transfers import batch, delta_upload
 from dfs_core.encoding.control_messages import KeyChanged, KeyEntry
 from dfs_core.errors import KeyNotFound, NotFound, Unconfirmed
 from tests.sync_model import laws

@@ -20,8 +20,9 @@ from unittest.mock import patch
 import pytest
 import pytest_asyncio
 
-from dfs_core.client import FileVersion, MemberChange, batch
-from dfs_core.client import client as client_module
+from dfs_core.client import FileVersion, MemberChange
+from dfs_core.client.api import client as client_module
+from dfs_core.client.transfers import batch
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.encoding.message_base import ClientRequest
 from dfs_core.encoding.messages import ALL_MESSAGES

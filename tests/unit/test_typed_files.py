@@ -6,7 +6,7 @@ import pytest
 
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.secret_input import read_secret
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.tree import Found, Problem, Root, Walked, walk
 from dfs_core.crypto.recovery import PREFIX, RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets

@@ -19,8 +19,8 @@ from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.secret_input import read_secret
 from dfs_core.cli.terminal import confirmed, out, printable, say
-from dfs_core.client.change_preview_text import describe_access
-from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.client.connections.read_scope import confirmed_reads
+from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.model.access_key_names import key_to_revoke
 from dfs_core.model.access_rules import BucketScope, parse_bucket

@@ -41,10 +41,10 @@ from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, ou
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, printable, say
-from dfs_core.client.change_preview_text import changed_shares, drain_needs, drain_targets, effects_of
-from dfs_core.client.practice_cluster import is_practice_cluster, needs_recovery_sheet
-from dfs_core.client.space_text import data_size_text
-from dfs_core.client.unfinished_move_text import describe_move
+from dfs_core.client.texts.change_preview_text import changed_shares, drain_needs, drain_targets, effects_of
+from dfs_core.client.texts.practice_cluster import is_practice_cluster, needs_recovery_sheet
+from dfs_core.client.texts.space_text import data_size_text
+from dfs_core.client.texts.unfinished_move_text import describe_move
 from dfs_core.encoding.space_messages import Room
 from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import BAN_S_DEFAULT

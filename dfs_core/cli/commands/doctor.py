@@ -61,7 +61,7 @@ from dfs_core.cli.options import json_option, node_options
 from dfs_core.cli.output import out_json
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable
-from dfs_core.client.practice_cluster import needs_recovery_sheet
+from dfs_core.client.texts.practice_cluster import needs_recovery_sheet
 from dfs_core.disk_advice import lost_disk_advice
 from dfs_core.errors import ConfigError, DfsError, NodeNotRunning, NotAdmitted, PeerError
 from dfs_core.limits import RESERVE_BYTES_MIN
@@ -170,7 +170,7 @@ def _about_remote_node(finding: Finding, name: str) -> Finding:
 
 def _check_operator() -> list[Finding]:
     """Check the certificate, and the first node that responds at an address that a synced folder would try."""
-    from dfs_core.client.operator_connection import Operator
+    from dfs_core.client.connections.operator_connection import Operator
     from dfs_core.client.sync_service.config import load_folders
 
     directory = operator_dir()

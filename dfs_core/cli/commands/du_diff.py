@@ -31,8 +31,8 @@ from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, FolderTotal, KeyChange, KeyEntry, KeyNotFound
-from dfs_core.client.space_text import saving_text
-from dfs_core.client.timespec import empty_at_time_error
+from dfs_core.client.texts.space_text import saving_text
+from dfs_core.client.texts.timespec import empty_at_time_error
 from dfs_core.model.ids import normal_forms
 from dfs_core.util.format import format_size, format_wall
 

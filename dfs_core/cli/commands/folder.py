@@ -27,7 +27,7 @@ from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import EXIT_CODES, OK, PARTIAL, NodeSelector, run_async, with_client
 from dfs_core.cli.terminal import confirmed, line_width, out, printable, say
 from dfs_core.client import Client
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.sync_service.add import add as add_to_list
 from dfs_core.client.sync_service.add import examine, new_synced_folder
 from dfs_core.client.sync_service.config import (

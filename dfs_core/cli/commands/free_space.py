@@ -11,8 +11,8 @@ from dfs_core.cli.options import json_option, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirm_with_yes, out, say
-from dfs_core.client.change_preview_text import FREEABLE, HARMLESS
-from dfs_core.client.space_text import (
+from dfs_core.client.texts.change_preview_text import FREEABLE, HARMLESS
+from dfs_core.client.texts.space_text import (
     OUTDATED_SNAPSHOT,
     available,
     categories_in,

@@ -14,8 +14,8 @@ import click
 from dfs_core.cli.options import POINT_IN_TIME, json_option, with_local_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.terminal import confirm_with_yes, out, say
-from dfs_core.client.space_text import OUTDATED_SNAPSHOT
-from dfs_core.client.version_history import wall_ms
+from dfs_core.client.api.version_history import wall_ms
+from dfs_core.client.texts.space_text import OUTDATED_SNAPSHOT
 from dfs_core.util.format import counted, format_duration, format_size
 
 if TYPE_CHECKING:

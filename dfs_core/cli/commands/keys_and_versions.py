@@ -16,8 +16,8 @@ from dfs_core.cli.output import names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.client.rename_text import rename_note
+from dfs_core.client.connections.read_scope import confirmed_reads
+from dfs_core.client.texts.rename_text import rename_note
 from dfs_core.errors import DfsError, KeyNotFound
 from dfs_core.model.ids import check_key, known_normal_form
 from dfs_core.model.object_acl import has_public_acl

@@ -20,7 +20,7 @@ from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, ou
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import OK, PARTIAL, USAGE, NodeSelector, exit_code_of, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
-from dfs_core.client.change_preview_text import verification_summary
+from dfs_core.client.texts.change_preview_text import verification_summary
 from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound, NotFound, PeerTooOld
 from dfs_core.limits import CHUNKS_LISTED_MAX
 from dfs_core.model.health_finding import findings_of

@@ -18,13 +18,13 @@ from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, DfsError, InvalidInput, NotFound, Refused
-from dfs_core.client.connection import is_node_unreachable
+from dfs_core.client.connections.connection import is_node_unreachable
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.folder_transfer import unfinished_move
 from dfs_core.client.operations.transfer import Pair, Transfer, TransferPlan, plan_transfer
 from dfs_core.client.operations.warning_types import Overwrite
-from dfs_core.client.unfinished_move_text import finish_advice
+from dfs_core.client.texts.unfinished_move_text import finish_advice
 from dfs_core.model.ids import slash_error
 from dfs_core.util.format import counted, shell_word
 

@@ -404,7 +404,7 @@ def _compare_with_cluster(found: DrillResult, sheet: RecoverySheet, where: NodeS
 
     A drill needs no full node, so `found` is returned unchanged if none responds.
     """
-    from dfs_core.client.read_scope import confirmed_reads
+    from dfs_core.client.connections.read_scope import confirmed_reads
 
     async def run(client: Client) -> DrillResult:
         async def exists(key: str, number: int) -> bool:

@@ -33,11 +33,11 @@ from dfs_core.cli.run import OK, PARTIAL, NodeSelector, exit_code_of, exit_code_
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.cli.transfer_arguments import Download, KeyOptions, plan_download
 from dfs_core.client import Client, IfExists, Place
-from dfs_core.client.connection import with_reconnect
+from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name
-from dfs_core.client.job_progress import job_name
-from dfs_core.client.jobs import RunningJob
-from dfs_core.client.timespec import empty_at_time_error
+from dfs_core.client.progress.job_progress import job_name
+from dfs_core.client.progress.jobs import RunningJob
+from dfs_core.client.texts.timespec import empty_at_time_error
 from dfs_core.errors import FileThere, InvalidInput, KeyNotFound
 from dfs_core.util.format import counted, escaped, format_size
 
@@ -221,7 +221,7 @@ def _destination(name: str, output: str | None, if_exists: str | None) -> Place:
     if output is not None and not (output.endswith("/") or path.is_dir()):
         return Place(path, policy or IfExists.REPLACE)
     path = path / last if output is not None else path
-    from dfs_core.client.local_writer import SupportedNames  # `cat` starts faster without it
+    from dfs_core.client.local_files.local_writer import SupportedNames  # `cat` starts faster without it
 
     return Place(SupportedNames().of(path) if path.parent.is_dir() else path, policy or IfExists.FAIL)
 

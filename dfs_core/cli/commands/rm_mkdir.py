@@ -21,11 +21,11 @@ from dfs_core.cli.plan_execution import caller_of
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import PARTIAL, NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import confirm_with_yes, is_interactive, out, printable, say
+from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal
 from dfs_core.client.operations.warning_types import SettingsEnd, VersionsKept, of_type
-from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import FOLDER_MODE
 from dfs_core.errors import InvalidInput, KeyNotFound, NotFound
 from dfs_core.model.ids import check_key

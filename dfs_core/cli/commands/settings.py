@@ -11,7 +11,7 @@ from dfs_core.cli.options import json_option, label_of, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirmed, out, say
-from dfs_core.client.change_preview_text import few_nodes, survival
+from dfs_core.client.texts.change_preview_text import few_nodes, survival
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
 from dfs_core.model.quantities import parse_duration, parse_size

@@ -46,12 +46,12 @@ from dfs_core.client import (
     store_roots,
     walk,
 )
-from dfs_core.client.excludes import Excluded
-from dfs_core.client.job_progress import job_name
-from dfs_core.client.jobs import RunningJob, unread_text
-from dfs_core.client.missing_space import SpaceForCopies
-from dfs_core.client.omissions import own_data_note
-from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.client.connections.read_scope import confirmed_reads
+from dfs_core.client.exclusions.excludes import Excluded
+from dfs_core.client.folders.omissions import own_data_note
+from dfs_core.client.progress.job_progress import job_name
+from dfs_core.client.progress.jobs import RunningJob, unread_text
+from dfs_core.client.texts.missing_space import SpaceForCopies
 from dfs_core.client.tree import SpecialFile, Walked
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
 from dfs_core.model.folder_move import copies_at

@@ -31,8 +31,8 @@ from dfs_core.cli.progress import Report, shown_job
 from dfs_core.cli.run import NodeSelector, exit_code_of, exit_code_of_all, with_client
 from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client import Client, Problem, WatchedFolder
-from dfs_core.client.change_preview_text import SYNC_ACTION_WORDS
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.api.gateway_sync_registration import FolderAnnouncement
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import ComparisonSummary, SyncOptions
@@ -40,7 +40,7 @@ from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_jobs import job_of_sync
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.folders.watch import sync_continuously
-from dfs_core.client.gateway_sync_registration import FolderAnnouncement
+from dfs_core.client.texts.change_preview_text import SYNC_ACTION_WORDS
 from dfs_core.errors import Unconfirmed
 from dfs_core.util.format import counted, escaped, format_size
 

@@ -7,12 +7,12 @@ import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.client import Client
-from dfs_core.client.connection import with_reconnect
-from dfs_core.client.download import read_symlink_target
+from dfs_core.client.api.client import Client
+from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.transfers.download import read_symlink_target
+from dfs_core.client.transfers.upload import hash_source, open_found, open_found_blocking
 from dfs_core.client.tree import Found
-from dfs_core.client.upload import hash_source, open_found, open_found_blocking
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileChanged, FileUnusable
 from dfs_core.limits import BATCH_BYTES_MAX, MIB

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.client import Client
+from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, run_concurrently
+from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import has_stored_content
 from dfs_core.client.folders.change_detection import ContentMatch, compare, newer_side
@@ -19,14 +19,14 @@ from dfs_core.client.folders.comparison_policy import CHECK, SymlinkPolicy
 from dfs_core.client.folders.excluded_paths import path_of
 from dfs_core.client.folders.merge_join import Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import find_folder
+from dfs_core.client.folders.omissions import failures, own_data_note, special_file_notes
 from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
 from dfs_core.client.folders.upload_exclusions import UploadExclusions
-from dfs_core.client.local_writer import has_content
-from dfs_core.client.omissions import failures, own_data_note, special_file_notes
-from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.local_writer import has_content
+from dfs_core.client.local_files.sqlite_files import database_key, has_database_size, is_database, live_journals
 from dfs_core.client.tree import Found, Problem, Root, Walked
 from dfs_core.client.units.git.names import Role, has_role, is_transient
-from dfs_core.client.units.sqlite.files import database_key, has_database_size, is_database, live_journals
 from dfs_core.client.units.sqlite.stored_journals import stored_side_files
 from dfs_core.errors import IntegrityError
 

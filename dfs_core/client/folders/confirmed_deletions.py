@@ -14,9 +14,9 @@ from functools import partial
 
 from blake3 import blake3
 
-from dfs_core.client.client import Client
+from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
-from dfs_core.client.connection import with_reconnect
+from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import NotEnoughCopies
 from dfs_core.model.ids import UPLOADS

@@ -14,9 +14,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from dfs_core.client.client import Client
+from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
-from dfs_core.client.connection import with_reconnect
+from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import batched, hash_small_files, local_hash, stored_hash
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, ContentMatch, compare

@@ -9,8 +9,8 @@ import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.local_writer import SupportedNames, where_supported
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.local_writer import SupportedNames, where_supported
 from dfs_core.client.tree import FOLDER_MODE
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput
 

@@ -10,13 +10,13 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.client import confined_disk as disk
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.errors import FileUnusable
 from dfs_core.limits import KIB, MIB
 from dfs_core.util.format import format_size
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
     from dfs_core.encoding.control_messages import KeyEntry
 
 RESERVE_BYTES_MAX = 1024 * MIB

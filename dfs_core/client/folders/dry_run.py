@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from dfs_core.client.conflict_names import conflict_name
 from dfs_core.client.folders.execute.repositories import report_rescue
 from dfs_core.client.folders.execute.transfers import upload_candidate
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import RENAMES, HoldReason, Plan, Step, SyncAction
 from dfs_core.client.folders.store import require_uploadable
 from dfs_core.client.folders.sync_reports import PassReport
+from dfs_core.client.local_files.conflict_names import conflict_name
 from dfs_core.util.format import counted
 
 _ORDER = {

@@ -16,9 +16,9 @@ from functools import partial
 from itertools import islice
 from typing import Protocol
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import file_name, folder_key, is_folder_key, key_part, to_nfc
 from dfs_core.client.folders.state_db import ExcludedPath
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.tree import Root, mtime_of
 
 MOVED_MARK = "# This was excluded before its path or the rules changed."

@@ -8,9 +8,10 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from itertools import groupby
 from pathlib import Path
 
-from dfs_core.client.client import Client
+from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
-from dfs_core.client.excludes import Excluded, is_ignore_file
+from dfs_core.client.connections.read_scope import confirmed_if
+from dfs_core.client.exclusions.excludes import Excluded, is_ignore_file
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import has_stored_content
 from dfs_core.client.folders.change_detection import ContentMatch
@@ -27,7 +28,6 @@ from dfs_core.client.folders.store import (
     unit_uploads,
 )
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.read_scope import confirmed_if
 from dfs_core.client.tree import Found, Problem, Root, Walked, confined_to_roots, folders_in, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable, VersionChanged

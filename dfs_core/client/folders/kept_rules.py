@@ -13,14 +13,21 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.excludes import IGNORE_BYTES_MAX, IGNORE_NAME, MOVED_PREFIX, Excluded, Rules, is_kept_copy
+from dfs_core.client.exclusions.excludes import (
+    IGNORE_BYTES_MAX,
+    IGNORE_NAME,
+    MOVED_PREFIX,
+    Excluded,
+    Rules,
+    is_kept_copy,
+)
+from dfs_core.client.exclusions.gitignore_pattern import Pattern
+from dfs_core.client.exclusions.ignore_file_syntax import parse_ignore_file
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.excluded_paths import MOVED_MARK, RenamedDirectories, path_of, rules_for
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import IgnoredKeys
-from dfs_core.client.gitignore_pattern import Pattern
-from dfs_core.client.ignore_file_syntax import parse_ignore_file
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.tree import Found, Root, Walked
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable

@@ -22,11 +22,11 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.client import Client
-from dfs_core.client.connection import with_reconnect
+from dfs_core.client.api.client import Client
+from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_below, key_part
-from dfs_core.client.local_writer import SupportedNames, substitute_name
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.local_writer import SupportedNames, substitute_name
 from dfs_core.client.tree import Root
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import Refused

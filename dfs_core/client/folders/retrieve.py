@@ -27,18 +27,10 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import msgspec
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.client import Client
+from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
-from dfs_core.client.connection import is_node_unreachable, with_reconnect
-from dfs_core.client.download import (
-    PlannedSymlink,
-    Retrieved,
-    existing_file_result,
-    make_symlinks,
-    symlink_result,
-)
-from dfs_core.client.download_destination import IfExists, Place
+from dfs_core.client.connections.connection import is_node_unreachable, with_reconnect
+from dfs_core.client.connections.read_scope import confirmed_if, track_reads
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_below, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import (
     BATCHING_RELEASE,
@@ -59,7 +51,9 @@ from dfs_core.client.folders.unit_downloads import (
     is_stored_database,
     retrieve_database,
 )
-from dfs_core.client.local_writer import (
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.download_destination import IfExists, Place
+from dfs_core.client.local_files.local_writer import (
     Afterwards,
     DownloadedFile,
     SameContent,
@@ -72,9 +66,15 @@ from dfs_core.client.local_writer import (
     substitute_name,
     write_batch,
 )
-from dfs_core.client.open_files import require_no_writer
-from dfs_core.client.read_scope import confirmed_if, track_reads
-from dfs_core.client.symlink_following import is_from_cluster
+from dfs_core.client.local_files.open_files import require_no_writer
+from dfs_core.client.local_files.symlink_following import is_from_cluster
+from dfs_core.client.transfers.download import (
+    PlannedSymlink,
+    Retrieved,
+    existing_file_result,
+    make_symlinks,
+    symlink_result,
+)
 from dfs_core.client.tree import Problem, has_files, path_below
 from dfs_core.client.units.git.download import RepositoryDownload
 from dfs_core.client.units.git.names import HEAD, is_essential

@@ -21,16 +21,16 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Protocol
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.client import Client
-from dfs_core.client.excludes import is_ignore_file
+from dfs_core.client.api.client import Client
+from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.changing_files import ChangingFiles
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction, holding, transfer_size
 from dfs_core.client.folders.transfer_queue import Batch, TransferQueue
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.local_writer import Afterwards
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.local_writer import Afterwards
 from dfs_core.client.tree import Found, has_mtime
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import KIB, MIB

@@ -15,11 +15,12 @@ from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.client import Client
+from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
-from dfs_core.client.connection import with_reconnect
-from dfs_core.client.excludes import Excluded, is_ignore_file
+from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.connections.read_scope import confirmed_reads
+from dfs_core.client.exclusions.excludes import Excluded, is_ignore_file
+from dfs_core.client.exclusions.ineffective_patterns import ineffective_lines
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import (
     BATCH_FILES,
@@ -38,11 +39,12 @@ from dfs_core.client.folders.change_detection import ContentMatch, compare, has_
 from dfs_core.client.folders.comparison_policy import STORE, FolderPolicy, VanishedPolicy
 from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
+from dfs_core.client.folders.omissions import CopiedLinks, Note, failures, special_file_notes
 from dfs_core.client.folders.unit_uploads import UnitUploads
-from dfs_core.client.ineffective_patterns import ineffective_lines
-from dfs_core.client.omissions import CopiedLinks, Note, failures, special_file_notes
-from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.client.symlink_following import open_followed
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files import sqlite_files as sqlite
+from dfs_core.client.local_files.symlink_following import open_followed
+from dfs_core.client.transfers.upload import FileSource, new_upload_id, open_file_blocking, translate_read_errors
 from dfs_core.client.tree import (
     FOLDER_MODE,
     Found,
@@ -55,9 +57,7 @@ from dfs_core.client.tree import (
     needs_entry,
     walk,
 )
-from dfs_core.client.units.sqlite import files as sqlite
 from dfs_core.client.units.sqlite.sources import is_whole_by_itself, open_whole_blocking
-from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking, translate_read_errors
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
 from dfs_core.errors import (
     DfsError,

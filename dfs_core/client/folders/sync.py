@@ -16,9 +16,10 @@ from functools import partial
 from pathlib import Path
 from time import monotonic
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.client import Client
-from dfs_core.client.connection import with_reconnect
+from dfs_core.client.api.client import Client
+from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.connections.read_confirmation import unconfirmed_error
+from dfs_core.client.connections.read_scope import confirmed_reads, track_reads
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHING_RELEASE, release_of
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.dry_run import report_plan
@@ -31,6 +32,7 @@ from dfs_core.client.folders.kept_rules import kept_copy_notices
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.observe.mount_guard import check_no_mount
 from dfs_core.client.folders.observe.observation import ComparisonSummary, Observation
+from dfs_core.client.folders.omissions import Note, own_data_note
 from dfs_core.client.folders.plan.comparison_scope import ComparisonScope
 from dfs_core.client.folders.plan.database_units import DatabaseUnits
 from dfs_core.client.folders.plan.planner import Planner
@@ -44,9 +46,7 @@ from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.sync_reports import PassReport, SyncWatcher
 from dfs_core.client.folders.transfer_queue import Batch
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.omissions import Note, own_data_note
-from dfs_core.client.read_confirmation import unconfirmed_error
-from dfs_core.client.read_scope import confirmed_reads, track_reads
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.tree import Found, Problem, Root, identity_of, is_partial, root_of
 from dfs_core.encoding.control_messages import NodeStatus
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound

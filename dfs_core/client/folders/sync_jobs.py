@@ -16,7 +16,7 @@ from dfs_core.client.folders.scheduler import Scheduler
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.folders.transfer_queue import Batch
-from dfs_core.client.jobs import RunningJob
+from dfs_core.client.progress.jobs import RunningJob
 from dfs_core.client.tree import Problem
 from dfs_core.errors import Unconfirmed
 

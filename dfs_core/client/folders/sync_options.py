@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders.comparison_policy import SYNC, Direction, FolderPolicy, ReadPolicy, SymlinkPolicy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain
 
-from dfs_core.client.client import Client, connect_again
+from dfs_core.client.api.client import Client, connect_again
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Step, SyncAction, transfer_size
 from dfs_core.limits import MIB

@@ -13,18 +13,18 @@ from itertools import chain
 
 import msgspec
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.client import Client
-from dfs_core.client.connection import with_reconnect
-from dfs_core.client.excludes import Rules
+from dfs_core.client.api.client import Client
+from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.connections.paged_listing import PageRetry
+from dfs_core.client.exclusions.excludes import Rules
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_folder_key
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.linked_files import SeenLinks
 from dfs_core.client.folders.merge_join import FolderScan, Pair, Result
 from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, listings_from_keys, name_on_disk
-from dfs_core.client.local_writer import BAD_NAME_ERRNOS
-from dfs_core.client.omissions import CopiedLinks
-from dfs_core.client.paged_listing import PageRetry
+from dfs_core.client.folders.omissions import CopiedLinks
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.local_writer import BAD_NAME_ERRNOS
 from dfs_core.client.tree import Found, Problem, Root, Walked, belongs_to_dfs, stat_path, walk
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileUnusable

@@ -18,11 +18,12 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import msgspec
 
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
-from dfs_core.client.connection import with_reconnect
+from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.change_detection import ContentMatch
+from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.operations.conditional_removal import Remover
-from dfs_core.client.paged_listing import pages
 from dfs_core.client.tree import Found, Problem
 from dfs_core.client.units.git.names import (
     Role,
@@ -37,13 +38,12 @@ from dfs_core.client.units.git.rescue import rescue_in_cluster
 from dfs_core.client.units.git.rules import emptied_problem
 from dfs_core.client.units.git.state import Base, own_entries, own_files, read_version
 from dfs_core.client.units.git.upload import UploadPlan, plan_upload
-from dfs_core.client.units.sqlite import files as sqlite
 from dfs_core.client.units.sqlite.stored_journals import stored_side_files
 from dfs_core.errors import FileUnusable
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
     from dfs_core.client.folders.state_db import SyncBase
     from dfs_core.client.folders.store import UploadCandidate
     from dfs_core.encoding.control_messages import KeyEntry

@@ -11,11 +11,10 @@ import contextlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.client import Client
+from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
-from dfs_core.client.connection import with_reconnect
-from dfs_core.client.excludes import IGNORE_NAME, is_ignore_file
+from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.exclusions.excludes import IGNORE_NAME, is_ignore_file
 from dfs_core.client.folders.excluded_paths import RenamedDirectories, path_of
 from dfs_core.client.folders.kept_rules import (
     KeptRules,
@@ -29,6 +28,7 @@ from dfs_core.client.folders.observe.readers import ClusterReader
 from dfs_core.client.folders.record.excluded_records import record_excluded
 from dfs_core.client.folders.state_db import SyncBase, has_sync_base
 from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.tree import Found, Problem, Root, Walked, stat_path
 from dfs_core.errors import FileUnusable
 

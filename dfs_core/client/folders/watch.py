@@ -18,14 +18,14 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.excludes import changes_rules
+from dfs_core.client.exclusions.excludes import changes_rules
 from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.client.folders.changing_files import BUSY_REST
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_loop import COMPARE_ALL_S, SyncLoop
 from dfs_core.client.folders.tree_diff import IgnoredKeys
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.tree import Root, Walked, folders_in, is_folder, is_partial
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged, KeyEntry
 from dfs_core.errors import DfsError, FileUnusable, Unconfirmed

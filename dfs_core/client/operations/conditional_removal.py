@@ -10,7 +10,7 @@ from dfs_core.errors import DfsError, NotFound, Refused, VersionChanged
 from dfs_core.model.ids import UPLOADS
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
 
 _TOO_OLD = ("level", "version")
 _NOT_CURRENT = ("changed", "moved", "source")

@@ -16,7 +16,7 @@ from dfs_core.model.s3_versioning import CREATED, DOCUMENT, STATUS
 from dfs_core.model.stored_policy import POLICY_RULES, allows_access_keys, denied_resources, policy_of, wildcard_match
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
     from dfs_core.encoding.admin_messages import AccessEntry
 
 _HISTORY_PAGE = 16

@@ -7,12 +7,12 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
-from dfs_core.client.read_scope import confirmed_if
+from dfs_core.client.connections.read_scope import confirmed_if
 from dfs_core.errors import DfsError, NotFound, OutcomeUnknown, PeerTimeout, PeerUnreachable
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
     from dfs_core.client.operations.warning_types import OperationWarning
     from dfs_core.encoding.control_messages import FileStored, KeyEntry
 

@@ -15,17 +15,17 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client.connection import is_node_unreachable, with_reconnect
+from dfs_core.client.connections.connection import is_node_unreachable, with_reconnect
+from dfs_core.client.connections.paged_listing import pages
+from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.warning_types import CopiesChange
-from dfs_core.client.paged_listing import pages
-from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import DfsError, PeerTooOld, Refused, VersionChanged
 from dfs_core.model.folder_move import check_folders, copies_at
 from dfs_core.model.ids import check_key, normal_forms
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
     from dfs_core.encoding.control_messages import FileStored, UnfinishedMove
 
 _FORGET_TIMEOUT_S = 5.0  # the move may have failed because the node does not respond
@@ -53,7 +53,7 @@ async def transfer_folder(
     has left keys in `source`, unless `may_leave_files` is set. If a move does not complete, `Client.status` lists the
     move as interrupted until it is repeated or given up. A move that failed before any file was moved is not listed.
     """
-    from dfs_core.client.gateway_sync_registration import keep_announced  # imported late: it loads the client
+    from dfs_core.client.api.gateway_sync_registration import keep_announced  # imported late: it loads the client
 
     announce = partial(client.announce_folder_move, source, target)
     announcing = [asyncio.create_task(keep_announced(announce))] if move else []

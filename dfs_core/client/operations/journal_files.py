@@ -15,7 +15,7 @@ from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import InvalidInput, NotFound
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
 
 TOGETHER_MS = 5000  # files that are removed within this time count as deleted together
 

@@ -16,7 +16,7 @@ from dfs_core.encoding.admin_messages import KeyChange
 from dfs_core.encoding.control_messages import KeyEntry
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
 
 
 @dataclass

@@ -11,12 +11,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dfs_core.client.connections.paged_listing import pages
+from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.ending_settings import ending_settings
 from dfs_core.client.operations.execution import UNANSWERED, Caller, KeyEffect, Outcome, gather_each
 from dfs_core.client.operations.warning_types import EarlierNames, OperationWarning, SettingsEnd, VersionsKept, of_type
-from dfs_core.client.paged_listing import pages
-from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.encoding.control_messages import KeyEntry, KeysRemoved
 from dfs_core.encoding.trash_messages import PlannedRemoval, RemovalPage
 from dfs_core.errors import DfsError, KeyNotFound, PeerError, Refused
@@ -25,7 +25,7 @@ from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.ids import check_key
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
 
 KEYS_PER_REQUEST = 1000
 

@@ -15,14 +15,14 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
+from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.operations.journal_files import newest_versions
-from dfs_core.client.paged_listing import pages
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.encoding.trash_messages import DeletedEntry
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
 
 DELETION_PAUSE_MS = 60_000  # a longer pause between two removals separates two deletions
 

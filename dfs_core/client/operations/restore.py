@@ -6,17 +6,17 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, run_concurrently
+from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.operations.journal_files import main_file_of
 from dfs_core.client.operations.repository_files import repositories_of
 from dfs_core.client.operations.warning_types import LeftOut
-from dfs_core.client.paged_listing import pages
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
 
 
 class RestoreWatcher(Protocol):

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.execution import Caller, KeyEffect, Outcome, current_entry, gather_each
 from dfs_core.client.operations.folder_transfer import copies_changes, numbers_of_copies
@@ -32,15 +33,14 @@ from dfs_core.client.operations.warning_types import (
     OperationWarning,
     OutsideMoves,
 )
-from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.client.timespec import empty_at_time_error
+from dfs_core.client.texts.timespec import empty_at_time_error
 from dfs_core.encoding.trash_messages import PlannedRemoval
 from dfs_core.errors import DfsError, PeerTooOld, Refused
 
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
     from dfs_core.encoding.control_messages import KeyEntry
 
 FIRST, NORMAL, LAST = range(3)

@@ -9,6 +9,8 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client.concurrent_work import as_async, run_concurrently
+from dfs_core.client.connections.paged_listing import pages
+from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.ending_settings import denials_left, ending_settings, was_renamed
 from dfs_core.client.operations.execution import UNANSWERED, Caller, KeyEffect, Outcome, current_entry, gather_each
@@ -21,14 +23,12 @@ from dfs_core.client.operations.folder_transfer import (
     unfinished_move,
 )
 from dfs_core.client.operations.warning_types import OperationWarning, Overwrite, SettingsEnd, of_type
-from dfs_core.client.paged_listing import pages
-from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import DfsError, InvalidInput, PeerTooOld, Refused
 from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.ids import check_key
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
     from dfs_core.encoding.control_messages import FileStored, KeyEntry
 
 FOLDERS_IN_FLIGHT = 8

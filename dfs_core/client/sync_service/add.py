@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from dfs_core.client.client import Client
-from dfs_core.client.connection import with_reconnect
-from dfs_core.client.excludes import Excluded, Rules
+from dfs_core.client.api.client import Client
+from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.exclusions.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.observe.mount_guard import check_no_mount

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dfs_core.client.filename_key_mapping import original_name
+from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.client.sync_service.state import FolderState
-from dfs_core.client.units.sqlite import files as sqlite
 from dfs_core.util.format import counted, format_size, shell_word
 
 STOPPED = "the sync service is not running: 'dfs-core folder resume' starts it"

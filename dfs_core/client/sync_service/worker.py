@@ -22,9 +22,10 @@ import msgspec
 
 from dfs_core import macos_privacy
 from dfs_core.advice import Explanation
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.client import Client
-from dfs_core.client.excludes import Excluded, is_ignore_file
+from dfs_core.client.api.client import Client
+from dfs_core.client.api.gateway_sync_registration import FolderAnnouncement
+from dfs_core.client.connections.read_confirmation import unconfirmed_error
+from dfs_core.client.exclusions.excludes import Excluded, is_ignore_file
 from dfs_core.client.filename_key_mapping import is_folder_key, original_name
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
@@ -34,14 +35,13 @@ from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_loop import SyncLoop
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.folders.watch import PendingChanges, watch_changes
-from dfs_core.client.gateway_sync_registration import FolderAnnouncement
-from dfs_core.client.read_confirmation import unconfirmed_error
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.sqlite_files import database_key
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, now_ms
 from dfs_core.client.sync_service.conflicts import is_side_file
 from dfs_core.client.sync_service.connections import Connections
 from dfs_core.client.sync_service.state import LISTED_MAX, FolderState, PendingFile, Question, RecentAction
 from dfs_core.client.tree import Problem, is_folder
-from dfs_core.client.units.sqlite.files import database_key
 from dfs_core.encoding.control_messages import WatchedFolder
 from dfs_core.errors import (
     ConfigError,

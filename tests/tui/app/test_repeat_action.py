@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client import IfExists
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_tui.app.command_parser import parse_command
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.source import SystemClock

@@ -17,7 +17,7 @@ from tests.tui.worlds import store
     "statement", ["from dfs_tui.app.dashboard import DfsApp", "from dfs_tui.cluster import connect"]
 )
 def test_the_dashboard_is_on_screen_before_dialogs_and_the_client_are_imported(statement):
-    heavy = ("dfs_core.client.client", "dfs_core.transport", "dfs_core.crypto", "cryptography")
+    heavy = ("dfs_core.client.api.client", "dfs_core.transport", "dfs_core.crypto", "cryptography")
     heavy += ("dfs_tui.transfers.store_dialog", "dfs_tui.app.help")
     code = f"{statement}; import sys; print([name for name in sys.modules if name.startswith({heavy})])"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)

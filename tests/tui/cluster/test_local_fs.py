@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client import IfExists
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.local_fs import with_deadline

@@ -16,7 +16,7 @@ from msgspec.structs import replace as changed
 
 from dfs_core.client import KeyEntry, LayoutPreviewed, NodeBytes
 from dfs_core.client import Transfer as NodeTransfer
-from dfs_core.client.job_progress import Job
+from dfs_core.client.progress.job_progress import Job
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import (
     Direction,

@@ -15,7 +15,7 @@ from types import SimpleNamespace
 from msgspec.structs import replace as changed
 
 from dfs_core import client as api
-from dfs_core.client.trash_fallback import list_deleted
+from dfs_core.client.api.trash_fallback import list_deleted
 from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import DrainsReported, KeysListed, KeysRestarted, LinkLost, LinkOpened, Noted, SourceOpened

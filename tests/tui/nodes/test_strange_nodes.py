@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from dfs_core.client.operator_connection import IDENTITY_PATH
+from dfs_core.client.connections.operator_connection import IDENTITY_PATH
 from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.frame import Kind, encode_frame
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, encode_operator

@@ -6,7 +6,7 @@ from unittest import mock
 import pytest
 from textual.events import DeliveryComplete, DeliveryFailed
 
-from dfs_core.client.job_progress import Job
+from dfs_core.client.progress.job_progress import Job
 from dfs_tui.app.config import parse_settings
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.cluster.events import JobReported

@@ -9,7 +9,7 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import Client, NotAllowed
-from dfs_core.client.jobs import RunningJob
+from dfs_core.client.progress.jobs import RunningJob
 from dfs_core.clock import SystemClock
 from dfs_core.server.api.jobs import SHARED_MAX
 from dfs_tui.app.event_bridge import Bridge

@@ -6,7 +6,7 @@ import threading
 import pytest
 from textual import events
 
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_tui.transfers import scan as scanning
 from dfs_tui.transfers import store_dialog
 from dfs_tui.transfers.state import UploadRequest

@@ -24,8 +24,8 @@ from dfs_core.client import (
     VersionNotFound,
 )
 from dfs_core.client import Found as FoundFile
-from dfs_core.client.excludes import Excluded
-from dfs_core.client.jobs import RunningJob
+from dfs_core.client.exclusions.excludes import Excluded
+from dfs_core.client.progress.jobs import RunningJob
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock, with_names

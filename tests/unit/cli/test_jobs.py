@@ -13,7 +13,7 @@ from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.watch import sync_continuously
-from dfs_core.client.jobs import RunningJob
+from dfs_core.client.progress.jobs import RunningJob
 from dfs_core.encoding.control_messages import StoreFiles
 from dfs_core.encoding.job_messages import JobReported, ReportJobs
 from dfs_core.transport.link import Link

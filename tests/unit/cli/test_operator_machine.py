@@ -6,7 +6,7 @@ import json
 import pytest
 
 from dfs_core.client import Client, NotAdmitted
-from dfs_core.client.operator_connection import IDENTITY_PATH, Operator
+from dfs_core.client.connections.operator_connection import IDENTITY_PATH, Operator
 from dfs_core.client.sync_service.config import NodeTarget, default_config_dir, load_folders
 from dfs_core.client.sync_service.connections import connect
 from dfs_core.local import folder_service

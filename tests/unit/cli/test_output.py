@@ -26,8 +26,8 @@ from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import ProgressBar, format_progress
 from dfs_core.cli.run import INTERRUPTED, run_command
 from dfs_core.cli.terminal import StatusLine, confirm_with_yes, confirmed, out, say
-from dfs_core.client.job_progress import JobProgress
-from dfs_core.client.jobs import RunningJob
+from dfs_core.client.progress.job_progress import JobProgress
+from dfs_core.client.progress.jobs import RunningJob
 from dfs_core.encoding.admin_messages import ChangeLayout, PreviewLayout
 from dfs_core.encoding.control_messages import ChangeSetting, CollectNow, CopyKey, GetStatus, RemoveKeys
 from dfs_core.encoding.job_messages import Job

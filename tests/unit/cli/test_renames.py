@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from dfs_core.client import KeyNotFound
-from dfs_core.client.trash_fallback import list_deleted
+from dfs_core.client.api.trash_fallback import list_deleted
 from dfs_core.encoding.commands import PurgePlanned
 from dfs_core.encoding.control_messages import RemoveKeys
 from dfs_core.encoding.trash_messages import PlanRemoval

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client import Client, KeyNotFound, SyncClient
-from dfs_core.client.blocking_client import run
+from dfs_core.client.api.blocking_client import run
 from tests.world import World
 from tools.manual import blocking_client_stub
 

@@ -10,14 +10,15 @@ from unittest.mock import MagicMock, patch
 
 import pytest
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client import retrieve_folder, root_of, store_roots, upload
+from dfs_core.client import retrieve_folder, root_of, store_roots
 from dfs_core.client.folders import state_db
 from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.local_writer import substitute_name
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.local_writer import substitute_name
+from dfs_core.client.transfers import upload
 from dfs_core.encoding.admin_messages import GetHealth, HealthFound, HealthReport
 from dfs_core.encoding.control_messages import GetStatus, ListKeys, ListLevel, StoreFile, StoreFiles
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from dfs_core.client import Client, InvalidInput, KeyNotFound, NodeNotRunning, PeerUnreachable, Refused, StatusReported
-from dfs_core.client.connection import label_link_errors
+from dfs_core.client.connections.connection import label_link_errors
 from dfs_core.encoding.control_messages import GetHistory, KeyEntry, KeyPage, ListKeys, Watch
 from dfs_core.encoding.message_base import Done
 

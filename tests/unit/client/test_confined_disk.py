@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from dfs_core.client import confined_disk as disk
+from dfs_core.client.local_files import confined_disk as disk
 
 OPERATIONS = {
     "lstat": disk.lstat,

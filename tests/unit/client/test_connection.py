@@ -4,8 +4,9 @@ import asyncio
 
 import pytest
 
-from dfs_core.client import PeerUnreachable, connection
-from dfs_core.client.connection import RETRY_RESET_S, THE_NODE, with_reconnect
+from dfs_core.client import PeerUnreachable
+from dfs_core.client.connections import connection
+from dfs_core.client.connections.connection import RETRY_RESET_S, THE_NODE, with_reconnect
 from dfs_core.encoding.control_messages import GetStatus
 from tests.support.virtual_time import advance, settle
 

@@ -7,8 +7,9 @@ from random import Random
 import pytest
 import pytest_asyncio
 
-from dfs_core.client import Client, FileChanged, KeyNotFound, NotAllowed, VersionChanged, delta_upload, upload
-from dfs_core.client.local_writer import partial_name
+from dfs_core.client import Client, FileChanged, KeyNotFound, NotAllowed, VersionChanged
+from dfs_core.client.local_files.local_writer import partial_name
+from dfs_core.client.transfers import delta_upload, upload
 from dfs_core.client.tree import STATE_DIR
 from dfs_core.encoding.control_messages import FileVersion, SmallFile
 from dfs_core.encoding.delta_messages import FindBases

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
+from dfs_core.client.exclusions.gitignore_pattern import Pattern
 from dfs_core.client.filename_key_mapping import FOLDER_PART
 from dfs_core.client.folders.tree_diff import IgnoredKeys
-from dfs_core.client.gitignore_pattern import Pattern
 from dfs_core.client.tree import Found, Problem, Root, Walked, walk
 from tests.support.programs import found
 

@@ -19,8 +19,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from dfs_core.client import Client, FileUnusable, KeyNotFound, NoMajority, local_writer, paged_listing, tree, upload
-from dfs_core.client import confined_disk as disk
+from dfs_core.client import Client, FileUnusable, KeyNotFound, NoMajority, tree
+from dfs_core.client.connections import paged_listing
 from dfs_core.client.filename_key_mapping import FOLDER_PART
 from dfs_core.client.folders import state_db as records
 from dfs_core.client.folders import store
@@ -36,7 +36,10 @@ from dfs_core.client.folders.record.recorder import Recorder
 from dfs_core.client.folders.state_db import StatCache, SyncBase, SyncBaseEntry
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.tree_diff import IgnoredKeys
-from dfs_core.client.local_writer import substitute_name
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files import local_writer
+from dfs_core.client.local_files.local_writer import substitute_name
+from dfs_core.client.transfers import upload
 from dfs_core.client.tree import Walked, root_of
 from dfs_core.disk import mounts
 from dfs_core.disk.mounts import Mount
@@ -725,7 +728,7 @@ async def test_a_locked_file_in_the_way_of_a_folder_does_not_stop_the_others(wor
 
     for name in ("link", "replace", "unlink"):
         monkeypatch.setattr(disk, name, refuses(getattr(disk, name)))
-    monkeypatch.setattr("dfs_core.client.local_writer.rename_if_free", lambda *_: False)
+    monkeypatch.setattr("dfs_core.client.local_files.local_writer.rename_if_free", lambda *_: False)
     write(folder / "c", "c")
     watcher = await synchronise(world, folder, BOTH, delete=True)
     assert {"retrieve b", "store c"} <= set(watcher.acts)

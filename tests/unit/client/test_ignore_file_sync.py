@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
@@ -17,7 +17,7 @@ from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.plan import ignore_file_saves
 from dfs_core.client.folders.store import files_to_store
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.local_writer import PartialFile, partial_name
+from dfs_core.client.local_files.local_writer import PartialFile, partial_name
 from dfs_core.client.tree import Root, walk
 from dfs_core.errors import Unconfirmed
 from tests.support.sync_machines import Machine as Service

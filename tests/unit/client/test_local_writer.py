@@ -16,9 +16,9 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dfs_core.client import confined_disk
-from dfs_core.client.download_destination import Place
-from dfs_core.client.local_writer import (
+from dfs_core.client.local_files import confined_disk
+from dfs_core.client.local_files.download_destination import Place
+from dfs_core.client.local_files.local_writer import (
     FinalName,
     PartialFile,
     SupportedNames,
@@ -65,7 +65,7 @@ def test_a_cancelled_caller_gets_no_file_from_a_slow_disk(tmp_path, monkeypatch)
                 self.acquire()
 
     with monkeypatch.context() as patch:
-        patch.setattr("dfs_core.client.local_writer.threading", SimpleNamespace(Lock=Lock))
+        patch.setattr("dfs_core.client.local_files.local_writer.threading", SimpleNamespace(Lock=Lock))
         partial = PartialFile.open(tmp_path / "out", TEA)
     partial.append(memoryview(b"tea"))
     closing = threading.Thread(target=partial.close)

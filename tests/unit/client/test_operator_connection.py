@@ -8,7 +8,7 @@ import pytest_asyncio
 from msgspec.structs import replace
 
 from dfs_core.client import Client, ConfigError, InvalidInput, NotAdmitted, PeerUnreachable
-from dfs_core.client.operator_connection import IDENTITY_PATH, Operator
+from dfs_core.client.connections.operator_connection import IDENTITY_PATH, Operator
 from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME, decode_operator, encode_operator
 from dfs_core.model.ids import NodeId

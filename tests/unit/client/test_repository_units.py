@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from dfs_core.client import IfExists, Root
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders import retrieve
 from dfs_core.client.folders.store import FolderUploader, files_to_store
 from dfs_core.encoding.control_messages import FileFollows

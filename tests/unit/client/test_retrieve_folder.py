@@ -14,11 +14,18 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from dfs_core.client import FileThere, FileUnusable, IfExists, InvalidInput, KeyNotFound, local_writer, retrieve_folder
-from dfs_core.client import confined_disk as disk
-from dfs_core.client import connection as lost_links
+from dfs_core.client import FileThere, FileUnusable, IfExists, InvalidInput, KeyNotFound, retrieve_folder
+from dfs_core.client.connections import connection as lost_links
 from dfs_core.client.filename_key_mapping import FOLDER_PART, folder_key
-from dfs_core.client.local_writer import Afterwards, DownloadedFile, partial_name, substitute_name, write_batch
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files import local_writer
+from dfs_core.client.local_files.local_writer import (
+    Afterwards,
+    DownloadedFile,
+    partial_name,
+    substitute_name,
+    write_batch,
+)
 from dfs_core.encoding.control_messages import FilesRetrieved, ListKeys, RetrieveFile, RetrieveFiles, SmallContent
 from dfs_core.errors import ChunkNotFound, IntegrityError, PeerUnreachable
 from dfs_core.limits import MIB

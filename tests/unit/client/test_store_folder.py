@@ -18,13 +18,14 @@ from blake3 import blake3
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from dfs_core.client import Found, KeyEntry, Root, is_unchanged, retrieve_folder, store_roots, upload
-from dfs_core.client import confined_disk as disk
+from dfs_core.client import Found, KeyEntry, Root, is_unchanged, retrieve_folder, store_roots
 from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.client.folders import store as many
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHES_IN_FLIGHT
 from dfs_core.client.folders.file_list_upload import store_named
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.operations.restore import removed_below, restore_all
+from dfs_core.client.transfers import upload
 from dfs_core.encoding.control_messages import GetHistory, ListKeys, StoreFile, StoreFiles, VersionPage
 from dfs_core.errors import FileUnusable, InvalidInput, NoMajority, NotEnoughCopies, NotFound
 from dfs_core.limits import FILES_IN_FLIGHT, MIB
@@ -226,7 +227,7 @@ def test_a_file_whose_mtime_was_set_back_after_the_upload_counts_as_changed(tmp_
 def put_clock_ahead(monkeypatch):
     """By an hour, for the client and not for its node."""
     later = SimpleNamespace(time=time.time, time_ns=lambda: time.time_ns() + 3600 * 10**9)
-    monkeypatch.setattr("dfs_core.client.upload.time", later)
+    monkeypatch.setattr("dfs_core.client.transfers.upload.time", later)
 
 
 EDITS = ["nothing", "rewrite", "rewrite and set the date back", "swap for a twin", "append", "touch", "chmod", "remove"]

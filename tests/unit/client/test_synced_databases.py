@@ -13,15 +13,15 @@ from unittest.mock import Mock
 import pytest
 
 from dfs_core.client import IfExists, Root, store_roots
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.local_files.sqlite_files import JOURNAL_MAGIC
 from dfs_core.client.sync_service.conflicts import resolve_conflict
 from dfs_core.client.sync_service.status_text import database_advice
 from dfs_core.client.sync_service.worker import existing_conflict_copies
-from dfs_core.client.units.sqlite.files import JOURNAL_MAGIC
 from dfs_core.errors import FileUnusable, Unconfirmed
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance_until
@@ -222,7 +222,7 @@ async def test_the_sync_service_continues_when_a_reader_closes_the_database(worl
 
 
 async def test_locks_reveal_a_program_that_cannot_be_inspected(sync, start, a, b, monkeypatch):
-    monkeypatch.setattr("dfs_core.client.open_files.PROC", str(b))
+    monkeypatch.setattr("dfs_core.client.local_files.open_files.PROC", str(b))
     start(a).add(1)
     await sync(a, b)
     (b / "db").unlink()

@@ -5,13 +5,13 @@ from pathlib import Path
 from unittest.mock import patch
 
 from dfs_core.client import KeyEntry, root_of
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders import name_mapping
 from dfs_core.client.folders.change_detection import attributes_match
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
-from dfs_core.client.local_writer import substitute_name
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.local_writer import substitute_name
 from dfs_core.client.tree import Found, Walked, stat_path
 
 from .conftest import write

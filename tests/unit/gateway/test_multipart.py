@@ -5,7 +5,7 @@ from hashlib import md5
 import pytest
 
 from dfs_core.client import PeerUnreachable, VersionNotFound
-from dfs_core.client.connection import THE_NODE
+from dfs_core.client.connections.connection import THE_NODE
 from dfs_core.gateway.server import S3Gateway
 
 

@@ -15,7 +15,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from dfs_core.client import PeerUnreachable
-from dfs_core.client.connection import THE_NODE
+from dfs_core.client.connections.connection import THE_NODE
 from dfs_core.encoding.admin_messages import AccessEntry
 from dfs_core.gateway.server import S3Gateway
 

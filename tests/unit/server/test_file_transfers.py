@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from blake3 import blake3
 
-from dfs_core.client.batch import IN_REQUEST_BYTES_MAX
+from dfs_core.client.transfers.batch import IN_REQUEST_BYTES_MAX
 from dfs_core.encoding.control_messages import (
     EventsDropped,
     FileVersion,

@@ -9,7 +9,7 @@ import pytest
 from blake3 import blake3
 
 from dfs_core.client import IfExists, VersionChanged
-from dfs_core.client.batch import FIND_CONTENT_BYTES_MAX
+from dfs_core.client.transfers.batch import FIND_CONTENT_BYTES_MAX
 from dfs_core.encoding.batch_lookup_messages import FindFiles
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.control_messages import ChunkHolders, FileVersion, KeyDetail, KeyEntry

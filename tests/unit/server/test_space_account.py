@@ -8,7 +8,8 @@ import subprocess
 import pytest
 from msgspec.structs import replace
 
-from dfs_core.client import Client, SpaceAccount, administration
+from dfs_core.client import Client, SpaceAccount
+from dfs_core.client.api import administration
 from dfs_core.encoding.space_messages import MeasureSpace
 from dfs_core.limits import KIB, MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import UPLOADS, Address

@@ -9,9 +9,7 @@ from collections.abc import Collection, Container, Sequence
 from functools import cache, partial
 from pathlib import Path
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
-from dfs_core.client.conflict_names import conflict_name, rename_to_conflict_copy
 from dfs_core.client.filename_key_mapping import folders_above, key_part
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.execute.execution import Execution
@@ -20,7 +18,9 @@ from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan.steps import DOWNLOADS, HoldReason, Step, SyncAction
 from dfs_core.client.folders.plan.transfer_modes import with_upload_mode
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.local_writer import move_users_file, substitute_name
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.conflict_names import conflict_name, rename_to_conflict_copy
+from dfs_core.client.local_files.local_writer import move_users_file, substitute_name
 from dfs_core.client.tree import Found, Problem, Walked, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT

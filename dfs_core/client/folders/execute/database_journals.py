@@ -7,8 +7,6 @@ import stat
 
 import msgspec
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.folders.batch_listing_and_hashing import local_hash
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.directory_maker import DirectoryMaker
@@ -19,9 +17,11 @@ from dfs_core.client.folders.plan.database_units import changes_content_on_disk
 from dfs_core.client.folders.plan.safe_replace import restat, with_precondition
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.local_writer import FinalName, SupportedNames, set_metadata
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files import sqlite_files as sqlite
+from dfs_core.client.local_files.download_destination import IfExists, Place
+from dfs_core.client.local_files.local_writer import FinalName, SupportedNames, set_metadata
 from dfs_core.client.operations.conditional_removal import Remover
-from dfs_core.client.units.sqlite import files as sqlite
 from dfs_core.client.units.sqlite.journals import apply_journals, install, set_journals_aside
 from dfs_core.client.units.sqlite.snapshot import hash_copy, private_path, snapshot_hash
 from dfs_core.client.units.sqlite.stored_journals import retrieve_combined

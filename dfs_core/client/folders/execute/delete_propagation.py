@@ -14,21 +14,21 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.atomic_file_swap import seems_unchanged
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
-from dfs_core.client.conflict_names import conflict_name
 from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_folder_key, key_part
 from dfs_core.client.folders.execute.execution import Execution, report_holds
 from dfs_core.client.folders.observe.directory_modes import needs_step
 from dfs_core.client.folders.plan.safe_replace import with_precondition
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, move_users_file, random_partial_name
-from dfs_core.client.open_files import require_no_writer
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.atomic_file_swap import seems_unchanged
+from dfs_core.client.local_files.conflict_names import conflict_name
+from dfs_core.client.local_files.local_writer import BAD_NAME_ERRNOS, is_untouched, move_users_file, random_partial_name
+from dfs_core.client.local_files.open_files import require_no_writer
+from dfs_core.client.local_files.sqlite_files import require_replaceable
 from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.tree import Problem
-from dfs_core.client.units.sqlite.files import require_replaceable
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT

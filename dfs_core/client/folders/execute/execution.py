@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from dfs_core.client.client import Client
+from dfs_core.client.api.client import Client
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import HoldReason, Step
 from dfs_core.client.folders.record.recorder import Recorder

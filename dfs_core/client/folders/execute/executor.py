@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Protocol
 
-from dfs_core.client.excludes import is_ignore_file
+from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.confirmed_deletions import record_confirmation
 from dfs_core.client.folders.execute.conflict_copies import resolve_name_clashes, set_conflicts_aside

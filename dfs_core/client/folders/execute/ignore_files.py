@@ -7,13 +7,13 @@ import os
 import stat
 from collections.abc import Sequence
 
-from dfs_core.client import confined_disk as disk
+from dfs_core.client.exclusions.kept_copies import write_kept_copy
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.plan.ignore_file_changes import RECORD_PREFIXES
 from dfs_core.client.folders.plan.steps import Plan, Prerequisite, Step, SyncAction, basic_steps
-from dfs_core.client.kept_copies import write_kept_copy
-from dfs_core.client.symlink_following import open_followed
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.symlink_following import open_followed
 from dfs_core.client.tree import FOLDER_MODE
 from dfs_core.errors import Refused
 

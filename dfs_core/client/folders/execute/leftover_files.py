@@ -18,18 +18,18 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.excludes import IGNORE_BYTES_MAX, MOVED_PREFIX, is_ignore_file, is_kept_copy
+from dfs_core.client.exclusions.excludes import IGNORE_BYTES_MAX, MOVED_PREFIX, is_ignore_file, is_kept_copy
+from dfs_core.client.exclusions.kept_copies import write_kept_copy
 from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.observe.local_tree import LocalTree
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Step, SyncAction
-from dfs_core.client.kept_copies import write_kept_copy
-from dfs_core.client.local_writer import move_users_file, numbered, partial_prefix, remove_unused_partial
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.local_writer import move_users_file, numbered, partial_prefix, remove_unused_partial
+from dfs_core.client.local_files.sqlite_files import database_key, is_database
 from dfs_core.client.tree import is_partial
-from dfs_core.client.units.sqlite.files import database_key, is_database
 
 
 async def move_leftover_aside(run: Execution, path: Path) -> bool:

@@ -8,7 +8,7 @@ import stat
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from dfs_core.client import confined_disk as disk
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.tree import is_folder
 
 

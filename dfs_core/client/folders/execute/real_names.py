@@ -11,14 +11,14 @@ import contextlib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import file_name, folders_above
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.execute.leftover_files import move_leftover_aside
 from dfs_core.client.folders.plan.steps import Step, SyncAction
-from dfs_core.client.local_writer import SupportedNames, move_users_file, substitute_name
-from dfs_core.client.units.sqlite.files import require_replaceable
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.local_writer import SupportedNames, move_users_file, substitute_name
+from dfs_core.client.local_files.sqlite_files import require_replaceable
 from dfs_core.errors import FileUnusable
 
 

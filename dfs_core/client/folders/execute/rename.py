@@ -16,7 +16,6 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.attribute_merge import outdated_sides
@@ -28,7 +27,8 @@ from dfs_core.client.folders.plan.renames import moved_keys, renamed_folders, sa
 from dfs_core.client.folders.plan.safe_replace import restat
 from dfs_core.client.folders.plan.steps import Step, SyncAction, basic_steps
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.local_writer import substitute_name
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.local_writer import substitute_name
 from dfs_core.client.operations.ending_settings import denials_left
 from dfs_core.client.tree import Problem, mtime_of
 from dfs_core.errors import InvalidInput, NotEnoughCopies

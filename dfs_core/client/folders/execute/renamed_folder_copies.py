@@ -13,10 +13,10 @@ import contextlib
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import folders_above, is_below
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.plan.steps import Step, SyncAction, basic_steps
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.operations.folder_transfer import copies_changes, numbers_of_copies
 from dfs_core.errors import InvalidInput, NotEnoughCopies, PeerTooOld, Refused
 from dfs_core.model.folder_move import copies_at

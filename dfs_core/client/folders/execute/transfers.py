@@ -12,10 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.atomic_file_swap import seems_unchanged
 from dfs_core.client.concurrent_work import as_async, run_concurrently
-from dfs_core.client.download import Retrieved
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.attribute_merge import with_mode
 from dfs_core.client.folders.change_detection import attributes_match
@@ -25,12 +22,15 @@ from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.record.base_entries import uploaded_version
 from dfs_core.client.folders.retrieve import LocalFiles, folder_of, retrieve_entries
 from dfs_core.client.folders.store import FolderUploader, UploadCandidate
-from dfs_core.client.local_writer import SameContent, set_metadata, where_supported
-from dfs_core.client.symlink_following import set_link_mtime
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.atomic_file_swap import seems_unchanged
+from dfs_core.client.local_files.local_writer import SameContent, set_metadata, where_supported
+from dfs_core.client.local_files.symlink_following import set_link_mtime
+from dfs_core.client.transfers.download import Retrieved
+from dfs_core.client.transfers.upload import FileSource
 from dfs_core.client.tree import Found, Problem
 from dfs_core.client.units.sqlite.snapshot import open_consistent
 from dfs_core.client.units.sqlite.sources import open_whole_blocking
-from dfs_core.client.upload import FileSource
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.errors import FileThere, InvalidInput
 

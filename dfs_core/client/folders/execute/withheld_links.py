@@ -7,14 +7,14 @@ import contextlib
 import errno
 from collections.abc import Collection, Mapping, Sequence
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_below
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
-from dfs_core.client.local_writer import random_partial_name
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.local_writer import random_partial_name
 from dfs_core.client.operations.conditional_removal import Remover
 
 _NO_SYMLINKS = (errno.EPERM, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP)

@@ -11,8 +11,8 @@ from dfs_core.client.folders.observe.journal_owners import has_foreign_journal
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.tree import Found
-from dfs_core.client.units.sqlite import files as sqlite
 from dfs_core.client.units.sqlite.journals import was_set_aside
 from dfs_core.client.units.sqlite.snapshot import with_journal_time
 from dfs_core.client.units.sqlite.stored_journals import fitting_journals

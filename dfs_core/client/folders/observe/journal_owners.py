@@ -13,7 +13,7 @@ from dfs_core.client.filename_key_mapping import CONFLICT_MARK, original_name
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import BaseReader, disk
 from dfs_core.client.folders.state_db import JournalOwner
-from dfs_core.client.units.sqlite import files as sqlite
+from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.units.sqlite.snapshot import hash_file
 
 _SALT = slice(12, 24)  # in both kinds of journal, these bytes include a random number

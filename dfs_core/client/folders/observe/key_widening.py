@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 from functools import cache, partial
 from pathlib import Path
 
-from dfs_core.client.excludes import IGNORE_NAME, changes_rules, is_kept_copy
+from dfs_core.client.exclusions.excludes import IGNORE_NAME, changes_rules, is_kept_copy
 from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_below, is_folder_key, key_part
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.linked_files import LinkedFiles
@@ -15,9 +15,9 @@ from dfs_core.client.folders.name_mapping import looks_like_substitute
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.local_writer import substitute_name
+from dfs_core.client.local_files.local_writer import substitute_name
+from dfs_core.client.local_files.sqlite_files import JOURNALS, database_key
 from dfs_core.client.units.git.names import is_git_directory, possible_git_folders
-from dfs_core.client.units.sqlite.files import JOURNALS, database_key
 from dfs_core.model.ids import normal_forms
 
 _KEYS_MAX = 1000  # with more keys, comparing everything is faster

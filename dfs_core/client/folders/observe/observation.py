@@ -14,8 +14,9 @@ from itertools import chain
 from pathlib import Path
 from typing import NamedTuple, cast
 
-from dfs_core.client.client import Client
-from dfs_core.client.excludes import Rules, is_kept_copy
+from dfs_core.client.api.client import Client
+from dfs_core.client.connections.paged_listing import PageRetry
+from dfs_core.client.exclusions.excludes import Rules, is_kept_copy
 from dfs_core.client.filename_key_mapping import (
     CONFLICT_MARK,
     file_name,
@@ -35,6 +36,7 @@ from dfs_core.client.folders.observe.base_correction import BaseCorrector, norma
 from dfs_core.client.folders.observe.directory_modes import DirectoryModes, needs_step
 from dfs_core.client.folders.observe.readers import BaseReader, ClusterReader, disk
 from dfs_core.client.folders.observe.tree_overlap import Overlap
+from dfs_core.client.folders.omissions import Note, failures, special_file_notes
 from dfs_core.client.folders.state_db import (
     EXCLUDED_NS,
     JournalOwner,
@@ -45,8 +47,6 @@ from dfs_core.client.folders.state_db import (
 from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.folders.tree_diff import IgnoredKeys, TreeDiff, is_at_or_below, merge_remapped
-from dfs_core.client.omissions import Note, failures, special_file_notes
-from dfs_core.client.paged_listing import PageRetry
 from dfs_core.client.tree import PackedStat, Problem, Root, Walked, path_below
 from dfs_core.disk.mounts import devices_without_ctime, devices_without_modes
 

@@ -11,16 +11,16 @@ from functools import partial
 from pathlib import Path
 from typing import Protocol
 
-from dfs_core.client import confined_disk
-from dfs_core.client.administration import all_readable
-from dfs_core.client.client import Client
-from dfs_core.client.connection import with_reconnect
+from dfs_core.client.api.administration import all_readable
+from dfs_core.client.api.client import Client
+from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.folders.batch_listing_and_hashing import stored_hash, stored_link_text
 from dfs_core.client.folders.confirmed_deletions import confirmed_keys
 from dfs_core.client.folders.content_comparison import with_hashes
 from dfs_core.client.folders.state_db import ExcludedPath, GuardRecord, JournalOwner, SyncBaseCursor, SyncBaseEntry
+from dfs_core.client.local_files import confined_disk
 from dfs_core.client.operations.restore import removed_below
-from dfs_core.client.paged_listing import pages
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import DfsError, KeyNotFound
 

@@ -18,7 +18,7 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 
-from dfs_core.client.excludes import changes_rules
+from dfs_core.client.exclusions.excludes import changes_rules
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.linked_files import LinkedFiles
 from dfs_core.client.folders.observe.key_widening import KeyWidener

@@ -34,14 +34,14 @@ from dfs_core.client.folders.observe.databases import (
 )
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
+from dfs_core.client.folders.omissions import Note
 from dfs_core.client.folders.plan.decision import decide
 from dfs_core.client.folders.plan.safe_replace import is_unchanged
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
 from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.folders.tree_diff import IgnoredKeys
-from dfs_core.client.omissions import Note
+from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.tree import Found, Problem, Walked
-from dfs_core.client.units.sqlite import files as sqlite
 from dfs_core.client.units.sqlite.snapshot import (
     snapshot_hash,
 )

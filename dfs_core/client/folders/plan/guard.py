@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from dfs_core.client.excludes import is_ignore_file
+from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.guard_evidence import PassChanges

@@ -19,7 +19,8 @@ import asyncio
 import contextlib
 from collections.abc import Collection, Sequence
 
-from dfs_core.client.excludes import Rules, is_ignore_file
+from dfs_core.client.exclusions.excludes import Rules, is_ignore_file
+from dfs_core.client.exclusions.ignore_file_syntax import parse_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below, is_folder_key
 from dfs_core.client.folders.kept_rules import KeptRules, has_patterns, restore_notice, went_back, went_back_text
 from dfs_core.client.folders.observe.observation import Observation
@@ -35,7 +36,6 @@ from dfs_core.client.folders.plan.steps import (
     holding,
 )
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.ignore_file_syntax import parse_ignore_file
 from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from dfs_core.client.excludes import is_ignore_file
+from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.client.folders.observe.local_tree import file_stamp
 from dfs_core.client.folders.observe.observation import Observation

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
-from dfs_core.client.excludes import IGNORE_NAME, is_ignore_file, is_kept_copy
+from dfs_core.client.exclusions.excludes import IGNORE_NAME, is_ignore_file, is_kept_copy
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
 from dfs_core.client.folders.excluded_paths import RenamedDirectories, rules_for
 from dfs_core.client.folders.kept_rules import KeptRules, rename_notice

@@ -22,7 +22,7 @@ from dfs_core.client.folders.plan.steps import RENAMES, Plan, Source, Step, Sync
 from dfs_core.client.folders.plan.transfer_modes import with_download_mode
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.open_files import require_no_writer
+from dfs_core.client.local_files.open_files import require_no_writer
 from dfs_core.client.tree import Found
 from dfs_core.errors import FileUnusable
 

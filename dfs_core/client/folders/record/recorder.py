@@ -6,7 +6,6 @@ import contextlib
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.observe.directory_modes import created_directories
 from dfs_core.client.folders.observe.observation import Observation
@@ -15,6 +14,7 @@ from dfs_core.client.folders.record.base_entries import downloaded_entry, read_e
 from dfs_core.client.folders.record.excluded_records import record_excluded
 from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
 from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.tree import Found
 from dfs_core.encoding.control_messages import KeyEntry
 

@@ -14,21 +14,21 @@ from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.client import Client
-from dfs_core.client.connection import with_reconnect
+from dfs_core.client.api.client import Client
+from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, is_folder_key, key_part
 from dfs_core.client.folders.observe.directory_modes import created_directories
 from dfs_core.client.folders.record.base_entries import downloaded_entry, read_entry, uploaded_version
 from dfs_core.client.folders.record.sync_checkpoint import advance_checkpoint
 from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry, delete_unused_bases
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.errors import FileThere
 from dfs_core.model.ids import to_nfc
 
 if TYPE_CHECKING:
-    from dfs_core.client.download import Retrieved
+    from dfs_core.client.transfers.download import Retrieved
 
 UNUSED_BASES_MAX = 64
 SPARE_ENTRIES_MAX = 10_000  # an unused base is searched for deleted files once it has this many more than a transfer

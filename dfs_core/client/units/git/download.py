@@ -13,9 +13,9 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.conflict_names import rename_to_conflict_copy
 from dfs_core.client.filename_key_mapping import folders_above, to_nfc
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.conflict_names import rename_to_conflict_copy
 from dfs_core.client.units.git.leftovers import leftover_names, leftover_notes
 from dfs_core.client.units.git.names import CONFIG, is_operation, is_table_list
 from dfs_core.client.units.git.rescue import rescue_notes, rescue_on_disk
@@ -24,7 +24,7 @@ from dfs_core.client.units.git.state import Base, State, own_files, read_version
 from dfs_core.errors import KeyNotFound
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
     from dfs_core.client.tree import Found
     from dfs_core.encoding.control_messages import KeyEntry
 

@@ -11,8 +11,8 @@ from __future__ import annotations
 import re
 from enum import Enum, auto
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, folder_key, is_folder_key, to_nfc
+from dfs_core.client.local_files import confined_disk as disk
 
 HEAD = "HEAD"
 CONFIG = "config"

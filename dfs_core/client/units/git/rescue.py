@@ -9,18 +9,18 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client.concurrent_work import as_async, run_concurrently
-from dfs_core.client.download_destination import IfExists, Place
-from dfs_core.client.local_writer import FinalName, PartialFile
-from dfs_core.client.paged_listing import pages
+from dfs_core.client.connections.paged_listing import pages
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.download_destination import IfExists, Place
+from dfs_core.client.local_files.local_writer import FinalName, PartialFile
 from dfs_core.client.units.git.names import Role, path_of, role_of
 from dfs_core.client.units.git.rules import Survivors
 from dfs_core.client.units.git.state import own_files, ref_file
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
     from dfs_core.encoding.control_messages import KeyEntry
 
 _COPIED = (

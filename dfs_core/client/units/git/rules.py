@@ -17,9 +17,9 @@ from typing import NamedTuple
 import msgspec
 from blake3 import blake3
 
-from dfs_core.client.conflict_names import conflict_name
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above
-from dfs_core.client.local_writer import numbered
+from dfs_core.client.local_files.conflict_names import conflict_name
+from dfs_core.client.local_files.local_writer import numbered
 from dfs_core.client.tree import Found, Problem
 from dfs_core.client.units.git.names import (
     HEAD,

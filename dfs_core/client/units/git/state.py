@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING
 import msgspec
 from blake3 import blake3
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
-from dfs_core.client.connection import with_reconnect
+from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key, key_part, to_nfc
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.tree import Found, is_partial
 from dfs_core.client.units.git.names import HEAD, PACKED_REFS, Role, holds_refs, is_ref, name_in, role_of
 from dfs_core.encoding.control_messages import KeyEntry
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
     from dfs_core.client.folders.change_detection import KnownFile
 
 Read = Callable[[str, int], Awaitable[bytes]]  # returns the content of a key's version

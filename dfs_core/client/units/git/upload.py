@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.units.git.leftovers import leftover_names
 from dfs_core.client.units.git.names import Role, holds_refs, is_git_directory, path_of, role_of
 from dfs_core.client.units.git.rescue import rescue_notes

@@ -10,11 +10,11 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.local_attributes import keep_local_attributes
-from dfs_core.client.local_writer import FinalName, PartialFile, rename_no_replace
-from dfs_core.client.open_files import require_no_writer
-from dfs_core.client.units.sqlite import files as sqlite
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files import sqlite_files as sqlite
+from dfs_core.client.local_files.local_attributes import keep_local_attributes
+from dfs_core.client.local_files.local_writer import FinalName, PartialFile, rename_no_replace
+from dfs_core.client.local_files.open_files import require_no_writer
 from dfs_core.client.units.sqlite.snapshot import hash_copy, require_sound, snapshot, stamps
 from dfs_core.errors import FileThere
 from dfs_core.limits import CLIENT_BLOCK_BYTES

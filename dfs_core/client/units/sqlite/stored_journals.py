@@ -14,13 +14,13 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.connection import with_reconnect
-from dfs_core.client.units.sqlite import files as sqlite
+from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 
 if TYPE_CHECKING:
-    from dfs_core.client.client import Client
+    from dfs_core.client.api.client import Client
     from dfs_core.encoding.control_messages import KeyEntry
 
 _CHECKPOINT_NS = 2 * 10**9  # a checkpoint that leaves rows in the WAL follows their commit within this time

@@ -1,0 +1,1 @@
+"""`Client` and `SyncClient`: the methods with which a program uses a node."""

@@ -1,0 +1,584 @@
+"""The administrative methods of `Client`: layout, access keys, connections, workers, repair and recovery."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, cast
+
+from dfs_core.client.api.version_history import wall_ms
+from dfs_core.client.connections.connection import (
+    Calls,
+    label_link_errors,
+)
+from dfs_core.client.connections.read_scope import confirmed_reads
+from dfs_core.client.transfers import upload
+from dfs_core.encoding import admin_messages as messages
+from dfs_core.encoding import alert_messages, disk_messages
+from dfs_core.encoding.control_messages import (
+    ConfirmRecovery,
+    Drilled,
+    KeyDetail,
+    KeyEntry,
+    KeyPage,
+    ListKeys,
+    RunningDrive,
+    StatKey,
+)
+from dfs_core.encoding.message_base import Done
+from dfs_core.encoding.space_messages import (
+    ChooseCopies,
+    CopiesListed,
+    FoldersMeasured,
+    FreeableFound,
+    FreeSpace,
+    ListCopies,
+    MeasureFolders,
+    MeasureSpace,
+)
+from dfs_core.errors import PeerTooOld, Refused
+from dfs_core.limits import BAN_S_DEFAULT, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S
+from dfs_core.model.access_key_names import key_to_revoke
+from dfs_core.model.access_rules import BucketScope, KeyPolicy, KeyStatement, parse_bucket
+from dfs_core.model.ids import as_list
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from dfs_core.encoding.admin_messages import (
+        AccessEntry,
+        AccessKey,
+        FileMended,
+        HealthFound,
+        HealthItem,
+        HeldFound,
+        KeyVerified,
+        LayoutFound,
+        LayoutPreviewed,
+        LockFound,
+        MemberChange,
+        MemberExamined,
+        RepairStarted,
+        ScrubStatus,
+        SecretEpochsListed,
+        SecretRotated,
+        SnapshotsListed,
+        WorkerStatus,
+    )
+    from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
+    from dfs_core.encoding.disk_messages import DiskChanged
+    from dfs_core.model.disk_report import DiskReport
+
+FREE_TIMEOUT_S = 600.0  # the node reads, and may delete, every old version
+IMPORT_TIMEOUT_S = 600.0  # the chunks may have to cross a slow network link
+SNAPSHOT_TIMEOUT_S = 3600.0  # storing a large catalog takes as long as uploading a large file
+
+
+def all_readable(report: messages.HealthReport) -> bool:
+    """Return whether the health `report` shows a reachable copy of every chunk. False if its count is incomplete."""
+    return bool(report.state) and not (report.absent_chunks or report.lost_chunks or report.uncounted_buckets)
+
+
+_DISK_TIMEOUT_S = 600.0  # the node may have to count the chunks on a disk, or to wait for one that hangs
+
+
+class AdministrationCalls(Calls):
+    """The mixin that provides the administrative methods of `Client`."""
+
+    # -- node names, diagnostics, space and copies
+
+    async def rename_node(self, node: str, name: str) -> None:
+        """Rename a running node. `node` is its current name, its id or a prefix of the id.
+
+        Raises InvalidInput if there is no such node or the name is invalid, Refused if another member has this name,
+        and PeerUnreachable if the node is not running.
+        """
+        await self._call(messages.RenameNode(node, name), Done)
+
+    async def set_drive(self, listen: str) -> RunningDrive:
+        """Make the connected node run a drive at `listen` (HOST:PORT), and return it. An empty `listen` stops it.
+
+        The node saves the address as its setting `drive`. Raises ConfigError if the drive cannot start.
+        """
+        return (await self._call(messages.SetDrive(listen), messages.DriveSet)).drive
+
+    async def examine(self) -> list[MemberExamined]:
+        """Test the connectivity between this node and the others, and measure clock skew. Takes a few seconds."""
+        reply = await self._call(messages.ExamineCluster(), messages.ClusterExamined)
+        return reply.members
+
+    async def held(self, deleted_after_ms: int = 0, arrived_after_ms: int = 0, *, release: bool = False) -> HeldFound:
+        """List the deleted chunks that this machine's vault still keeps. With `release`, delete them from its disk now.
+
+        A vault keeps deleted chunks for a while, its "deletion hold". Only chunks whose deletion was requested after
+        `deleted_after_ms` and that arrived after `arrived_after_ms` are included. Both times refer to the vault's wall
+        clock.
+        """
+        request = messages.FindHeld(deleted_after_ms, arrived_after_ms, release)
+        return await self._call(request, messages.HeldFound)
+
+    async def disks(self) -> list[DiskReport]:
+        """Return the disks on which this node keeps chunks. The list is empty if they are in object storage."""
+        return (await self._call(disk_messages.ListDisks(), disk_messages.DisksListed)).disks
+
+    async def add_disk(self, path: str | os.PathLike[str], capacity: int | None = None) -> DiskChanged:
+        """Let this machine's node keep up to `capacity` bytes in `path`, by default 90% of the free space there.
+
+        Chunks move there in the background. Raises InvalidInput if the directory is neither new, nor empty, nor a disk
+        of this node, and StoreError if the node cannot write to it.
+        """
+        request = disk_messages.AddDisk(os.path.abspath(path), capacity)  # noqa: PTH100, ASYNC240 - no I/O
+        return await self._call(request, disk_messages.DiskChanged, timeout_s=_DISK_TIMEOUT_S)
+
+    async def remove_disk(self, path: str | os.PathLike[str]) -> DiskChanged:
+        """Start moving all chunks off a disk of this machine's node. `disks` lists it until they have moved.
+
+        A disk that has failed or is missing is dropped at once, and stays as it is. Raises NotFound if there is no such
+        disk, and Refused if its chunks do not fit on the node's other disks.
+        """
+        request = disk_messages.RemoveDisk(os.path.abspath(path))  # noqa: PTH100, ASYNC240 - no I/O
+        return await self._call(request, disk_messages.DiskChanged, timeout_s=_DISK_TIMEOUT_S)
+
+    async def space(self, *, progress: Callable[[str], None] | None = None) -> FreeableFound:
+        """Return how each node uses its space, and what `free` could delete.
+
+        This is slow for millions of old versions; `progress` then gets a line of text every few seconds. If the node is
+        older than release 0.10.0, the result's field `accounts` is empty.
+        """
+        try:
+            return await self._call(
+                MeasureSpace(), FreeableFound, timeout_s=FREE_TIMEOUT_S, progress=progress or _ignore
+            )
+        except PeerTooOld:
+            return await self.free()
+
+    async def physical_sizes(self, folder: str = "", *, at: datetime | None = None) -> dict[str, int]:
+        """Return the size of one copy of `folder` and of each direct subfolder, after compression and deduplication.
+
+        `folder` and the keys of the result end with a slash or are empty, as in `folder_totals`. A node older than
+        release 0.10.0 returns no sizes.
+        """
+        try:
+            request = MeasureFolders(folder, wall_ms(at))
+            return (await self._call(request, FoldersMeasured, timeout_s=FREE_TIMEOUT_S)).sizes
+        except Refused as error:
+            if error.reason != "version":
+                raise
+            return {}
+
+    async def free(
+        self,
+        kinds: str | Iterable[str] = (),
+        *,
+        as_of: int = -1,
+        report: bool = True,
+        progress: Callable[[str], None] | None = None,
+    ) -> FreeableFound:
+        """Report what could be deleted to free up space, and delete the given `kinds` in the background.
+
+        `kinds` are values of `Freeable.kind`. If the user has confirmed an earlier report, pass that report's field
+        `as_of`. Files that were removed or changed after the report then keep their history. Counting millions of
+        chunks takes a while; with `report=False`, the node skips the count, and the result may be empty. Raises
+        InvalidInput if a kind is unknown, and Refused if a lock prevents the deletion or a member runs an older
+        release. `progress` is as for `space`.
+        """
+        request = FreeSpace(as_list(kinds, str), as_of, report)
+        return await self._call(request, FreeableFound, timeout_s=FREE_TIMEOUT_S, progress=progress or _ignore)
+
+    async def copies(self, path: str = "", *, sizes: bool = True) -> CopiesListed:
+        """Return the number of copies of a folder or a single file, and the space that its files use.
+
+        Without `path`, return one entry for the cluster's default, followed by every folder that has its own number of
+        copies. Computing sizes takes a while for millions of files; with `sizes=False` they are reported as 0.
+        """
+        return await self._call(ListCopies(path, sizes), CopiesListed)
+
+    async def set_copies(self, path: str, copies: int) -> None:
+        """Set the number of copies for a folder or a single file. With 0, it inherits the parent folder's number.
+
+        A file without a number of its own uses that of the nearest parent folder that has one. Copies are added and
+        deleted in the background. Raises InvalidInput if the number is not allowed, and Refused if a node runs an older
+        release.
+        """
+        await self._call(ChooseCopies(path, copies), Done)
+
+    # -- layout
+
+    async def layout(self) -> LayoutFound:
+        """Return each node's zone, capacity, state and stored bytes, and how much more the cluster can store."""
+        return await self._call(messages.GetLayout(), messages.LayoutFound)
+
+    async def preview_layout(
+        self,
+        changes: MemberChange | Iterable[MemberChange],
+        copies: int = 0,
+        *,
+        on_progress: Callable[[str], None] | None = None,
+    ) -> LayoutPreviewed:
+        """Return how much data the layout changes would move or put at risk, without applying them.
+
+        If `copies` is not 0, the preview assumes that target number of copies. While the search for the files that a
+        removal would lose takes long, `on_progress` is called with a line of text every few seconds.
+        """
+        request = messages.PreviewLayout(as_list(changes, messages.MemberChange), copies)
+        while True:
+            preview = await self._call(request, messages.LayoutPreviewed)
+            if preview.removal_refusal_kind != messages.SEARCHING:
+                return preview
+            if on_progress is not None:
+                on_progress(preview.lost_unknown)
+
+    async def change_layout(self, changes: MemberChange | Iterable[MemberChange], revision: int = 0) -> None:
+        """Apply changes to the layout.
+
+        If `revision` is given (from a preview), raises StaleLayout if the layout has changed since that preview.
+        """
+        request = messages.ChangeLayout(as_list(changes, messages.MemberChange), revision)
+        await self._call(request, Done)
+
+    # -- access keys
+
+    async def create_access(
+        self,
+        name: str,
+        read_only: bool = False,
+        bucket: str = "",
+        *,
+        deletes: bool = True,
+        prefix: str = "",
+        public: str = "",
+        key_id: str = "",
+        secret: str = "",
+        buckets: str | Sequence[str] = (),
+        write_only: bool = False,
+        policies: KeyPolicy | Sequence[KeyPolicy] = (),
+        objects_only: bool = False,
+    ) -> AccessKey:
+        """Create an S3 access key, optionally restricted to one `bucket`. The result includes its secret.
+
+        With `objects_only`, the key can read, write and delete objects, but can neither change a bucket's settings, nor
+        make anything public, nor delete a version permanently.
+
+        With `deletes=False`, the key can add objects and versions but not remove any. `prefix` restricts it to the
+        bucket's objects with that prefix. `public` is only for S3 gateways, which use it to record that anonymous
+        clients have access. `key_id` and `secret` import existing credentials from another service.
+
+        `buckets` names further buckets, each as BUCKET or BUCKET/PREFIX; `prefix` applies to all of them. A key that is
+        `write_only` can upload, and nothing else. `policies` gives the key the policies of a user that is imported from
+        MinIO.
+
+        Raises Refused if the name or id is already in use, or if a node runs an older release.
+        """
+        can = "" if deletes else "add"
+        named = [parse_bucket(each, prefix) for each in as_list(buckets, str)]
+        scopes = tuple(dict.fromkeys([BucketScope(bucket, prefix)] * bool(bucket) + named))
+        if len(scopes) == 1:  # older nodes understand this form
+            bucket, prefix, scopes = scopes[0].bucket, scopes[0].prefix, ()
+        elif scopes:
+            bucket = prefix = ""
+        is_one = any(isinstance(each, KeyStatement) for each in policies)
+        all_policies = cast("tuple[KeyPolicy, ...]", (policies,) if is_one else tuple(policies))
+        request = messages.CreateAccess(
+            name, read_only, bucket, can, prefix, public, key_id, secret, scopes, write_only, all_policies, objects_only
+        )
+        return await self._call(request, messages.AccessKey)
+
+    async def list_access(self) -> list[AccessEntry]:
+        """Return all access keys, sorted by name, without their secrets."""
+        listed = await self._call(messages.ListAccess(), messages.AccessListed)
+        return listed.keys
+
+    async def revoke_access(self, key: str, *, by: str = "") -> None:
+        """Delete an access key by its name or id. Every node rejects the key within a second.
+
+        If `by` is "name" or "id", `key` is compared only with the names or only with the ids. Raises NotFound if there
+        is no such key, and InvalidInput if `key` is the name of one access key and the id of another.
+        """
+        if by != "id":  # decided here, because an older node would take the id without a word
+            with confirmed_reads():
+                key = key_to_revoke(await self.list_access(), key, by).access_key_id
+        await self._call(messages.DeleteAccess(key, by_id=True), Done)
+
+    async def find_access(self, access_key_id: str) -> AccessKey:
+        """Return the secret and permissions of an access key. Only programs on the node's machine may call this.
+
+        Raises KeyNotFound if there is no such key.
+        """
+        request = messages.FindAccess(access_key_id, limits=True, rules=True)
+        return await self._call(request, messages.AccessKey, timeout_s=REQUEST_TIMEOUT_S)
+
+    # -- alerts
+
+    async def alerts(self) -> AlertsListed:
+        """Return the alert receivers and the most recent alert messages, oldest first."""
+        return await self._call(alert_messages.ListAlerts(), alert_messages.AlertsListed)
+
+    async def add_alert(self, kind: str, address: str) -> Receiver:
+        """Add an alert receiver. `kind` is `webhook` or `ntfy` with a URL as `address`, or `mail` with a mail address.
+
+        Mail is sent through the mail server on the node's machine. To send mail in another way, pass a command that
+        sends it as `address`.
+
+        Works only on the machine of a full node. Raises InvalidInput if the address is not usable.
+        """
+        return await self._call(alert_messages.AddAlert(kind, address), alert_messages.Receiver)
+
+    async def remove_alert(self, receiver: str) -> None:
+        """Remove the alert receiver with this id. Works only on the machine of a full node.
+
+        Raises NotFound if there is no such receiver.
+        """
+        await self._call(alert_messages.RemoveAlert(receiver), Done)
+
+    async def try_alerts(self, receiver: str = "") -> list[AlertTried]:
+        """Send a test alert to the receiver with this id, or to all receivers if `receiver` is empty.
+
+        Works only on the machine of a full node. Raises NotFound if there is no such receiver.
+        """
+        tried = await self._call(alert_messages.TryAlerts(receiver), alert_messages.AlertsTried)
+        return tried.tried
+
+    # -- locking and permanently deleting versions
+
+    async def mark_removed(self, key: str, expects: int = -1) -> None:
+        """Add a tombstone (an S3 delete marker) to a key's history, even if the key does not currently exist.
+
+        Raises VersionChanged if the current version is not `expects`, and Refused if a node runs an older release.
+        """
+        await self._call(messages.MarkKeyRemoved(key, expects), Done)
+
+    async def find_lock(self, version: int) -> LockFound:
+        """Return the object lock of a version: its mode, its expiry and its legal hold."""
+        return await self._call(messages.FindLock(version), messages.LockFound)
+
+    async def lock(
+        self,
+        key: str,
+        version: int,
+        mode: str = "-",
+        until: datetime | None = None,
+        *,
+        hold: int = -1,
+        bypass: bool = False,
+    ) -> None:
+        """Lock a version of a key so that no node deletes it before `until`, or change its existing lock.
+
+        `mode` is "governance", "compliance" (the lock can only be extended), "" to remove the lock, or "-" to leave it
+        unchanged. `hold=1` sets a legal hold, which lasts until `hold=0` clears it. `bypass` allows shortening a lock
+        in governance mode.
+
+        Raises Refused if the existing lock forbids the change, or if a node runs an older release.
+        """
+        until_ms = round(until.timestamp() * 1000) if until else 0
+        request = messages.LockKeyVersion(key, version, mode, until_ms, hold, bypass)
+        await self._call(request, Done)
+
+    async def forget(self, key: str, version: int, *, bypass: bool = False, in_bucket: bool = False) -> None:
+        """Permanently delete one version or tombstone of a key. If it was current, the next newest becomes current.
+
+        With `bypass`, a lock in governance mode is ignored. Raises VersionNotFound if there is no such version. Raises
+        Refused if the version is locked, a node runs an older release, or deletions are paused after a forced recovery.
+        `in_bucket` is for a version from `page_history` with that argument.
+        """
+        await self._call(messages.ForgetVersion(key, version, bypass, in_bucket), Done)
+
+    # -- connections between nodes; `node` must be the full id of another member, or NotFound is raised
+
+    async def disconnect_peer(self, node: str) -> None:
+        """Close the node's connections to `node`. Both sides reconnect immediately.
+
+        Raises NotFound if they are not connected.
+        """
+        await self._call(messages.DisconnectPeer(node), Done, timeout_s=REQUEST_TIMEOUT_S)
+
+    async def ban_peer(self, node: str, for_s: float = BAN_S_DEFAULT) -> None:
+        """Make the node refuse connections with `node` for `for_s` seconds, or until it restarts.
+
+        Raises InvalidInput if `for_s` is not between 1 and BAN_S_MAX, and Refused if too few voters would remain
+        reachable.
+        """
+        await self._call(messages.BanPeer(node, for_s), Done, timeout_s=REQUEST_TIMEOUT_S)
+
+    async def allow_peer(self, node: str) -> None:
+        """Lift the ban on `node` and reconnect to it immediately. Raises NotFound if it is not banned."""
+        await self._call(messages.AllowPeer(node), Done, timeout_s=REQUEST_TIMEOUT_S)
+
+    # -- background work and repair
+
+    async def workers(self) -> list[WorkerStatus]:
+        """Return the node's background workers with their current activity, queues and latest errors."""
+        return (await self._call(messages.GetWorkers(), messages.WorkersListed, timeout_s=REQUEST_TIMEOUT_S)).workers
+
+    async def set_worker(self, name: str, action: str, pace: float = 0.0, hours: str = "any") -> WorkerStatus:
+        """Control a background worker of this node. The change persists across restarts.
+
+        `action` is "pause", "resume", "pace" (throttle it to `pace`) or "hours" (run it only during `hours`, such as
+        "1-6" or "any"). Raises NotFound if there is no such worker, and InvalidInput if the action or its value is
+        invalid.
+        """
+        request = messages.SetWorker(name, action, pace, hours)
+        return await self._call(request, messages.WorkerStatus, timeout_s=REQUEST_TIMEOUT_S)
+
+    async def health(self) -> HealthFound:
+        """Return the health of all chunks in the cluster, from the leader's latest count. All nodes report the same."""
+        return await self._call(messages.GetHealth(), messages.HealthFound, timeout_s=REQUEST_TIMEOUT_S)
+
+    async def short_files(self) -> AsyncIterator[HealthItem]:
+        """Yield the versions that have under-replicated chunks, in key order.
+
+        Raises NoMajority if the cluster has no leader.
+        """
+        key, version = "", 0
+        while True:
+            page = await self._call(messages.ListItems(key, version), messages.ItemsListed)
+            for item in page.items:
+                yield item
+            if not page.key:
+                return
+            key, version = page.key, page.version
+
+    async def unreadable_keys(self, prefix: str = "", *, recount: bool = False) -> AsyncIterator[KeyEntry]:
+        """Yield the current versions under `prefix` that cannot be read, in key order.
+
+        Such a version has a chunk that is lost or only on offline nodes. To repair the file, store an intact original
+        under the same key. If `health` reports no unreadable chunks, the call returns after one request. Otherwise it
+        asks the nodes about every chunk under `prefix`. Because the report of `health` may be some seconds old,
+        `recount=True` makes the call ask the nodes in any case.
+        """
+        if not recount and all_readable((await self.health()).report):
+            return
+        after = ""
+        while True:
+            page = await self._call(ListKeys(prefix, after, copies=True), KeyPage)
+            for entry in page.entries:
+                copies = entry.copies
+                if copies < 0:  # listings do not count the copies of very large files
+                    asked = StatKey(entry.key, entry.version)
+                    copies = (await self._call(asked, KeyDetail)).entry.copies
+                if copies == 0:
+                    yield entry
+            if not page.after:
+                return
+            after = page.after
+
+    async def mend(self, key: str, path: Path | str, version: int = 0) -> FileMended:
+        """Repair a stored version by restoring its lost chunks from a local copy of the file at `path`.
+
+        No new version is created. Chunks stay missing where the local file differs or is too short. Raises KeyNotFound
+        or VersionNotFound if the version does not exist, FileUnusable if the file cannot be read, and FileChanged if it
+        changes while it is read.
+        """
+        source = await upload.open_file(Path(path))
+        try:
+            link = await self._open_link()
+            with label_link_errors(link):
+                async with await link.open(messages.MendFile(key, version), timeout_s=REQUEST_TIMEOUT_S) as exchange:
+                    async for block in source.blocks():
+                        await exchange.send(block)
+                    await exchange.send(b"", last=True)
+                    reply = await exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
+        finally:
+            await source.close()
+        assert isinstance(reply, messages.FileMended)
+        return reply
+
+    async def needed_chunks(self, addresses: bytes | Sequence[bytes]) -> messages.ChunksNeeded:
+        """For each of up to 1,024 chunk addresses, return whether the cluster uses the chunk and needs more copies."""
+        return await self._call(messages.FindNeededChunks(b"".join(as_list(addresses, bytes))), messages.ChunksNeeded)
+
+    async def import_chunks(self, chunks: bytes | Sequence[bytes]) -> None:
+        """Send the cluster encrypted chunks that `needed_chunks` has selected, and wait until each is on a disk.
+
+        The total size of `chunks` must not exceed the size of the largest possible chunk. Raises NotEnoughCopies if no
+        node can store one of the chunks.
+        """
+        chunks = as_list(chunks, bytes)
+        link, request = await self._open_link(), messages.ImportChunks([len(chunk) for chunk in chunks])
+        with label_link_errors(link):
+            async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S) as exchange:
+                await exchange.send(b"".join(chunks), last=True)
+                await exchange.reply(timeout_s=IMPORT_TIMEOUT_S)
+
+    async def give_up_versions(self, key: str, versions: int | Sequence[int]) -> list[int]:
+        """Permanently delete these old versions of a key, regardless of retention. Return the numbers of those deleted.
+
+        This is meant for versions with lost chunks. The current version is never deleted: first restore another version
+        or remove the key.
+        """
+        request = messages.GiveUpVersions(key, as_list(versions, int))
+        return (await self._call(request, messages.VersionsGivenUp)).versions
+
+    async def scrub(self) -> ScrubStatus:
+        """Return the progress of the node's scrub pass, which verifies the chunks on its disk."""
+        return await self._call(messages.GetScrub(), messages.ScrubStatus, timeout_s=REQUEST_TIMEOUT_S)
+
+    async def start_scrub(self) -> ScrubStatus:
+        """Start a scrub pass over all chunks of the node now. `scrub` reports its progress."""
+        return await self._call(messages.StartScrub(), messages.ScrubStatus, timeout_s=REQUEST_TIMEOUT_S)
+
+    async def repair(self) -> RepairStarted:
+        """Make all nodes run their queued repairs now, and make the leader check their chunks against the catalog."""
+        return await self._call(messages.StartRepair(), messages.RepairStarted)
+
+    async def verify(
+        self, key: str, version: int = 0, *, progress: Callable[[int, int], None] | None = None
+    ) -> KeyVerified:
+        """Make the nodes reread and check their copies of a key's chunks. Damaged and missing copies are replaced.
+
+        `progress` is called with the number of chunks checked and the total. Raises KeyNotFound or VersionNotFound if
+        the key or version does not exist.
+        """
+        await self._confirm_unmarked_read()
+        link = await self._open_link()
+        with label_link_errors(link):
+            async with await link.open(messages.VerifyKey(key, version), timeout_s=REQUEST_TIMEOUT_S) as exchange:
+                while (event := await exchange.interim()) is not None:
+                    if progress is not None and isinstance(event, messages.VerifyProgressed):
+                        progress(event.done, event.total)
+                reply = await exchange.wait_reply()
+        assert isinstance(reply, messages.KeyVerified)
+        return reply
+
+    # -- recovery
+
+    async def confirm_recovery(self) -> None:
+        """Record that the recovery sheet (the printout of the cluster's secrets) is in a safe place.
+
+        This ends the reminder in `status` on all nodes.
+        """
+        await self._call(ConfirmRecovery(), Done)
+
+    async def record_drill(self, files: int, read: int, remark: str = "") -> None:
+        """Record a successful trial restore for `status`: it found `files` files, and compared `read` of them."""
+        await self._call(messages.RecordDrill(Drilled(0, True, remark, files, read)), Done)
+
+    async def lift_hold(self) -> None:
+        """Resume garbage collection and the expiry of old versions, which are paused after a forced recovery."""
+        await self._call(messages.LiftForcedHold(), Done)
+
+    async def secret_epochs(self) -> SecretEpochsListed:
+        """Return the number ("epoch") and hash of each secret that the cluster has used. The current secret is last."""
+        return await self._call(messages.GetSecretEpochs(), messages.SecretEpochsListed)
+
+    async def rotate_secret(self) -> SecretRotated:
+        """Replace the cluster secret with a new one, which gets the next number ("epoch").
+
+        Raises NoMajority if too few voters could store the new secret; nothing is changed then.
+        """
+        return await self._call(messages.RotateSecret(), messages.SecretRotated)
+
+    async def snapshots(self) -> SnapshotsListed:
+        """Return the stored snapshots of the catalog, each with the number of nodes that know where to find it."""
+        return await self._call(messages.GetSnapshots(), messages.SnapshotsListed)
+
+    async def take_snapshot(self) -> SnapshotsListed:
+        """Store a snapshot of the catalog now, and return once the cluster has committed it.
+
+        Raises the same errors as an upload if too few nodes are available.
+        """
+        return await self._call(messages.TakeSnapshot(), messages.SnapshotsListed, timeout_s=SNAPSHOT_TIMEOUT_S)
+
+
+def _ignore(text: str) -> None:
+    return

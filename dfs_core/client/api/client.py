@@ -1,0 +1,1160 @@
+"""`Client`, the async API of a running node. It connects over the node's control socket, or remotely over TLS.
+
+A client has one connection. It reconnects when a call finds the connection closed, so it survives a restart of its
+node. Unless the caller named a specific node, it may reconnect to another one, so it also survives the permanent loss
+of its node.
+
+A call in progress when the connection breaks raises PeerUnreachable, with two exceptions. A call that creates a version
+first reconnects and asks whether the version was committed (see the module `upload`). A download into a pipe resumes.
+
+Every read goes through `Client._read`, which applies the caller's `confirmed_reads` and `track_reads`.
+
+Calls may run concurrently and can be cancelled. Errors are the classes of `dfs_core.errors`, as raised by the node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import time
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterable,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Mapping,
+    Sequence,
+)
+from functools import partial
+from pathlib import Path
+from types import TracebackType
+from typing import TYPE_CHECKING, NamedTuple, Self, TypeVar
+
+import msgspec
+
+from dfs_core.client.api.administration import AdministrationCalls
+from dfs_core.client.api.version_history import HistoryCalls, wall_ms
+from dfs_core.client.connections.connection import (
+    Connecting,
+    Reply,
+    check_str_fields,
+    dial_first,
+    label_dial_errors,
+    label_link_errors,
+    uses_deltas,
+    with_reconnect,
+)
+from dfs_core.client.connections.read_confirmation import Dials, OtherNodes, is_confirmed, unconfirmed_error
+from dfs_core.client.connections.read_scope import Demand, confirmed_if, current_demand, is_tracked, record_stale_read
+from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.download_destination import IfExists, Place
+from dfs_core.client.progress.job_reporter import JobReporter
+from dfs_core.client.transfers import batch, download, upload
+from dfs_core.client.transfers.upload_scope import record_uploads
+from dfs_core.client.units.sqlite.sources import open_whole
+from dfs_core.encoding import admin_messages as messages
+from dfs_core.encoding.admin_messages import SEARCHING, LockKeyVersion
+from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles
+from dfs_core.encoding.control_messages import (
+    NODE_LOCKS_PROTOCOL,
+    CancelTransfer,
+    ChangeSetting,
+    CollectNow,
+    CollectReported,
+    ComposeFile,
+    CopyKey,
+    FileStored,
+    FileVersion,
+    FindKeys,
+    GetSettings,
+    GetStatus,
+    Invite,
+    Invited,
+    KeyDetail,
+    KeyEntry,
+    KeyPage,
+    KeysRemoved,
+    LevelPage,
+    ListKeys,
+    ListLevel,
+    ListPeers,
+    NodeStatus,
+    OperatorStatus,
+    PeersListed,
+    PeerStatus,
+    RemoveKeys,
+    RemoveMember,
+    RetrieveFile,
+    RunningDrive,
+    SettingsListed,
+    SettleStore,
+    SmallContent,
+    SmallFile,
+    StatKey,
+    StoreFile,
+    StoreFileWith,
+    StoreSettled,
+    VersionLock,
+    Watch,
+    WatchedFolder,
+    WatchStarted,
+)
+from dfs_core.encoding.message_base import Done, Message
+from dfs_core.encoding.trash_messages import DeletedPage, ListDeleted
+from dfs_core.errors import (
+    Cancelled,
+    DfsError,
+    NotFound,
+    Refused,
+)
+from dfs_core.limits import (
+    BATCH_BYTES_MAX,
+    CLIENT_REPLY_TIMEOUT_S,
+    DELTA_BYTES_MIN,
+    INLINE_BYTES_MAX,
+    INVITATION_EXPIRES_S_DEFAULT,
+    LIST_PAGE_MAX,
+    REQUEST_TIMEOUT_S,
+)
+from dfs_core.model.ids import as_list, check_key, normal_forms
+from dfs_core.paths import SelectedNode, expand_path, meant_node
+from dfs_core.transport.progress import call_with_progress
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from dfs_core.client.local_files.local_writer import Afterwards
+    from dfs_core.client.transfers.download import Retrieval, Retrieved
+    from dfs_core.client.transfers.upload import Progress, Source
+    from dfs_core.encoding.admin_messages import FoldersSummed, FolderTotal
+from dfs_core.transport.link import Link
+
+Result = TypeVar("Result")
+_UNMARKED_READS = (messages.FindAccess, messages.FindLock)  # the node responds without consulting a leader
+WATCH_S_MAX = 60.0  # the longest report interval that a node accepts
+_PREPARE_TIMEOUT_S = 600.0  # the node may have to add up the chunks of millions of files
+
+
+class NamePage(NamedTuple):
+    """One page of a listing of key names.
+
+    Pass `after` to `Client.page_names` to get the next page; it is empty on the last page. `stale` is true if no leader
+    confirmed that the listing is current.
+    """
+
+    names: list[str]
+    after: str
+    stale: bool
+
+
+class Client(HistoryCalls, AdministrationCalls):
+    """A connection to a node. Use `async with Client.connect() as client:`, or await `connect` and call `close`."""
+
+    def __init__(self, link: Link, dial: Callable[[], Awaitable[Link]]) -> None:
+        """Wrap an open connection. `dial` is called to open a new one after it has closed."""
+        self._link, self._dial = link, dial
+        self._dialling = asyncio.Lock()
+        self._batchers: batch.RequestBatchers | None = None
+        self._others = OtherNodes()
+        self._following: asyncio.Task[None] | None = None  # updates an operator's member list
+        self._closed = False
+        self.jobs = JobReporter(lambda: self._link)  # for the programs of dfs, which show their transfers as jobs
+
+    @classmethod
+    def connect(
+        cls, control: Path | str | None = None, *, data_dir: Path | str | None = None, timeout_s: float = 5.0
+    ) -> Connecting[Self]:
+        """Connect to the node at the control socket `control`, or to the node whose data directory is `data_dir`.
+
+        With neither argument, use the node in `DFS_DATA_DIR`, or else this machine's node, or else a node of the local
+        cluster. If a node of the local cluster stops, the client switches to another one. The result can be awaited or
+        used in `async with`. Raises NodeNotRunning if no node responds within `timeout_s`.
+        """
+        return Connecting(cls._connect(control, data_dir, timeout_s))
+
+    @classmethod
+    async def _connect(cls, control: Path | str | None, data_dir: Path | str | None, timeout_s: float) -> Self:
+        if control is not None:
+            named = SelectedNode((expand_path(control),), "")
+            return await cls._reach(named, lambda: named, timeout_s)
+        return await cls._reach(await asyncio.to_thread(meant_node, data_dir), partial(meant_node, data_dir), timeout_s)
+
+    @classmethod
+    async def _reach(cls, meant: SelectedNode, find: Callable[[], SelectedNode], timeout_s: float = 5.0) -> Self:
+        """Return a client that is connected to the first responding node among the candidates in `meant`.
+
+        `find` is called in a thread before each reconnect to list the candidates again, since nodes start and stop.
+        """
+
+        async def dial() -> Link:
+            return await dial_first(await asyncio.to_thread(find), timeout_s)
+
+        def others() -> Dials:
+            sockets = find().sockets
+            dials = {str(one): partial(dial_first, SelectedNode((one,), ""), timeout_s) for one in sockets}
+            return dials if len(dials) > 1 else {}
+
+        client = cls(await dial_first(meant, timeout_s), dial)
+        client._others = OtherNodes(others)
+        return client
+
+    @classmethod
+    def connect_tls(
+        cls, operator_dir: Path | str, address: str = "", *, timeout_s: float = 5.0, moves: bool = False
+    ) -> Connecting[Self]:
+        """Connect over TLS to the node at `address` (HOST:PORT), using an operator's certificate.
+
+        `operator_dir` holds the certificate; `dfs-core join` creates it from an operator's invitation. If `address` is
+        a comma-separated list, the first node that responds is used. If it is empty, any node of the cluster is used.
+        After a lost connection, the client chooses a node in the same way. With `moves=True`, the client uses any other
+        full node whenever `address` does not respond, even for its first connection.
+
+        Raises ConfigError if `operator_dir` has no operator's credentials, and PeerUnreachable if no node responds.
+        Raises NotAdmitted if the node does not know this operator, or is missing from the list of members that is saved
+        in `operator_dir`.
+        """
+        return Connecting(cls._connect_tls(operator_dir, address, timeout_s, moves))
+
+    @classmethod
+    async def _connect_tls(cls, operator_dir: Path | str, address: str, timeout_s: float, moves: bool) -> Self:
+        from dfs_core.client.connections.operator_connection import (
+            Operator,  # imported late: other clients do not need the cryptography library
+        )
+
+        operator = await asyncio.to_thread(Operator.load, expand_path(operator_dir))
+
+        dial = partial(operator.dial, address, timeout_s=timeout_s, others=moves)
+
+        def others() -> Dials:
+            addresses = operator.candidates(address, others=moves)
+            return {one: partial(operator.dial, one, timeout_s=timeout_s) for one in addresses if len(addresses) > 1}
+
+        client = cls(await (operator.dial_preferred(address, timeout_s=timeout_s) if moves else dial()), dial)
+        client._others = OtherNodes(others)
+        if moves:
+            client._following = asyncio.create_task(operator.follow_members(lambda: client._link, timeout_s))
+        return client
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Close the connection. Calls in progress raise PeerUnreachable; committed changes are not undone."""
+        self._closed = True
+        if self._following is not None:
+            self._following.cancel()
+        await self._link.close()
+        await self._others.close()
+
+    async def share_memory(self) -> None:
+        """Does nothing. In earlier releases, it made large streams use shared memory."""
+
+    async def gather(self) -> None:
+        """Enable batching: from now on, concurrent calls of `find`, `store` and `remove` share requests.
+
+        Batching helps programs that make many small calls concurrently. With batching, a cancelled `store` may still
+        take effect.
+        """
+        self._batchers = self._batchers or batch.RequestBatchers(self._find_batch, self.store_files, self._remove)
+
+    async def _open_link(self) -> Link:
+        async with self._dialling:
+            if self._link.ended:
+                with label_dial_errors():
+                    self._link = await self._dial()
+                self.jobs.report()
+                await asyncio.sleep(0)  # the report goes first
+            return self._link
+
+    async def node_version(self) -> str:
+        """Return the dfs release that the node runs."""
+        link = await self._open_link()
+        return link.hello.version or (await self.status()).version  # release 0.1.0 omits it from the handshake
+
+    async def _with_reconnect(self, use: Callable[[Link], Awaitable[Result]]) -> Result:
+        """Call `use` with the connection. If that is lost, reconnect and retry, unless the client was closed."""
+
+        async def once() -> Result:
+            link = await self._open_link()
+            with label_link_errors(link):
+                return await use(link)
+
+        return await with_reconnect(once, until=lambda: self._closed)
+
+    async def _call(
+        self,
+        request: Message,
+        kind: type[Reply],
+        *,
+        timeout_s: float = CLIENT_REPLY_TIMEOUT_S,
+        progress: Callable[[str], None] | None = None,
+    ) -> Reply:
+        """Send `request` and return its reply, which must be of type `kind`.
+
+        With `progress`, the timeout begins again whenever the node reports progress. Raises PeerTooOld if the node's
+        release does not know the request.
+        """
+        check_str_fields(request)
+
+        async def send(link: Link) -> Reply:
+            if progress is None:
+                reply = await link.call(request, timeout_s=timeout_s)
+            else:
+                reply = await call_with_progress(link, request, progress, timeout_s=timeout_s)
+            assert isinstance(reply, kind)
+            return reply
+
+        if isinstance(request, _UNMARKED_READS):
+            await self._confirm_unmarked_read()
+        return await self._read(send, numbered=isinstance(request, StatKey) and request.version > 0)
+
+    async def _read(
+        self,
+        send: Callable[[Link], Awaitable[Result]],
+        *,
+        numbered: bool = False,
+        first: Callable[[], Awaitable[Result]] | None = None,
+    ) -> Result:
+        """Return the result of `send`. If that result or its NotFound is stale, do what the caller's block demands.
+
+        Within `confirmed_reads`, `send` is repeated on a node that a leader has confirmed. Otherwise the stale read is
+        recorded for `track_reads`. `numbered` is true if the request names a version, so that only its absence needs
+        confirmation. `first` replaces `send` in the first attempt.
+        """
+        link, demand = await self._open_link(), current_demand()
+        try:
+            with label_link_errors(link):
+                result = await (send(link) if first is None else first())
+        except NotFound as error:
+            if not error.stale:
+                raise
+            if demand is None:
+                record_stale_read()
+                raise
+        else:
+            stale = getattr(result, "stale", None)  # None for a reply that is not the result of a read
+            if demand is None:
+                if stale:
+                    record_stale_read()
+                return result
+            if stale is False:
+                demand.link = link
+            if not stale or numbered:
+                return result
+        link = await self._confirmed_link(demand)
+        try:
+            with label_link_errors(link):
+                result = await send(link)
+        except NotFound as error:
+            error.set_stale(False)
+            raise
+        return msgspec.structs.replace(result, stale=False) if isinstance(result, msgspec.Struct) else result
+
+    async def _confirmed_link(self, demand: Demand) -> Link:
+        """Return the connection to a node that a leader has just confirmed, and use it from now on.
+
+        Raises NoMajority if no node is confirmed in time.
+        """
+        link = await self._others.first_confirmed(await self._open_link(), demand.wait_s)
+        if link is None:
+            raise unconfirmed_error(await self.status())
+        if link is not self._link:
+            self._others.retire(self._link)
+            self._link = link
+            self.jobs.report()
+        demand.link = link
+        return link
+
+    async def _confirm_unmarked_read(self) -> None:
+        """Apply the caller's `confirmed_reads` or `track_reads` ahead of a read whose reply has no field `stale`."""
+        link, demand = await self._open_link(), current_demand()
+        if (demand is None and not is_tracked()) or (demand is not None and demand.link is link):
+            return
+        with label_link_errors(link):
+            confirmed = await is_confirmed(link, patient=False)
+        if demand is not None:
+            demand.link = link if confirmed else await self._confirmed_link(demand)
+        elif not confirmed:
+            record_stale_read()
+
+    # -- node and cluster
+
+    async def status(self) -> NodeStatus:
+        """Return the state of the node, and of the cluster as this node sees it."""
+        return await self._call(GetStatus(), NodeStatus, timeout_s=REQUEST_TIMEOUT_S)
+
+    async def peers(self) -> list[PeerStatus]:
+        """Return all members of the cluster as this node sees them, including the node itself."""
+        return (await self._call(ListPeers(), PeersListed, timeout_s=REQUEST_TIMEOUT_S)).peers
+
+    async def operators(self) -> list[OperatorStatus]:
+        """Return all operators with their permissions. Nodes of earlier releases return an empty list."""
+        return (await self._call(ListPeers(), PeersListed, timeout_s=REQUEST_TIMEOUT_S)).operators
+
+    async def invite(
+        self,
+        role: str = "full",
+        expires_s: float = INVITATION_EXPIRES_S_DEFAULT,
+        addresses: bool = True,
+        can: str = "",
+    ) -> Invited:
+        """Create an invitation that lets one node join within `expires_s` seconds. Keep it secret until it is used.
+
+        With `addresses=False` the invitation is shorter, but works only on the same local network. For an operator,
+        `can` sets the permissions: "read", "store" (add versions, but not delete old ones) or "manage" (the default).
+        Raises Refused if a node runs a release that does not support `can`.
+        """
+        return await self._call(Invite(role, expires_s, addresses, can), Invited, timeout_s=REQUEST_TIMEOUT_S)
+
+    async def remove_member(
+        self, node: str, force: bool = False, *, on_progress: Callable[[str], None] | None = None
+    ) -> None:
+        """Remove a node from the cluster permanently. `node` is its id or a prefix of the id.
+
+        Raises Refused if files would lose their last copies, unless `force` is set. While that check takes long,
+        `on_progress` is called with a line of text every few seconds.
+        """
+        while True:
+            try:
+                await self._call(RemoveMember(node, force), Done)
+                return
+            except Refused as error:
+                if error.reason != SEARCHING:
+                    raise
+                if on_progress is not None:
+                    on_progress(error.problem)
+
+    async def settings(self) -> SettingsListed:
+        """Return the cluster's settings with their allowed ranges and descriptions."""
+        return await self._call(GetSettings(), SettingsListed)
+
+    async def change_setting(self, name: str, value: int) -> None:
+        """Change a cluster setting. Raises InvalidInput if the name is unknown or the value is out of range."""
+        await self._call(ChangeSetting(name, value), Done)
+
+    async def collect(self, *, dry_run: bool = False) -> CollectReported:
+        """Run garbage collection: delete the chunks that no version has needed for the time in the setting `grace_ms`.
+
+        With `dry_run`, only report what would be deleted.
+        """
+        return await self._call(CollectNow(dry_run), CollectReported)
+
+    async def cancel_transfer(self, transfer: str) -> None:
+        """Cancel an upload or download by its id, whichever client of this node started it.
+
+        A cancelled upload stores nothing.
+        """
+        await self._call(CancelTransfer(transfer), Done, timeout_s=REQUEST_TIMEOUT_S)
+
+    async def watch(
+        self,
+        interval_s: float = 1.0,
+        quiet_s: float = 0.0,
+        since: int = 0,
+        *,
+        recorded: bool = False,
+        jobs: bool = False,
+    ) -> AsyncGenerator[Message, None]:
+        """Yield events as they happen, and a StatusReported at least every `interval_s` seconds.
+
+        If the status has not changed, the node waits `quiet_s` seconds before it reports the status again. Nodes of
+        release 0.1.0 ignore `quiet_s`. A caller that reads too slowly loses the oldest events and receives
+        EventsDropped with their count. Raises PeerUnreachable if the connection is lost.
+
+        If `since` is a version number, the stream begins with the changes to keys that came after that version and that
+        the cluster still stores. Raises Refused if the node's release does not support `since`. With `recorded`, the
+        stream begins with the recent events that the node has kept; older nodes send none. With `jobs`, it also
+        has the progress of commands, dashboards and synced folders (JobReported).
+        """
+        link = await self._open_link()
+        with label_link_errors(link):
+            exchange = await link.open(
+                Watch(interval_s, quiet_s, since=since, recorded=recorded, jobs=jobs), timeout_s=REQUEST_TIMEOUT_S
+            )
+            try:
+                while (event := await exchange.interim()) is not None:
+                    if not isinstance(event, WatchStarted):
+                        yield event
+            finally:
+                await exchange.reset(Cancelled("the client stopped watching"))
+
+    async def announce_gateway(self, address: str) -> None:
+        """Register an S3 gateway at `address`, so that the nodes list it until this call is cancelled.
+
+        Raises PeerUnreachable if the connection is lost.
+        """
+        await self._announce(Watch(WATCH_S_MAX, WATCH_S_MAX, gateway=address))
+
+    async def announce_drive(self, drive: RunningDrive) -> None:
+        """Register a drive, so that the nodes list it until this call is cancelled.
+
+        Raises PeerUnreachable if the connection is lost.
+        """
+        await self._announce(Watch(WATCH_S_MAX, WATCH_S_MAX, drive=drive))
+
+    async def announce_folder(self, folder: WatchedFolder) -> None:
+        """Register a synced folder, so that the node lists it until this call is cancelled.
+
+        Raises PeerUnreachable if the connection is lost.
+        """
+        await self._announce(Watch(WATCH_S_MAX, WATCH_S_MAX, folder=folder))
+
+    async def _announce(self, request: Message) -> None:
+        link = await self._open_link()
+        with label_link_errors(link):
+            exchange = await link.open(request, timeout_s=REQUEST_TIMEOUT_S)
+            try:
+                while await exchange.interim() is not None:
+                    pass  # an older node sends events
+            finally:
+                await exchange.reset(Cancelled("the client ended the registration of its gateway, folder or move"))
+
+    # -- uploads
+
+    async def store(
+        self,
+        key: str,
+        data: bytes,
+        *,
+        mode: int = 0,
+        mtime_ns: int | None = None,
+        min_copies: int = 0,
+        expects: int = -1,
+        attributes: Mapping[str, str] | None = None,
+        lock: VersionLock | None = None,
+    ) -> FileStored:
+        """Store `data` under `key`. See `store_stream` for `lock`, and `store_path` for everything else."""
+        if len(data) <= batch.IN_REQUEST_BYTES_MAX and not min_copies and lock is None:
+            link = await self._open_link()
+            if link.supports(SmallFile, "attributes"):
+                now = time.time_ns() if mtime_ns is None else mtime_ns
+                id_, attrs = upload.new_upload_id(), dict(attributes or {})
+                file = SmallFile(check_key(key), id_, now, mode, data, expects, attrs)
+                if self._batchers is not None:
+                    return await self._batchers.store(file)
+                (stored,) = await self.store_files(file)
+                if isinstance(stored, DfsError):
+                    raise stored
+                return stored
+        return await self.store_stream(
+            _one_block(data),
+            key,
+            size=len(data),
+            mode=mode,
+            mtime_ns=mtime_ns,
+            min_copies=min_copies,
+            expects=expects,
+            attributes=attributes,
+            lock=lock,
+        )
+
+    async def store_stream(
+        self,
+        stream: AsyncIterable[bytes],
+        key: str,
+        *,
+        size: int = -1,
+        mode: int = 0,
+        mtime_ns: int | None = None,
+        min_copies: int = 0,
+        progress: Progress | None = None,
+        expects: int = -1,
+        attributes: Mapping[str, str] | None = None,
+        lock: VersionLock | None = None,
+    ) -> FileStored:
+        """Store the blocks of an async iterable under `key`. If the iterable raises, nothing is stored.
+
+        Pass -1 as `size` and 0 as `mode` if you do not know them. `mtime_ns` defaults to the current time. The caller
+        may modify `attributes` until the stream ends. See `store_path` for the other arguments and the errors.
+
+        `lock` locks the version at the moment when it is created. Without it, the version gets the default
+        retention of its S3 bucket, if there is one.
+        """
+        stored_at = time.time_ns() if mtime_ns is None else mtime_ns
+        source = upload.StreamSource(stream, size=size, mtime_ns=stored_at, mode=mode)
+        return await self.store_source(
+            source, key, min_copies=min_copies, progress=progress, expects=expects, attributes=attributes, lock=lock
+        )
+
+    async def store_path(
+        self,
+        path: Path | str,
+        key: str,
+        *,
+        min_copies: int = 0,
+        progress: Progress | None = None,
+        expects: int = -1,
+        attributes: Mapping[str, str] | None = None,
+    ) -> FileStored:
+        """Store a regular file under `key`, with its modification time and permissions, or a snapshot of a database.
+
+        Returns once the new version is committed and `min_copies` copies are flushed to disk. With `min_copies=0`, the
+        call waits for the usual number of copies, the cluster's write quorum. `progress` is called with the number of
+        bytes sent. A cancelled upload stores nothing, but a retry reuses the chunks that have already reached the
+        nodes.
+
+        `expects` makes the upload conditional: it is the number of the version that must be current, or 0 if the key
+        must not exist. `attributes` (at most 16 KiB) are encrypted and stored with the version (`KeyEntry.attributes`).
+
+        Raises FileUnusable if the file cannot be read, and FileChanged if it changes during the upload. Raises
+        VersionChanged if the current version is not `expects`. Raises NotEnoughCopies or NoMajority if too few nodes
+        are available. Raises Refused if a node's release does not support `expects` or `attributes`. In all these cases
+        nothing is stored. Raises OutcomeUnknown if the connection was lost after the last byte; it is safe to store the
+        file again.
+        """
+        return await self.store_source(
+            await open_whole(Path(path)),
+            key,
+            min_copies=min_copies,
+            progress=progress,
+            expects=expects,
+            attributes=attributes,
+        )
+
+    async def store_source(
+        self,
+        source: Source,
+        key: str,
+        *,
+        min_copies: int = 0,
+        progress: Progress | None = None,
+        expects: int = -1,
+        attributes: Mapping[str, str] | None = None,
+        lock: VersionLock | None = None,
+    ) -> FileStored:
+        """Store the data of an open `Source` under `key`, and close the source.
+
+        See `store_stream` for `lock`, and `store_path` for the other arguments and the errors.
+        """
+        try:
+            request = StoreFile(
+                key=check_key(key),
+                id=upload.new_upload_id(),
+                size=source.size,
+                mtime_ns=source.mtime_ns,
+                mode=source.mode,
+                min_copies=min_copies,
+            )
+            if attributes is not None or expects != -1 or lock is not None:
+                plain = msgspec.structs.asdict(request)
+                request = StoreFileWith(**plain, expects=expects, attributes=dict(attributes or {}), lock=lock)
+            link = await self._open_link()
+            record_uploads([request])
+            if uses_deltas(link) and not 0 <= source.size < DELTA_BYTES_MIN:
+                from dfs_core.client.transfers import delta_upload  # imported late: local clients do not need zstd
+
+                stored = await delta_upload.store(link, request, source, self, progress, attributes)
+            else:
+                stored = await upload.store(link, request, source, self, progress, attributes)
+        finally:
+            await source.close()
+        return await self._with_lock(stored, lock, link.hello.protocol_max)
+
+    async def _with_lock(self, stored: FileStored, lock: VersionLock | None, protocol: int) -> FileStored:
+        """Repeat the lock of a new version for an older node, which ignores it if any node is older than 0.10.0."""
+        if lock is not None and protocol < NODE_LOCKS_PROTOCOL and (lock.until_ms or lock.hold):
+            request = LockKeyVersion(stored.key, stored.version, lock.mode, lock.until_ms, int(lock.hold))
+            await self._call(request, Done)
+        return stored
+
+    async def compose(
+        self,
+        key: str,
+        parts: FileVersion | Sequence[FileVersion],
+        *,
+        mode: int = 0,
+        mtime_ns: int | None = None,
+        expects: int = -1,
+        attributes: Mapping[str, str] | None = None,
+        content_hash: str = "",
+        lock: VersionLock | None = None,
+    ) -> FileStored:
+        """Create a version of `key` by concatenating the versions in `parts`. No chunks are transferred.
+
+        `content_hash` is the BLAKE3 hash of the result in hexadecimal, if known. A wrong hash makes the file impossible
+        to retrieve. Without `content_hash`, the node reads the parts once to compute the hash, unless there is only one
+        part. See `store_path` for `expects` and `attributes`, and `store_stream` for `lock`.
+
+        Raises NotFound if a part does not exist, and Refused if a part is deleted during the call or a node runs an
+        older release.
+        """
+        request = ComposeFile(
+            key=check_key(key),
+            id=upload.new_upload_id(),
+            parts=as_list(parts, FileVersion),
+            mtime_ns=time.time_ns() if mtime_ns is None else mtime_ns,
+            mode=mode,
+            expects=expects,
+            attributes=dict(attributes or {}),
+            hash=bytes.fromhex(content_hash),
+            lock=lock,
+        )
+        link = await self._open_link()
+        return await self._with_lock(await upload.derive(link, request, self), lock, link.hello.protocol_max)
+
+    async def store_files(self, files: SmallFile | Sequence[SmallFile]) -> list[FileStored | DfsError]:
+        """Store a batch of up to 512 files, 8 MiB in total, with one log entry.
+
+        Older nodes accept at most 4 KiB per file. Returns the result or the error for each file. Raises NoMajority or
+        NotEnoughCopies if too few nodes are available; no file is stored then. Raises OutcomeUnknown if the connection
+        to the node was lost; it is safe to store the files again.
+        """
+        files = as_list(files, SmallFile)
+        record_uploads(files)
+        return await batch.store_batch(files, self._open_link, self)
+
+    async def settle(self, store_id: bytes) -> StoreSettled:
+        """Return whether the upload with the id `store_id` was committed. If it was not, prevent a later commit."""
+        return await self._call(SettleStore(store_id), StoreSettled, timeout_s=REQUEST_TIMEOUT_S)
+
+    # -- downloads
+
+    async def retrieve(
+        self, name: str, *, version: int = 0, start: int = 0, end: int = -1, at: datetime | None = None
+    ) -> bytes:
+        """Return the content of a file, or its bytes from `start` to `end` (exclusive).
+
+        `name` is a key, or "b3:" followed by a content hash. `at` selects the version that was current at that time
+        (see `version_at`).
+        """
+        async with self.retrieve_stream(name, version=version, start=start, end=end, at=at) as retrieval:
+            return b"".join([block async for block in retrieval])
+
+    @contextlib.asynccontextmanager
+    async def retrieve_stream(
+        self, name: str, *, version: int = 0, start: int = 0, end: int = -1, at: datetime | None = None
+    ) -> AsyncIterator[Retrieval]:
+        """Open a stored file for a streaming download.
+
+        Use `async with client.retrieve_stream(name) as file:`, then `async for block in file`. `file.entry` describes
+        the version, and `file.stale` is true if no leader confirmed that it is current. The iteration ends normally
+        only if all data arrived intact (see `Retrieval`).
+        """
+        request = await self._download_request(name, version, start, end, at)
+        async with contextlib.AsyncExitStack() as opened:
+
+            async def begin(link: Link) -> Retrieval:
+                at_once = msgspec.structs.replace(request, at_once=link.supports(type(request), "at_once"))
+                retrieval = await opened.enter_async_context(download.Retrieval(link, at_once))
+                opened.enter_context(label_link_errors(link))
+                return retrieval
+
+            yield await self._read(begin, numbered=True)
+
+    async def _download_request(
+        self, name: str, version: int, start: int, end: int, at: datetime | None
+    ) -> RetrieveFile:
+        """Build the request for a download. Within `confirmed_reads`, it always names a version or a content hash.
+
+        The current version is looked up first in that case, because a download cannot be taken back once it has begun.
+        """
+        request = download.request_for(name, version=await self._version(name, version, at), start=start, end=end)
+        if request.version or request.hash or current_demand() is None:
+            return request
+        return msgspec.structs.replace(request, version=(await self.stat(name, holders=False)).entry.version)
+
+    async def retrieve_path(
+        self,
+        name: str,
+        path: Path | str,
+        *,
+        version: int = 0,
+        start: int = 0,
+        end: int = -1,
+        progress: Progress | None = None,
+        if_exists: IfExists = IfExists.REPLACE,
+        follow: bool = True,
+        afterwards: Afterwards | None = None,
+        at: datetime | None = None,
+        replaces: os.stat_result | None = None,
+        mode: int = 0,
+        similar: Path | None = None,
+    ) -> Retrieved:
+        """Download a file to `path`, which is replaced atomically at the end.
+
+        `name` is a key, or "b3:" followed by a content hash; see `retrieve` for `at`. An interrupted download of a
+        whole file is resumed. If `path` is a device or fifo, the data is written into it. `progress` is called with the
+        number of bytes received.
+
+        `if_exists` says what to do if a file exists at `path` or appears during the download. With `follow=False`, a
+        symlink at `path` is itself replaced, instead of the file that it points to. If you pass an earlier `os.stat`
+        result of the existing file as `replaces`, the file is replaced only if it has not changed since then. The
+        object `afterwards` fsyncs directories and deletes leftover temporary files; pass the same object to all calls
+        if you download many files. A nonzero `mode` gives the file these permissions instead of the stored ones, but
+        only if the whole file is downloaded with `IfExists.REPLACE`. A node on another machine does not send the
+        blocks that the local file `similar` has, which defaults to the one at `path`.
+
+        Raises KeyNotFound or VersionNotFound if the file does not exist, and FileThere if `if_exists` or `replaces`
+        forbids replacing the file at `path`. Raises IntegrityError if the data does not match the stored hash; nothing
+        is written then. Raises FileUnusable if permission is denied, the disk is full, or `path` is a directory. Raises
+        NoMajority if the download would replace a local file with a version that may be out of date. To replace the
+        file anyway, pass `version`.
+        """
+        overwrites = not version and if_exists is IfExists.REPLACE and await asyncio.to_thread(_is_replaceable, path)
+        with confirmed_if(overwrites):
+            request = await self._download_request(name, version, start, end, at)
+        place = Place(Path(path), if_exists, replaces, mode, similar)
+
+        def retrieve(link: Link) -> Awaitable[Retrieved]:
+            return download.retrieve_to(
+                link,
+                request,
+                place,
+                progress,
+                with_reconnect=self._with_reconnect,
+                follow=follow,
+                afterwards=afterwards,
+            )
+
+        # A task that a watcher of a folder transfer has started inherits the confinement to that folder.
+        with disk.confined_to() if follow else contextlib.nullcontext():
+            return await self._read(retrieve, numbered=True)
+
+    async def retrieve_into(
+        self,
+        name: str,
+        write: Callable[[memoryview], int],
+        *,
+        version: int = 0,
+        start: int = 0,
+        end: int = -1,
+        progress: Progress | None = None,
+        at: datetime | None = None,
+    ) -> Retrieved:
+        """Download a file and pass its data in order to `write`, which is called in a thread.
+
+        If the connection is lost, the method tries to reconnect for up to 15 s and resumes at the next byte of the same
+        version. If the data is corrupt, IntegrityError is raised only after all of it has been written. See `retrieve`
+        for `at`.
+        """
+        pipe = download.PipeDownload(await self._download_request(name, version, start, end, at), write, progress)
+        return await with_reconnect(partial(self._read, pipe.run, numbered=True), until=lambda: self._closed)
+
+    async def find(self, key: str, *, small: bool = False) -> tuple[KeyEntry, bytes]:
+        """Return the current version of a key, with its content if the file is small and b"" otherwise.
+
+        The content is included for files of up to 4 KiB. With `small=True`, that limit is usually 128 KiB. Raises
+        KeyNotFound if the key does not exist, and IntegrityError if the content does not match the stored hash.
+        """
+        if not (await self._open_link()).supports(FindFiles):
+            return (await self.stat(key, holders=False)).entry, b""
+        batchers, first = self._batchers, None
+        if batchers is not None:
+            first = partial((batchers.reads if small else batchers.finds).submit, check_key(key))
+        reply = await self._read(partial(batch.find_files, keys=[key], small=small), first=first)
+        found = batch.verify_found_file(reply.files[0], stale=reply.stale)
+        if isinstance(found, DfsError):
+            raise found
+        return found
+
+    async def _find_batch(self, keys: Sequence[str], *, small: bool = False) -> list[FilesFound]:
+        """Look up the keys of several concurrent calls of `find`, and return a reply of its own for each."""
+        link = await self._open_link()
+        with label_link_errors(link):
+            reply = await batch.find_files(link, keys, small=small)
+        return [FilesFound([file], reply.stale) for file in reply.files]
+
+    async def find_files(
+        self, keys: str | Sequence[str], *, small: bool = False
+    ) -> list[tuple[KeyEntry, bytes] | DfsError]:
+        """Look up as many as 64 keys with one request, like `find`, and return the result or the error for each.
+
+        Raises Refused if the node is too old.
+        """
+        reply = await self._read(partial(batch.find_files, keys=as_list(keys, str), small=small))
+        return [batch.verify_found_file(file, stale=reply.stale) for file in reply.files]
+
+    async def retrieve_files(
+        self, entries: KeyEntry | Sequence[KeyEntry], *, views: bool = False
+    ) -> list[SmallContent]:
+        """Return the contents of up to 512 files, 8 MiB in total. Older nodes send at most 4 KiB per file.
+
+        A result whose `known` field is false lacks its content; retrieve that file individually. With `views`, contents
+        may be `memoryview`s of the receive buffer instead of copies.
+        """
+        link = await self._open_link()
+        with label_link_errors(link):
+            return await batch.retrieve_batch(link, as_list(entries, KeyEntry), views=views)
+
+    async def uses_deltas(self) -> bool:
+        """Return whether transfers leave out the blocks that the receiver has, as they do between two machines."""
+        return uses_deltas(await self._open_link())
+
+    async def grouped_bytes_max(self) -> int:
+        """Return the size in bytes of the largest file that the node accepts and sends as part of a batch."""
+        return BATCH_BYTES_MAX if batch.streams_contents(await self._open_link()) else INLINE_BYTES_MAX
+
+    # -- keys
+
+    async def page_keys(
+        self,
+        prefix: str = "",
+        after: str = "",
+        limit: int = 1000,
+        copies: bool = False,
+        removed: bool = False,
+        folders: bool = False,
+        hashes: bool = False,
+        at: datetime | None = None,
+        patient: bool = False,
+    ) -> KeyPage:
+        """Return up to `limit` current keys that start with `prefix` and sort after `after`, in UTF-8 byte order.
+
+        With `removed`, list removed keys instead; the old names of renamed files have `renamed_to`. With `copies`,
+        count the copies of each file. With `folders`, include folder entries (the special keys that represent
+        directories). With `hashes`, include hashes and attributes, unless the node is too old. If the cluster has no
+        leader, the page is marked as stale; with `patient`, the node first waits a few seconds for a leader.
+
+        With `at`, list the versions that were current at that time (see `version_at`). Versions that have expired since
+        then are missing (see `kept_since`). Raises Refused if the node's release does not support `at`.
+        """
+        patient = patient and current_demand() is None  # `confirmed_reads` does the waiting
+        request = ListKeys(prefix, after, limit, copies, removed, hashes, at_ms=wall_ms(at), patient=patient)
+        page = await self._call(request, KeyPage)
+        return page if folders else _files_only(page)
+
+    async def keys(
+        self, prefix: str = "", copies: bool = False, *, at: datetime | None = None
+    ) -> AsyncIterator[KeyEntry]:
+        """Yield the entries of all current keys that start with `prefix`. See `page_keys` for `copies` and `at`."""
+        page = await self.page_keys(prefix, copies=copies, at=at)
+        while True:
+            for entry in page.entries:
+                yield entry
+            if not page.after:
+                return
+            page = await self.page_keys(prefix, page.after, copies=copies, at=at)
+
+    async def page_names(
+        self,
+        prefix: str = "",
+        after: str = "",
+        limit: int = LIST_PAGE_MAX,
+        *,
+        at: datetime | None = None,
+        folders: bool = False,
+    ) -> NamePage:
+        """Return a page of key names without their metadata. This is several times faster than `page_keys`.
+
+        See `page_keys` for `at` and `folders`.
+        """
+        request = ListKeys(prefix, after, limit, names=True, at_ms=wall_ms(at))
+        page = await self._call(request, KeyPage)
+        names = [entry.key for entry in page.entries] or (page.names.split("\0") if page.names else [])
+        if not folders and (FOLDER_PART in page.names or page.entries):
+            names = [name for name in names if not is_folder_key(name)]
+        return NamePage(names, page.after, page.stale)
+
+    async def page_deleted(
+        self, prefix: str = "", before: int = 0, limit: int = 1000, *, flat: bool = False, by_subfolder: bool = False
+    ) -> DeletedPage:
+        """Return up to `limit` deleted files that start with `prefix` and can still be restored, newest first.
+
+        Renamed files are not included. A deleted folder is one entry, unless `flat` is set; pass the folder's key as
+        `prefix` to list its files. With `by_subfolder`, an existing subfolder with several deleted files is one entry
+        too. To get the next page, pass the field `before` of the previous page. A node older than release 0.9.0 returns
+        everything in one page.
+        """
+        if not (await self._open_link()).supports(ListDeleted):
+            from dfs_core.client.api.trash_fallback import list_deleted  # imported late: only older nodes need it
+
+            return await list_deleted(self, prefix, flat=flat)
+        return await self._call(ListDeleted(prefix, before, limit, flat, by_subfolder), DeletedPage)
+
+    async def list_level(
+        self,
+        prefix: str = "",
+        delimiter: str = "/",
+        after: str = "",
+        limit: int = 1000,
+        removed: bool = False,
+        folders: bool = False,
+        hashes: bool = False,
+        at: datetime | None = None,
+        above: bool = False,
+    ) -> LevelPage:
+        """List one level of the key hierarchy under `prefix`, like an S3 listing with a delimiter.
+
+        Keys with no further `delimiter` after the prefix are returned in `entries`; the others are rolled up into
+        folders. A page has at most `limit` keys and folders in total, and starts after `after`, which may be a folder
+        from the previous page. A subfolder with many keys does not make the listing slower.
+
+        A folder entry is a hidden key that represents a directory. With `above`, each page also has the folder entries
+        of all folders that enclose the page's last item. The last page does not have these entries. See `page_keys` for
+        the other arguments.
+        """
+        request = ListLevel(prefix, delimiter, after, limit, removed, hashes, wall_ms(at), above)
+        page = await self._call(request, LevelPage)
+        return page if folders else _files_only(page)
+
+    async def folder_totals(self, folder: str = "", *, at: datetime | None = None) -> FoldersSummed:
+        """Return the number and total size of the files in each direct subfolder of `folder`, counted recursively.
+
+        The files that are directly in `folder` get a separate total, which has the name of `folder`. With `at` (see
+        `page_keys`), the node needs about two seconds per million keys. Raises Refused if the node is too old.
+        """
+        name = f"{folder.rstrip('/')}/" if folder.strip("/") else ""
+        found: dict[str, FolderTotal] = {}
+        after, stale = "", False
+        while True:
+            request = messages.SumFolders(name, after, wall_ms(at))
+            part = await self._call(request, messages.FoldersSummed)
+            for one in part.totals:
+                before = found.get(one.folder)
+                files, size = (before.files, before.bytes) if before else (0, 0)
+                found[one.folder] = messages.FolderTotal(one.folder, files + one.files, size + one.bytes)
+            after, stale = part.after, stale or part.stale
+            if not after:
+                return messages.FoldersSummed([*found.values()], "", stale)
+
+    async def stat(self, key: str, version: int = 0, chunk_list: bool = False, holders: bool = True) -> KeyDetail:
+        """Return all details of a key, including the nodes that currently hold its chunks.
+
+        With `holders=False`, only `entry` is filled in and no other node is contacted. Raises KeyNotFound or
+        VersionNotFound if the key or version does not exist.
+        """
+        request = StatKey(key, version, chunk_list, holders)
+        return await self._call(request, KeyDetail)
+
+    async def page_found(
+        self, text: str, after: str = "", limit: int = 1000, folders: bool = False, *, at: datetime | None = None
+    ) -> KeyPage:
+        """Return up to `limit` current keys that contain `text` and sort after `after`, ignoring ASCII case.
+
+        See `page_keys` for `folders` and `at`.
+        """
+        request = FindKeys(text, after, limit, wall_ms(at))
+        page = await self._call(request, KeyPage)
+        return page if folders else _files_only(page)
+
+    async def remove(self, keys: str | Iterable[str], prefix: bool = False, purge: bool = False) -> KeysRemoved:
+        """Remove one or more keys. Their history is kept, so `restore` can undo the removal.
+
+        With `prefix`, each key names a folder, which is removed with everything in it. With `purge`, the history is
+        deleted too, including the history of keys that were removed earlier. A purge cannot be undone. If the file was
+        renamed, a purge also deletes its versions under its earlier names. A purge does not affect a file that once had
+        the key and was renamed to another key.
+        """
+        batchers = None if prefix or purge else self._batchers
+        if batchers is not None and isinstance(keys, str) and len(normal_forms(check_key(keys))) == 1:
+            existed = await batchers.removals.submit(keys)
+            return KeysRemoved([keys] if existed else [], [] if existed else [keys])
+        return await self._call(RemoveKeys(as_list(keys, str), prefix, purge), KeysRemoved)
+
+    async def _remove(self, keys: Sequence[str]) -> Sequence[bool]:
+        """Remove `keys` with one request, and return for each whether it existed."""
+        missing = set((await self._call(RemoveKeys(list(keys)), KeysRemoved)).missing)
+        return [key not in missing for key in keys]
+
+    async def copy(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
+        """Create a version of `target` with the content of `source`. Both share their chunks.
+
+        The folder of `target` may require more copies than that of `source`. The node then first checks the free space,
+        and waits for as many copies on disk as an upload to `target` would. If the node cannot write them, the call
+        raises NotEnoughCopies. `expects` applies to `target`; see `store_path`.
+        """
+        return await self._copy(CopyKey(source, check_key(target), False, version, upload.new_upload_id(), expects))
+
+    async def move(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
+        """Copy `source` to `target` like `copy`, and remove `source` in the same atomic step.
+
+        The file keeps its history and its own number of copies. If the move replaces a file at `target`, that file's
+        history becomes part of the moved file's history. Raises Refused if `version` is no longer the current version
+        of `source`.
+        """
+        return await self._copy(CopyKey(source, check_key(target), True, version, upload.new_upload_id(), expects))
+
+    async def prepare_folder_copy(
+        self, source: str, target: str, *, move: bool = False, record: bool = False, check_only: bool = False
+    ) -> None:
+        """Prepare to copy or move each file of the folder `source` to `target`. `transfer_folder` calls this.
+
+        With `move`, any number of copies that is set for `source`, or for a path in it, is also set for the
+        corresponding path in `target`. With `record`, `status` lists the move until you call `end_folder_move`. Raises
+        NotEnoughCopies if the additional copies in `target` do not fit. `check_only` changes nothing.
+        """
+        from dfs_core.encoding.folder_move_messages import PrepareFolderCopy  # imported late: `ls` does not need it
+
+        await self._call(
+            PrepareFolderCopy(source, target, move, record, check_only), Done, timeout_s=_PREPARE_TIMEOUT_S
+        )
+
+    async def announce_folder_move(self, source: str, target: str) -> None:
+        """Make `status` show a move from `prepare_folder_copy` as running, until this call is cancelled."""
+        from dfs_core.encoding.folder_move_messages import AnnounceFolderMove
+
+        await self._announce(AnnounceFolderMove(source, target))
+
+    async def end_folder_move(self, source: str, target: str, *, give_up: bool = False) -> None:
+        """End the move of a folder, and remove any number of copies that is still set for the now empty `source`.
+
+        Raises Refused if `source` still has keys, unless `give_up` is set. With `give_up`, all files stay where they
+        are.
+        """
+        from dfs_core.encoding.folder_move_messages import EndFolderMove
+
+        await self._call(EndFolderMove(source, target, give_up), Done)
+
+    async def sync_checkpoint(self, base_id: bytes, *, advance: bool = False) -> int:
+        """Return the checkpoint that this node has saved for the synced folder with the id `base_id`, or 0.
+
+        A checkpoint is a version number, by which a sync detects that the cluster has lost later versions. With
+        `advance`, the node first sets the checkpoint to the cluster's highest version number. Raises PeerTooOld if the
+        node is older than release 0.9.0.
+        """
+        from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint, SyncCheckpointFound
+
+        return (await self._call(GetSyncCheckpoint(base_id, advance), SyncCheckpointFound)).version
+
+    async def _copy(self, request: CopyKey) -> FileStored:
+        check_str_fields(request)
+        return await upload.derive(await self._open_link(), request, self)
+
+
+async def _one_block(data: bytes) -> AsyncIterator[bytes]:
+    if data:
+        yield data
+
+
+Page = TypeVar("Page", KeyPage, LevelPage)
+
+
+def _files_only(page: Page) -> Page:
+    return msgspec.structs.replace(page, entries=[entry for entry in page.entries if not is_folder_key(entry.key)])
+
+
+def _is_replaceable(path: Path | str) -> bool:
+    """Return whether a download to `path` would replace something: a regular file or a dangling symlink."""
+    return os.path.isfile(path) or (os.path.islink(path) and not os.path.exists(path))  # noqa: PTH110, PTH113, PTH114
+
+
+async def connect_to_selected(find: Callable[[], SelectedNode]) -> Client:
+    """Connect to the node that `find` selects. It is called in a thread, and again before each reconnect."""
+    return await Client._reach(await asyncio.to_thread(find), find)
+
+
+async def connect_again(client: Client) -> Client:
+    """Return a second client with its own connection, which is chosen as for a reconnect. The caller closes it.
+
+    Large transfers through it do not delay the requests of `client`. Within `confirmed_reads`, it is connected to a
+    node that has a leader.
+    """
+    with label_dial_errors():
+        second = Client(await client._dial(), client._dial)
+    second._others = OtherNodes(client._others.candidates)
+    second.jobs.introduce(client.jobs.source, has_jobs=client.jobs.has_jobs)
+    try:
+        await second._confirm_unmarked_read()
+    except BaseException:
+        await second.close()
+        raise
+    return second

@@ -1,0 +1,57 @@
+"""List the deleted files of a node before 0.9.0, which does not know `ListDeleted`, from its list of removed keys."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.encoding.trash_messages import DeletedEntry, DeletedPage
+from dfs_core.errors import NotFound
+from dfs_core.limits import METADATA_OPS_IN_FLIGHT
+
+if TYPE_CHECKING:
+    from dfs_core.client.api.client import Client
+
+HISTORY_DEPTH = 8  # versions to fetch before a tombstone; the first is enough unless it is a tombstone too
+
+
+async def list_deleted(client: Client, prefix: str, *, flat: bool) -> DeletedPage:
+    """Return all entries of `Client.page_deleted` as one page. Renamed files are included, as these nodes see them."""
+    files: dict[int, DeletedEntry] = {}  # by the number of the tombstone
+
+    async def look_up(removal: KeyEntry) -> None:
+        with suppress(NotFound):  # only the tombstone is left
+            older = (await client.page_history(removal.key, removal.version, HISTORY_DEPTH)).entries
+            if (last := next((entry for entry in older if not entry.removed), None)) is not None:
+                files[removal.version] = DeletedEntry(removal.key, removal.stored_ms, last.size, 1, last)
+
+    after, stale = "", False
+    while True:
+        page = await client.page_keys(prefix, after, removed=True)
+        removals = [entry for entry in page.entries if entry.removed]  # the first releases list the current keys
+        for start in range(0, len(removals), METADATA_OPS_IN_FLIGHT):
+            await asyncio.gather(*map(look_up, removals[start : start + METADATA_OPS_IN_FLIGHT]))
+        after, stale = page.after, stale or page.stale
+        if not after:
+            break
+    entries = [files[number] for number in sorted(files, reverse=True)]
+    return DeletedPage(entries if flat else await _with_folders(client, prefix, entries), 0, stale)
+
+
+async def _with_folders(client: Client, prefix: str, files: list[DeletedEntry]) -> list[DeletedEntry]:
+    """Return `files` with one entry in the place of the files of each folder that has no keys any more."""
+    is_empty: dict[str, bool] = {}
+    found: dict[str, DeletedEntry] = {}
+    for file in files:
+        for folder in (file.key[: at + 1] for at in range(len(prefix), len(file.key)) if file.key[at] == "/"):
+            if folder not in is_empty:
+                is_empty[folder] = not (await client.page_keys(folder, limit=1, folders=True)).entries
+            if is_empty[folder]:
+                known = found.get(folder, DeletedEntry(folder, file.deleted_ms, 0, 0))
+                found[folder] = DeletedEntry(folder, known.deleted_ms, known.size + file.size, known.files + 1)
+                break
+        else:
+            found[file.key] = file
+    return [*found.values()]

@@ -1,0 +1,210 @@
+"""The methods of `Client` that read and restore earlier versions of keys and earlier states of folders."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from abc import abstractmethod
+from collections.abc import AsyncGenerator, Sequence
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dfs_core.advice import Explanation
+from dfs_core.client.connections.connection import Calls
+from dfs_core.client.connections.read_scope import confirmed_reads, track_reads
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.transfers import upload
+from dfs_core.encoding import admin_messages as messages
+from dfs_core.encoding.control_messages import (
+    CopyKey,
+    FileStored,
+    GetHistory,
+    GetSettings,
+    KeyEntry,
+    KeysRemoved,
+    RemoveKeys,
+    SettingsListed,
+    VersionPage,
+)
+from dfs_core.encoding.trash_messages import PlanRemoval, RemovalPage
+from dfs_core.errors import InvalidInput, NotFound
+from dfs_core.model.bucket_settings import bucket_of_entry
+from dfs_core.model.ids import as_list, check_key, normal_forms
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from dfs_core.encoding.admin_messages import ChangesListed, KeyChange
+
+
+class HistoryCalls(Calls):
+    """The mixin that provides the version history methods of `Client`."""
+
+    # -- earlier versions
+
+    async def page_history(
+        self,
+        key: str,
+        before: int = 0,
+        limit: int = 1000,
+        hashes: bool = False,
+        *,
+        follow: bool = False,
+        in_bucket: bool = False,
+        latest_keys: bool = False,
+    ) -> VersionPage:
+        """Return up to `limit` versions of a key with numbers below `before`, newest first.
+
+        `hashes` includes hashes and attributes. `follow` follows the file across renames, as `history` does.
+        `in_bucket` follows only the renames of the key's whole S3 bucket. With `latest_keys`, each entry whose file
+        now has another key than `key` names it in `renamed_to`. Raises KeyNotFound if the key has no versions.
+        """
+        request = GetHistory(key, before, limit, hashes, follow, in_bucket, latest_keys)
+        return await self._call(request, VersionPage)
+
+    async def history(self, key: str, *, follow: bool = True) -> AsyncGenerator[KeyEntry, None]:
+        """Yield all stored versions of a file, including removals, newest first.
+
+        Each entry has the key under which it was stored. An entry whose field `renamed_from` is set represents a
+        rename. If a file was renamed away from `key`, the result has a removal whose field `renamed_to` is the file's
+        current key. With `follow=False`, the result has only the versions under `key` itself. A rename then looks like
+        an upload to the new key, or like a removal of the old key.
+        """
+        before = 0
+        while True:
+            page = await self.page_history(key, before, follow=follow)
+            for entry in page.entries:
+                yield entry
+            if not page.before:
+                return
+            before = page.before
+
+    async def version_at(self, key: str, at: datetime) -> KeyEntry:
+        """Return the version of a key that was current at the time `at`.
+
+        If the key did not exist at that time because the file was renamed to it later, return the version that the file
+        had under its earlier name. The time of a version comes from the clock of the node that stored it
+        (`KeyEntry.stored_ms`). Raises NotFound if the file did not exist then, or if that version has expired.
+        """
+        at_ms, names = wall_ms(at), normal_forms(key)
+        with track_reads() as reads:
+            for follow in (False, True):
+                async with contextlib.aclosing(self.history(key, follow=follow)) as entries:
+                    async for entry in entries:
+                        if entry.stored_ms <= at_ms and not (follow and entry.key in names):
+                            if entry.removed:
+                                break
+                            return entry
+        raise NotFound(
+            Explanation(
+                f"{key!r} did not exist on {at.astimezone():%Y-%m-%d at %H:%M:%S}, or its version from that time has"
+                " expired",
+                "'dfs-core history' lists the versions",
+                "; ",
+            )
+        ).set_stale(reads.stale)
+
+    async def page_removal(
+        self, keys: str | Sequence[str], *, prefix: bool = False, purge: bool = False, after: str = ""
+    ) -> RemovalPage:
+        """Return a page of what `remove` would delete, for up to 1000 keys or one folder. Nothing is changed.
+
+        Raises Refused if the removal would be refused, and PeerTooOld if the node is older than release 0.11.0.
+        """
+        return await self._call(PlanRemoval(as_list(keys, str), prefix, purge, after), RemovalPage)
+
+    async def purge_planned(self, keys: str | Sequence[str], up_to: int) -> KeysRemoved:
+        """Purge keys of a `RemovalPage` with its `up_to`. Raises VersionChanged if one has changed since that page."""
+        return await self._call(RemoveKeys(as_list(keys, str), purge=True, up_to=up_to), KeysRemoved)
+
+    async def page_changes(
+        self,
+        prefix: str,
+        since: datetime,
+        until: datetime | None = None,
+        after: str = "",
+        limit: int = 1000,
+        folders: bool = False,
+    ) -> ChangesListed:
+        """Return up to `limit` keys that changed between `since` and `until`, which defaults to now.
+
+        Only keys that start with `prefix` and sort after `after` are listed. See `page_keys` for `folders`. Raises
+        Refused if the node is too old.
+        """
+        request = messages.ListChanges(prefix, wall_ms(since), wall_ms(until), after, limit)
+        page = await self._call(request, messages.ChangesListed)
+        return page if folders else msgspec.structs.replace(page, changes=[*filter(_is_file, page.changes)])
+
+    async def changes(
+        self, prefix: str, since: datetime, until: datetime | None = None, *, folders: bool = False
+    ) -> AsyncGenerator[KeyChange, None]:
+        """Yield all keys that start with `prefix` and changed between `since` and `until`. See `page_changes`."""
+        page = await self.page_changes(prefix, since, until, folders=folders)
+        while True:
+            for change in page.changes:
+                yield change
+            if not page.after:
+                return
+            page = await self.page_changes(prefix, since, until, page.after, folders=folders)
+
+    async def kept_since(self) -> datetime:
+        """Return the earliest time for which the history is complete. Listings of earlier times may lack files.
+
+        The time is computed from the settings `history_ms` and `removed_ms`.
+        """
+        from datetime import UTC, datetime  # imported late: `ls` does not need it
+
+        listed = await self._call(GetSettings(), SettingsListed)
+        kept_ms = min(setting.value for setting in listed.settings if setting.name in ("history_ms", "removed_ms"))
+        return datetime.fromtimestamp(max(0.0, time.time() - kept_ms / 1000), UTC)
+
+    async def restore(self, key: str, version: int = 0, *, at: datetime | None = None) -> FileStored:
+        """Make an older version of a key current again, as a new version. No chunks are transferred.
+
+        The version may be from before a rename. `at` selects the version that was current at that time. With neither
+        `version` nor `at`, the key's removal is undone; InvalidInput is raised if the key is not removed. Raises
+        KeyNotFound, VersionNotFound or NotFound if the version no longer exists, and NoMajority if no leader confirms
+        the key's history.
+        """
+        with confirmed_reads():
+            if len(normal_forms(key)) > 1:  # the cluster may have the key in the other Unicode normal form
+                key = (await self.page_history(key, limit=1)).entries[0].key
+            version = await self._version(key, version, at) or await self._before_removal(key)
+        return await self._copy(CopyKey(key, check_key(key), False, version, upload.new_upload_id()))
+
+    async def _before_removal(self, key: str) -> int:
+        removed = False
+        async with contextlib.aclosing(self.history(key)) as entries:
+            async for entry in entries:
+                if entry.key != key:
+                    continue
+                if not entry.removed:
+                    if removed or bucket_of_entry(key):  # a bucket's entry returns with the first of its files
+                        return entry.version
+                    raise InvalidInput(
+                        f"{key!r} is not removed; specify the version to restore ('dfs-core history' lists them)"
+                    )
+                removed = True
+        raise NotFound(f"{key!r} was removed, and no earlier version of it is left")
+
+    @abstractmethod
+    async def _copy(self, request: CopyKey) -> FileStored: ...
+
+    async def _version(self, name: str, version: int, at: datetime | None) -> int:
+        """Return the version number that the caller selected with `version` or `at`. 0 means the current version."""
+        if at is None:
+            return version
+        if version:
+            raise InvalidInput("specify either a version or a point in time, not both")
+        return (await self.version_at(name, at)).version
+
+
+def _is_file(change: KeyChange) -> bool:
+    entry = change.before or change.now
+    return entry is None or not is_folder_key(entry.key)
+
+
+def wall_ms(when: datetime | None) -> int:
+    """Convert a time to Unix milliseconds as in `KeyEntry.stored_ms`. Returns 0 for None, otherwise at least 1."""
+    return 0 if when is None else max(1, round(when.timestamp() * 1000))

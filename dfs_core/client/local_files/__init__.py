@@ -1,0 +1,1 @@
+"""Read, write and rename the user's files safely. Nothing here reaches a node."""

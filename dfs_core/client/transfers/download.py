@@ -1,0 +1,803 @@
+"""Download one file or symlink, either as a verified stream or to a local path.
+
+The node verifies the hash of every chunk. The client also verifies the BLAKE3 hash of the whole file against the hash
+recorded at upload. A byte range has no hash, so only its length is checked.
+
+Unless the user allows others, a stored symlink is recreated only if it stays inside the target directory, even when it
+leads through other symlinks. Otherwise a program could later write through it to some other location.
+`dfs-core cat` shows the target of a symlink that was refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import stat
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from itertools import cycle, takewhile
+from pathlib import Path
+from types import TracebackType
+from typing import TYPE_CHECKING, NamedTuple, Self
+
+import msgspec
+from blake3 import blake3
+
+from dfs_core.client.connections.connection import uses_deltas
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.download_destination import IfExists, Place
+from dfs_core.client.local_files.local_writer import (
+    Afterwards,
+    FinalName,
+    PartialFile,
+    Target,
+    has_content,
+    has_metadata,
+    random_partial_name,
+    resolve_target,
+    where_supported,
+)
+from dfs_core.client.local_files.sqlite_files import has_database_size, is_database
+from dfs_core.client.local_files.symlink_following import SYMLINK_DEPTH_MAX, mark_from_cluster
+from dfs_core.encoding.control_messages import FileFollows, FileMoved, KeyEntry, RetrieveFile
+from dfs_core.errors import (
+    Cancelled,
+    FileThere,
+    FileUnusable,
+    IntegrityError,
+    NodeNotRunning,
+    PeerTimeout,
+    PeerUnreachable,
+    RemoteProtocolError,
+)
+from dfs_core.limits import CLIENT_BLOCK_BYTES, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S
+from dfs_core.transport.fd_passing import OFFSET_BYTES, can_pass_file, pass_file
+
+if TYPE_CHECKING:
+    from dfs_core.client.transfers.delta_download import LocalBase
+    from dfs_core.client.transfers.upload import Progress
+    from dfs_core.transport.delta_stream import DeltaDecoder
+    from dfs_core.transport.exchange import Exchange
+    from dfs_core.transport.link import Link
+
+
+SYMLINK_TARGET_BYTES_MAX = 4095  # the longest symlink target, which is the maximum length of a path
+
+
+class CreatedSymlink(NamedTuple):
+    """The result of creating a symlink at `path`. `existed` is true if an existing file or symlink was kept instead."""
+
+    path: Path
+    existed: bool = False
+    replaced: bool = False
+
+
+def escapes_root(root: str, path: str, text: str, planned: Mapping[str, str]) -> bool:
+    """Return whether a symlink at `path` with the target `text` would point outside the directory `root`.
+
+    `planned` maps the paths of symlinks that are about to be created to their targets; they are treated as existing.
+    `root` must be a real path, with no symlink between it and `path`. Also returns True if the target has `..` after a
+    component that does not exist, since it is unknown where that will lead later.
+    """
+    at, followed = os.path.dirname(path), 0
+    parts = _parts(text)
+    while parts:
+        part = parts.pop()
+        if part == "/" or (part == ".." and (at == root or not disk.is_dir(at))):
+            return True
+        if part == "..":
+            at = os.path.dirname(at)
+            continue
+        at_part = os.path.join(at, part)
+        link = planned[at_part] if at_part in planned else _read_symlink(at_part)
+        if not link:
+            at = at_part
+            continue
+        followed += 1
+        if followed > SYMLINK_DEPTH_MAX:
+            return ".." in parts  # a loop leads nowhere, but some programs resolve ".." lexically first
+        parts += _parts(link)
+    return False
+
+
+def may_lead_outside(root: str, path: str, text: str, planned: Mapping[str, str]) -> bool:
+    """Return whether a symlink points outside `root` (see `escapes_root`), or other symlinks could make it do so later.
+
+    That is possible if its target has `..` after a name, since that name can become a symlink.
+    """
+    steps = list(reversed(_parts(text)))
+    upward = len(list(takewhile(lambda part: part == "..", steps)))
+    above = Path(path).parent.relative_to(root).parts
+    if ".." in steps[upward:] or upward > len(above):
+        return True
+    # The directories above `path` need not exist yet, so the leading `..` are resolved by name.
+    start = os.path.join(root, *above[: len(above) - upward], os.path.basename(path))
+    return text.startswith("/") or escapes_root(root, start, "/".join(steps[upward:]), planned)
+
+
+def _parts(text: str) -> list[str]:
+    """Split a path into its components, in reverse order. The component "/" stands for the root."""
+    steps = [part for part in reversed(text.split("/")) if part not in ("", ".")]
+    return [*steps, "/"] if text.startswith("/") else steps
+
+
+def _read_symlink(path: str) -> str:
+    with contextlib.suppress(OSError):
+        return disk.readlink(path)
+    return ""
+
+
+def is_symlink_target(text: str) -> bool:
+    """Return whether a symlink can have the target `text`."""
+    return bool(text) and "\0" not in text
+
+
+def make_symlink(
+    place: Place, text: str, *, mtime_ns: int, planned: Mapping[str, str] | None = None, outside_links: bool = False
+) -> CreatedSymlink:
+    """Create a symlink with the target `text`.
+
+    Unless `outside_links` is set, it must stay inside the root of `confined_disk`, or without a root inside its own
+    directory. Raises FileUnusable if it does not or the file system does not support symlinks, and FileThere if the
+    name is taken.
+    """
+    root, names = disk.split(place.path)
+    if text and _read_symlink(str(place.path)) == text:
+        return CreatedSymlink(place.path, existed=True)
+    if not is_symlink_target(text):
+        raise FileUnusable(str(place.path), f"is stored as a symlink, but {text!r} is not a path; it was not created")
+    if not outside_links and may_lead_outside(str(root), str(root.joinpath(*names)), text, planned or {}):
+        raise _escape_error(place.path, text, str(root))
+    try:
+        return _create_symlink(place, text, mtime_ns)
+    except OSError as error:
+        raise FileUnusable(
+            str(place.path), f"cannot create a symlink to {text!r}: {error.strerror or error}"
+        ) from error
+
+
+def _escape_error(path: Path, text: str, root: str) -> FileUnusable:
+    return FileUnusable(
+        str(path),
+        f"is a symlink to {text!r}, which leads out of {root} or could do so later; it was not created. To create such"
+        " symlinks, use 'dfs-core retrieve -r --outside-links'",
+    )
+
+
+class PlannedSymlink(NamedTuple):
+    """A symlink to be created at `path` with the target `text`."""
+
+    path: Path
+    text: str
+    mtime_ns: int
+    replaces: os.stat_result | None = None  # see `Place`
+
+
+def make_symlinks(
+    folder: Path, links: Sequence[PlannedSymlink], if_exists: IfExists, *, outside_links: bool = False
+) -> list[CreatedSymlink | FileUnusable]:
+    """Create symlinks under `folder` as `make_symlink` does. Return the result or error of each."""
+    root = os.path.realpath(folder)
+    places = [Path(root, link.path.relative_to(folder)) for link in links]
+    planned = {str(place): link.text for place, link in zip(places, links, strict=True)}
+    results: list[CreatedSymlink | FileUnusable] = []
+    with disk.confined_to(folder):
+        for path, text, mtime_ns, replaces in links:
+            try:
+                place = Place(path, if_exists, replaces)
+                results.append(
+                    make_symlink(place, text, mtime_ns=mtime_ns, planned=planned, outside_links=outside_links)
+                )
+            except FileUnusable as error:
+                results.append(error)
+        # Deleting one symlink may change where another one points.
+        while not outside_links and _delete_escaping(root, places, links, results):
+            pass
+    return results
+
+
+def _delete_escaping(
+    root: str, places: Sequence[Path], links: Sequence[PlannedSymlink], results: list[CreatedSymlink | FileUnusable]
+) -> bool:
+    """Delete the newly created symlinks that point outside `root`, and return whether there were any.
+
+    This is checked after all symlinks exist, because one may lead through another. Their `results` become errors.
+    """
+    before = list(results)
+    for index, (place, link, made) in enumerate(zip(places, links, before, strict=True)):
+        if isinstance(made, CreatedSymlink) and not made.existed:
+            path = place.with_name(made.path.name)
+            if escapes_root(root, str(path), link.text, {}):
+                with contextlib.suppress(FileNotFoundError):
+                    disk.unlink(path)
+                results[index] = _escape_error(link.path, link.text, root)
+    return results != before
+
+
+def _create_symlink(place: Place, text: str, mtime_ns: int) -> CreatedSymlink:
+    """Create a symlink under a temporary name and rename it, so that it never has its name without its mark."""
+    new = place.path.with_name(random_partial_name(place.path.name))
+    try:
+        final_name = FinalName.choose(place.path, place)
+        disk.symlink(text, new)
+        with where_supported():
+            mark_from_cluster(new, mtime_ns)
+        return CreatedSymlink(final_name.put(new), replaced=final_name.replaced)
+    except FileThere:
+        if place.if_exists is IfExists.SKIP:
+            return CreatedSymlink(place.path, existed=True)
+        raise FileThere(str(place.path), "it differs from the stored symlink") from None
+    finally:
+        if disk.is_link(new):
+            disk.unlink(new)
+
+
+_HASH_PREFIX = "b3:"
+_HASH_DIGITS = 64
+
+
+class Retrieved(NamedTuple):
+    """The result of downloading a file to `path`.
+
+    - `stale`: no leader confirmed that this is the current version.
+    - `skipped`: a file already existed, and nothing was transferred.
+    - `replaced`: an existing file was replaced.
+    - `differs`: the existing file has the right content, but a different mtime or permissions.
+    - `renamed`: the file system does not support the original name, so `path` has a substitute name.
+    """
+
+    entry: KeyEntry
+    path: Path
+    length: int  # size of the file or range in bytes
+    resumed: int  # bytes reused from an interrupted download
+    stale: bool
+    skipped: bool = False
+    replaced: bool = False
+    differs: bool = False
+    renamed: bool = False
+
+
+def request_for(name: str, *, version: int = 0, start: int = 0, end: int = -1) -> RetrieveFile:
+    """Build the download request for `name`: either a key, or "b3:" followed by a BLAKE3 hash in hexadecimal."""
+    if not isinstance(name, str):
+        raise TypeError(f"the key must be a str, not {name!r}")
+    digits = name.removeprefix(_HASH_PREFIX)
+    if digits != name and len(digits) == _HASH_DIGITS and all(digit in "0123456789abcdef" for digit in digits.lower()):
+        return RetrieveFile(hash=digits.lower(), start=start, end=end)
+    return RetrieveFile(key=name, version=version, start=start, end=end)
+
+
+SHORT_BYTES = 64 * 1024  # up to this size, hashing inline is faster than handing the block to a thread
+
+
+async def open_stream(exchange: Exchange, *, delta: bool, base: LocalBase | None = None) -> Exchange | DeltaDecoder:
+    """Return the object from which a download's bytes are read. `delta` is the field of its request."""
+    if not delta:
+        return exchange
+    from dfs_core.client.transfers.delta_download import open_decoder  # imported late: local clients do not need zstd
+
+    return await open_decoder(exchange, base)
+
+
+class Retrieval:
+    """A download in progress. Use it in `async with` and iterate over its blocks; leaving early cancels it.
+
+    The iteration ends normally only if all data arrived and, for a whole file, the hash matches. If the hash does not
+    match, IntegrityError is raised after the last block, and the caller must discard the data.
+    """
+
+    entry: KeyEntry
+    stale: bool
+    start: int
+    length: int
+    content: bytes = b""  # all data, already verified, if it was small enough to come with the reply
+
+    def __init__(
+        self, link: Link, request: RetrieveFile, areas: object = None, *, base: LocalBase | None = None
+    ) -> None:
+        """Prepare the download. The node does not send the blocks that `base` has.
+
+        `areas` is ignored; earlier releases used it to receive data through shared memory.
+        """
+        if uses_deltas(link):
+            request = msgspec.structs.replace(request, delta=True, base_size=base.size if base else 0)
+        self._link, self._request, self.base = link, request, base
+        self._stream: Exchange | DeltaDecoder | None = None
+        self._exchange: Exchange | None = None
+        self._remaining = 0
+        self._unread = memoryview(b"")  # the part of `content` that has not been read yet
+        self._node_waiting = False  # the node is waiting for the client to choose between a passed file and the stream
+
+    async def __aenter__(self) -> Self:
+        exchange = self._exchange = await self._link.open(self._request, timeout_s=REQUEST_TIMEOUT_S)
+        try:
+            reply = await exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
+            assert isinstance(reply, FileFollows)
+        except BaseException:
+            await self.stop()
+            raise
+        self.entry, self.stale, self._node_waiting = reply.entry, reply.stale, reply.waits
+        self.start, self.length = reply.start, reply.length
+        self._remaining = reply.length
+        if reply.content:
+            self._remaining -= len(reply.content)
+            self._check_end(blake3(reply.content))
+            self.content = reply.content
+            self._unread = memoryview(reply.content)
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.stop()
+
+    async def stop(self) -> None:
+        """Cancel the download. Idempotent."""
+        if self._exchange is not None:
+            await self._exchange.reset(Cancelled("the client stopped the download"))
+
+    async def read_into(self, buffer: memoryview) -> int:
+        """Read the next bytes into `buffer` and return their number, or 0 at the end.
+
+        Raises RemoteProtocolError if the node sends more or fewer bytes than it announced.
+        """
+        assert self._exchange is not None
+        if self._unread:
+            size = min(len(buffer), len(self._unread))
+            buffer[:size], self._unread = self._unread[:size], self._unread[size:]
+            return size
+        if self._node_waiting:
+            self._node_waiting = False
+            await self._exchange.finish()
+        self._stream = self._stream or await open_stream(self._exchange, delta=self._request.delta, base=self.base)
+        size = await self._stream.read_into(buffer)
+        self._remaining -= size
+        if self._remaining < 0 or (size < len(buffer) and self._remaining):
+            raise RemoteProtocolError(
+                f"malformed reply: the node announced {self.length} bytes and sent {self.length - self._remaining}"
+            )
+        return size
+
+    async def append_to(self, partial: PartialFile, progress: Progress | None) -> bool:
+        """Pass the temporary file `partial` to the node, so that the node appends the data to it directly.
+
+        Returns False if that is not possible; the caller must then read the data from the stream.
+        """
+        assert self._exchange is not None
+        if not self._node_waiting:
+            return False
+        # A hung node keeps the file locked and may still write to it. No download could resume it, so discard it.
+        async with pass_file(self._link, partial.descriptor, partial.target, on_not_released=partial.discard) as token:
+            if not token:
+                return False
+            self._node_waiting = False
+            end = partial.size + self.length
+            await self._exchange.send(token + partial.size.to_bytes(OFFSET_BYTES), last=True)
+            while isinstance(moved := await self._exchange.interim(), FileMoved):
+                await asyncio.to_thread(partial.hash_appended, min(moved.done, end))
+                if progress is not None:
+                    progress(partial.size)
+        if partial.size != end:
+            raise RemoteProtocolError(
+                f"malformed reply: the node announced {self.length} bytes but wrote a different amount"
+            )
+        return True
+
+    @property
+    def whole(self) -> bool:
+        """True if the download covers the whole file, so that its hash can be verified."""
+        return self.start == 0 and self.length == self.entry.size
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        if self.content:
+            if self._unread:
+                yield bytes(self._unread)
+                self._unread = memoryview(b"")
+            return
+        hasher = blake3() if self.whole else None
+        buffer = bytearray(min(CLIENT_BLOCK_BYTES, max(self.length, 1)))
+        while size := await self.read_into(memoryview(buffer)):
+            block = bytes(memoryview(buffer)[:size])
+            if hasher is not None and (hashing := _hash(hasher, block)) is not None:
+                await hashing
+            yield block
+        if hasher is not None:
+            check_received(self.entry, hasher.hexdigest())
+
+    async def views(self) -> AsyncIterator[memoryview]:
+        """Yield the blocks as views of reused buffers. Each view is valid only until the next one is requested.
+
+        Unlike plain iteration, this withholds the last block until the hash has been verified.
+        """
+        if self.content:
+            async for content in self:
+                yield memoryview(content)
+            return
+        hasher = blake3() if self.whole else None
+        size_max = min(CLIENT_BLOCK_BYTES, max(self.length, 1))
+        buffers = cycle([memoryview(bytearray(size_max)) for _ in range(3)])  # receiving, hashing, with the caller
+        arriving, held = next(buffers), memoryview(b"")
+        reading = asyncio.ensure_future(self.read_into(arriving))
+        try:
+            while size := await reading:
+                block, arriving = arriving[:size], next(buffers)
+                reading = asyncio.ensure_future(self.read_into(arriving))
+                hashing = None if hasher is None else _hash(hasher, block)
+                if held:
+                    yield held
+                if hashing is not None:
+                    await hashing
+                held = block
+            if hasher is not None:
+                check_received(self.entry, hasher.hexdigest())
+            if held:
+                yield held
+        finally:
+            reading.cancel()
+            await asyncio.gather(reading, return_exceptions=True)
+
+    def _check_end(self, hasher: blake3) -> None:
+        """Check that the download is complete and intact.
+
+        Raises RemoteProtocolError if its length is wrong, and IntegrityError if a whole file has the wrong hash.
+        """
+        if self._remaining:
+            raise RemoteProtocolError(
+                f"malformed reply: the node announced {self.length} bytes and sent {self.length - self._remaining}"
+            )
+        if self.whole:
+            check_received(self.entry, hasher.hexdigest())
+
+
+def _hash(hasher: blake3, block: bytes | memoryview) -> asyncio.Future[blake3] | None:
+    """Add `block` to the hash. A large block is hashed in a thread, and the caller must await the returned future."""
+    if len(block) <= SHORT_BYTES:
+        hasher.update(block)
+        return None
+    return asyncio.get_running_loop().run_in_executor(None, hasher.update, block)
+
+
+def check_received(entry: KeyEntry, digest: str) -> None:
+    """Raise IntegrityError if `digest`, the hash of the received data, differs from the stored file's hash."""
+    if digest != entry.hash:
+        raise IntegrityError(
+            f"{entry.key!r}: the received data is corrupt (expected hash {entry.hash[:16]}…); do not use it"
+        )
+
+
+# Calls a function with the client's connection, and retries with a new connection if that one is lost.
+ReconnectingRunner = Callable[[Callable[["Link"], Awaitable[Retrieved]]], Awaitable[Retrieved]]
+
+
+async def retrieve_to(
+    link: Link,
+    request: RetrieveFile,
+    place: Place,
+    progress: Progress | None,
+    *,
+    with_reconnect: ReconnectingRunner,
+    follow: bool = True,
+    afterwards: Afterwards | None = None,
+) -> Retrieved:
+    """Download a file or byte range to `place`. An interrupted download of a whole file is resumed.
+
+    On success the file has been verified and fsynced and has the stored mtime and permissions, or it was skipped. After
+    a failure or cancellation the target is unchanged, and the received part of a whole file is kept in a hidden file
+    for the next attempt.
+
+    If the target is a device or fifo, the data is written into it, and `with_reconnect` handles lost connections. A
+    stored symlink is recreated as a symlink. With `follow=False`, a symlink at the target is itself replaced, instead
+    of the file that it points to. Callers that download many files should share one `afterwards`.
+
+    Raises IntegrityError if the data does not match the stored hash (the data is deleted), FileThere if the name is
+    taken, and FileUnusable if the disk is full or permission is denied.
+    """
+    follow = follow and place.if_exists is IfExists.REPLACE
+    afterwards = afterwards or Afterwards()
+    whole = request.start == 0 and request.end == -1
+    wanted = msgspec.structs.replace(request, lends=can_pass_file(link))
+    base_path = (place.similar or place.path) if whole and uses_deltas(link) else None
+    async with _local_base(base_path, follow) as base, Retrieval(link, wanted, base=base) as retrieval:
+        is_link = request.key and stat.S_ISLNK(retrieval.entry.mode)  # a request by hash always returns the content
+        if whole and is_link and await asyncio.to_thread(_may_create_symlink, place.path):
+            return await _retrieve_symlink(retrieval, place)
+        (target, special), final_name = await asyncio.to_thread(_choose_target, place, follow, afterwards)
+        if final_name is not None:
+            with contextlib.suppress(FileThere):  # the file appeared during the download
+                if whole:
+                    return await _retrieve_file(link, wanted, retrieval, final_name, progress)
+                return await _retrieve_range(retrieval, final_name, progress)
+        await retrieval.stop()
+    if special:
+        return await retrieve_special(request, target, progress, with_reconnect)
+    if place.if_exists is IfExists.SKIP:
+        return Retrieved(retrieval.entry, target, 0, 0, retrieval.stale, skipped=True)
+    if not whole:
+        raise FileThere(str(target))
+    return await existing_file_result(retrieval.entry, target, stale=retrieval.stale, afterwards=afterwards)
+
+
+@contextlib.asynccontextmanager
+async def _local_base(path: Path | None, follow: bool) -> AsyncIterator[LocalBase | None]:
+    """Yield the file at `path` as the base of a download, or None if there is no suitable file."""
+    base = None
+    if path is not None:
+        from dfs_core.client.transfers.delta_download import LocalBase  # imported late: local clients do not need zstd
+
+        base = await asyncio.to_thread(LocalBase.at, path, follow=follow)
+    with contextlib.closing(base) if base is not None else contextlib.nullcontext():
+        yield base
+
+
+def _choose_target(place: Place, follow: bool, afterwards: Afterwards) -> tuple[Target, FinalName | None]:
+    """Resolve any symlinks in the download's destination. Return the destination and the file's `FinalName`.
+
+    The `FinalName` is None if the destination is a device or fifo, or an existing file that must be kept.
+    """
+    target = resolve_target(place.path, follow=follow)
+    if not target.special:
+        with contextlib.suppress(FileThere):
+            return target, FinalName.choose(target.path, place, afterwards)
+    return target, None
+
+
+async def existing_file_result(entry: KeyEntry, target: Path, *, stale: bool, afterwards: Afterwards) -> Retrieved:
+    """Return a "skipped" download result if the existing file `target` already has the content of `entry`.
+
+    Raises FileThere if its content differs.
+    """
+    if not await asyncio.to_thread(has_content, target, entry):
+        raise FileThere(str(target), "it differs from the stored file")
+    await asyncio.to_thread(afterwards.clear, target)
+    differs = not await asyncio.to_thread(has_metadata, target, entry)
+    return Retrieved(entry, target, 0, 0, stale, skipped=True, differs=differs)
+
+
+def _may_create_symlink(path: Path) -> bool:
+    """Return whether a symlink may be created at `path`: the name is free, or is a regular file or a symlink.
+
+    Devices are written into instead, and directories are never replaced.
+    """
+    try:
+        mode = disk.lstat(path).st_mode
+    except OSError:
+        return True
+    return stat.S_ISREG(mode) or stat.S_ISLNK(mode)
+
+
+async def _retrieve_symlink(retrieval: Retrieval, place: Place) -> Retrieved:
+    """Download and create a single symlink, which must not point outside its own directory."""
+    text = await read_symlink_target(retrieval)
+    entry, stale = retrieval.entry, retrieval.stale
+    made = await asyncio.to_thread(make_symlink, place, text, mtime_ns=entry.mtime_ns)
+    return symlink_result(entry, made, stale=stale)
+
+
+def symlink_result(entry: KeyEntry, made: CreatedSymlink, *, stale: bool) -> Retrieved:
+    """Return the download result for a symlink that was created or already existed."""
+    return Retrieved(
+        entry, made.path, 0 if made.existed else entry.size, 0, stale, skipped=made.existed, replaced=made.replaced
+    )
+
+
+async def read_symlink_target(retrieval: Retrieval) -> str:
+    """Read the target path of a stored symlink. Raises FileUnusable if it is too long to be one."""
+    if retrieval.length > SYMLINK_TARGET_BYTES_MAX:
+        raise FileUnusable(retrieval.entry.key, "is stored as a symlink, but its target path is too long")
+    return os.fsdecode(b"".join([block async for block in retrieval]))
+
+
+async def _retrieve_file(
+    link: Link,
+    request: RetrieveFile,
+    retrieval: Retrieval,
+    final_name: FinalName,
+    progress: Progress | None,
+) -> Retrieved:
+    entry = retrieval.entry
+    if not entry.hash:
+        raise RemoteProtocolError("malformed reply: the node did not send the file's hash")
+    partial = await asyncio.to_thread(PartialFile.open, final_name.path, entry.hash)
+    try:
+        if not 0 < partial.size <= entry.size:
+            if partial.size:
+                await asyncio.to_thread(partial.restart)
+            await _receive(retrieval, partial, progress)
+            with contextlib.suppress(IntegrityError) if retrieval.base else contextlib.nullcontext():
+                return await _finish(partial, final_name, entry, resumed=0, stale=retrieval.stale)
+            return await _restart(link, request, partial, final_name, entry, progress)  # the base has changed
+        await retrieval.stop()  # otherwise the node would read ahead for both requests
+        return await _resume(link, request, partial, final_name, entry, progress, retrieval.base)
+    except (IntegrityError, FileThere):
+        partial.discard()
+        raise
+    finally:
+        partial.close()
+
+
+async def _resume(
+    link: Link,
+    request: RetrieveFile,
+    partial: PartialFile,
+    final_name: FinalName,
+    entry: KeyEntry,
+    progress: Progress | None,
+    base: LocalBase | None,
+) -> Retrieved:
+    """Resume a download from the end of the temporary file `partial`.
+
+    If the completed file has the wrong hash, download it again from the beginning.
+    """
+    resumed = partial.size
+    if progress is not None:
+        progress(resumed)
+    async with Retrieval(link, _request_again(request, entry, start=resumed), base=base) as rest:
+        await _receive(rest, partial, progress)
+    with contextlib.suppress(IntegrityError):
+        return await _finish(partial, final_name, entry, resumed=resumed, stale=rest.stale)
+    return await _restart(link, request, partial, final_name, entry, progress)
+
+
+async def _restart(
+    link: Link,
+    request: RetrieveFile,
+    partial: PartialFile,
+    final_name: FinalName,
+    entry: KeyEntry,
+    progress: Progress | None,
+) -> Retrieved:
+    """Download the version `entry` from its beginning, without using any local data."""
+    await asyncio.to_thread(partial.restart)
+    async with Retrieval(link, _request_again(request, entry, start=0)) as whole:
+        await _receive(whole, partial, progress)
+    return await _finish(partial, final_name, entry, resumed=0, stale=whole.stale)
+
+
+def _request_again(request: RetrieveFile, entry: KeyEntry, *, start: int) -> RetrieveFile:
+    """Return a request for the version `entry` from offset `start`, even if the key now has a newer version."""
+    version = entry.version if request.key else 0
+    return msgspec.structs.replace(request, version=version, start=start)
+
+
+async def _finish(
+    partial: PartialFile, final_name: FinalName, entry: KeyEntry, *, resumed: int, stale: bool
+) -> Retrieved:
+    """Verify the temporary file and rename it to its final name.
+
+    Raises IntegrityError if the hash is wrong, and FileThere if the name is taken. The temporary file then still
+    exists. Raises FileUnusable if the target cannot be replaced.
+    """
+
+    def finish() -> None:
+        partial.check(entry.hash)
+        mode = final_name.mode or entry.mode
+        put: Callable[[Path], Path] = final_name.put
+        if final_name.replaces is None and has_database_size(entry.size) and is_database(partial.path):
+            from dfs_core.client.units.sqlite.journals import database_putter  # other files need no SQLite
+
+            put = database_putter(final_name)
+        try:
+            partial.finish(mode=mode, mtime_ns=entry.mtime_ns, put=put, afterwards=final_name.afterwards)
+        except FileUnusable:
+            if final_name.replaces is None:  # a sync tries again by itself, and then needs no second download
+                partial.discard()
+            raise
+
+    await asyncio.to_thread(finish)
+    return Retrieved(entry, partial.target, entry.size, resumed, stale, replaced=final_name.replaced)
+
+
+async def _retrieve_range(retrieval: Retrieval, final_name: FinalName, progress: Progress | None) -> Retrieved:
+    """Download a byte range through a temporary file. Unlike a whole file, a range cannot be resumed."""
+    partial = await asyncio.to_thread(PartialFile.create, final_name.path)
+    try:
+        await _receive(retrieval, partial, progress)
+        entry = retrieval.entry
+        await asyncio.to_thread(
+            partial.finish,
+            mode=entry.mode,
+            mtime_ns=entry.mtime_ns,
+            put=final_name.put,
+            afterwards=final_name.afterwards,
+        )
+    finally:
+        partial.discard()
+    return Retrieved(entry, partial.target, retrieval.length, 0, retrieval.stale, replaced=final_name.replaced)
+
+
+async def _receive(retrieval: Retrieval, partial: PartialFile, progress: Progress | None) -> None:
+    """Append the downloaded data to `partial`, writing each block while the next one arrives.
+
+    If the node accepts the file descriptor, it writes the data itself.
+    """
+    size_max = min(CLIENT_BLOCK_BYTES, max(retrieval.length, 1))
+    writing: asyncio.Future[None] | None = None
+    done = partial.size
+    try:
+        if await retrieval.append_to(partial, progress):
+            return
+        arriving, written = memoryview(bytearray(size_max)), memoryview(bytearray(size_max))
+        while size := await retrieval.read_into(arriving):
+            if writing is not None:
+                await writing
+            writing = asyncio.ensure_future(asyncio.to_thread(partial.append, arriving[:size]))
+            arriving, written = written, arriving
+            done += size
+            if progress is not None:
+                progress(done)
+        if writing is not None:
+            await writing
+    except FileUnusable:  # probably disk full: do not keep the partial file
+        partial.discard()
+        raise
+    finally:
+        if writing is not None:
+            writing.cancel()
+
+
+class PipeDownload:
+    """A download of a file or byte range into a pipe. It passes the data in order to `write`, called in a thread.
+
+    Data that was written cannot be taken back. After a lost connection, calling `run` again therefore resumes at the
+    next byte of the same version. The hash of a whole file is checked only after everything was written, so the program
+    that reads the pipe must check the writer's exit code to learn of an IntegrityError. BrokenPipeError is raised if
+    the reader closes the pipe.
+    """
+
+    def __init__(self, request: RetrieveFile, write: Callable[[memoryview], int], progress: Progress | None) -> None:
+        self.done = 0  # bytes written so far
+        self._request, self._write, self._progress = request, write, progress
+        self._hasher = blake3()
+        self._first: Retrieval | None = None
+
+    async def run(self, link: Link) -> Retrieved:
+        """Download and write all data that earlier runs have not written yet."""
+        first = self._first
+        if first is None or self.done < first.length:
+            async with Retrieval(link, self._remaining_request()) as retrieval:
+                first = self._first = first or retrieval
+                buffer = memoryview(bytearray(min(CLIENT_BLOCK_BYTES, max(retrieval.length, 1))))
+                while size := await retrieval.read_into(buffer):
+                    await asyncio.to_thread(self._write_block, buffer[:size])
+                    if self._progress is not None:
+                        self._progress(self.done)
+        if first.whole:
+            check_received(first.entry, self._hasher.hexdigest())
+        return Retrieved(first.entry, Path("-"), self.done, 0, first.stale)
+
+    def _remaining_request(self) -> RetrieveFile:
+        first = self._first
+        if first is None:
+            return self._request
+        rest = _request_again(self._request, first.entry, start=first.start + self.done)
+        return msgspec.structs.replace(rest, end=first.start + first.length)
+
+    def _write_block(self, block: memoryview) -> None:
+        self._hasher.update(block)
+        while block:
+            written = self._write(block)
+            self.done += written
+            block = block[written:]
+
+
+async def retrieve_special(
+    request: RetrieveFile, path: Path, progress: Progress | None, with_reconnect: ReconnectingRunner
+) -> Retrieved:
+    """Download a file or range into the device or fifo at `path`."""
+    try:
+        # Use a file object rather than a descriptor. After a cancellation, a write still pending in a thread finds the
+        # object closed, whereas the descriptor number could belong to another file by then.
+        file = await asyncio.to_thread(path.open, "wb", buffering=0)
+    except OSError as error:
+        raise FileUnusable(str(path), error.strerror or str(error)) from error
+    with file:
+        delivery = PipeDownload(request, file.write, progress)
+        try:
+            return (await with_reconnect(delivery.run))._replace(path=path)
+        except (NodeNotRunning, PeerUnreachable, PeerTimeout) as error:
+            if not delivery.done:
+                raise
+            # Blame the path, not the node: callers retry errors of the node, and would write the beginning twice.
+            raise PeerUnreachable(
+                str(path), f"the download stopped after the first {delivery.done:,} bytes ({error})"
+            ) from error
