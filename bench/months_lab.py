@@ -46,7 +46,7 @@ from typing import Any, NamedTuple, Protocol
 
 from bench.homes_lab import HOMES, Lab, require_programs
 from dfs_core.client.local_files.atomic_file_swap import exchange
-from dfs_core.client.local_files.local_writer import rename_no_replace
+from dfs_core.client.local_files.safe_renames import rename_no_replace
 
 NAMES = {1: "desk", 2: "laptop", 3: "attic"}
 LAPTOP, ATTIC = 2, 3

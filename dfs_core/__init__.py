@@ -15,9 +15,9 @@ _MOVED = {
     "dfs_core.client.moments": "dfs_core.client.texts.timespec",
     "dfs_core.client.place": "dfs_core.client.local_files.download_destination",
     "dfs_core.client.retrieving": "dfs_core.client.transfers.download",
-    "dfs_core.client.storing": "dfs_core.client.transfers.upload",
+    "dfs_core.client.storing": "dfs_core.client.upload",
     "dfs_core.client.sync": "dfs_core.client.api.blocking_client",
-    "dfs_core.client.writing": "dfs_core.client.local_files.local_writer",
+    "dfs_core.client.writing": "dfs_core.client.local_writer",
     "dfs_core.client.names": "dfs_core.client.filename_key_mapping",
     "dfs_core.client.administration": "dfs_core.client.api.administration",
     "dfs_core.client.blocking_client": "dfs_core.client.api.blocking_client",
@@ -34,14 +34,12 @@ _MOVED = {
     "dfs_core.client.delta_download": "dfs_core.client.transfers.delta_download",
     "dfs_core.client.delta_upload": "dfs_core.client.transfers.delta_upload",
     "dfs_core.client.download": "dfs_core.client.transfers.download",
-    "dfs_core.client.upload": "dfs_core.client.transfers.upload",
     "dfs_core.client.upload_journal": "dfs_core.client.transfers.upload_journal",
     "dfs_core.client.atomic_file_swap": "dfs_core.client.local_files.atomic_file_swap",
     "dfs_core.client.confined_disk": "dfs_core.client.local_files.confined_disk",
     "dfs_core.client.conflict_names": "dfs_core.client.local_files.conflict_names",
     "dfs_core.client.download_destination": "dfs_core.client.local_files.download_destination",
     "dfs_core.client.local_attributes": "dfs_core.client.local_files.local_attributes",
-    "dfs_core.client.local_writer": "dfs_core.client.local_files.local_writer",
     "dfs_core.client.open_files": "dfs_core.client.local_files.open_files",
     "dfs_core.client.symlink_following": "dfs_core.client.local_files.symlink_following",
     "dfs_core.client.excludes": "dfs_core.client.exclusions.excludes",
@@ -75,15 +73,37 @@ _MOVED = {
     "dfs_core.server.founding": "dfs_core.server.cluster_init",
     "dfs_core.server.joining": "dfs_core.server.cluster_join",
 }
+# Old path -> the modules into which it was split.
+_SPLIT = {
+    "dfs_core.client.folders.state_db": (
+        "dfs_core.client.folders.state.stat_cache",
+        "dfs_core.client.folders.state.state_file",
+        "dfs_core.client.folders.state.sync_base",
+        "dfs_core.client.folders.state.sync_base_rows",
+    ),
+    "dfs_core.client.local_writer": (
+        "dfs_core.client.local_files.batch_writer",
+        "dfs_core.client.local_files.content_reuse",
+        "dfs_core.client.local_files.file_metadata",
+        "dfs_core.client.local_files.partial_files",
+        "dfs_core.client.local_files.safe_renames",
+        "dfs_core.client.local_files.substitute_names",
+        "dfs_core.client.transfers.download_target",
+    ),
+    "dfs_core.client.upload": (
+        "dfs_core.client.local_files.upload_sources",
+        "dfs_core.client.transfers.upload",
+    ),
+}
 
 
 class _MovedModules:
-    """Import hook that makes each old path in `_MOVED` an alias of the new module."""
+    """Import hook that makes a path in `_MOVED` an alias, and gives one in `_SPLIT` the names of its parts."""
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> object:
         from importlib.machinery import ModuleSpec
 
-        return ModuleSpec(name, self) if name in _MOVED else None  # type: ignore[arg-type]
+        return ModuleSpec(name, self) if name in _MOVED or name in _SPLIT else None  # type: ignore[arg-type]
 
     def create_module(self, spec: object) -> None:
         return None
@@ -92,7 +112,11 @@ class _MovedModules:
         from importlib import import_module
 
         name = vars(module)["__name__"]
-        sys.modules[name] = import_module(_MOVED[name])
+        if name in _MOVED:
+            sys.modules[name] = import_module(_MOVED[name])
+            return
+        for part in map(import_module, _SPLIT[name]):
+            vars(module).update({key: value for key, value in vars(part).items() if not key.startswith("__")})
 
 
 sys.meta_path.append(_MovedModules())  # type: ignore[arg-type]

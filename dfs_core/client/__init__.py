@@ -25,15 +25,15 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     )
     from dfs_core.client.folders.retrieve import RetrieveWatcher as RetrieveWatcher, retrieve_folder as retrieve_folder
     from dfs_core.client.folders.store import StoreWatcher as StoreWatcher, store_roots as store_roots
-    from dfs_core.client.local_files.local_writer import Afterwards as Afterwards
+    from dfs_core.client.local_files.partial_files import Afterwards as Afterwards
     from dfs_core.client.connections.read_scope import (
         TrackedReads as TrackedReads,
         confirmed_reads as confirmed_reads,
         track_reads as track_reads,
     )
     from dfs_core.client.texts.timespec import parse_moment as parse_moment
+    from dfs_core.client.local_files.found_files import Found as Found
     from dfs_core.client.tree import (
-        Found as Found,
         Problem as Problem,
         Root as Root,
         Walked as Walked,
@@ -43,7 +43,8 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         root_of as root_of,
         walk as walk,
     )
-    from dfs_core.client.transfers.upload import Progress as Progress, Source as Source, hash_file as hash_file
+    from dfs_core.client.transfers.upload import Progress as Progress
+    from dfs_core.client.local_files.upload_sources import Source as Source, hash_file as hash_file
     from dfs_core.model.access_rules import (
         BucketScope as BucketScope,
         KeyPolicy as KeyPolicy,
@@ -182,11 +183,13 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.client.operations.restore": "RestoreWatcher removed_below restore_all",
     "dfs_core.client.folders.retrieve": "RetrieveWatcher retrieve_folder",
     "dfs_core.client.folders.store": "StoreWatcher store_roots",
-    "dfs_core.client.local_files.local_writer": "Afterwards",
+    "dfs_core.client.local_files.partial_files": "Afterwards",
     "dfs_core.client.connections.read_scope": "TrackedReads confirmed_reads track_reads",
     "dfs_core.client.texts.timespec": "parse_moment",
-    "dfs_core.client.tree": "Found Problem Root Walked check_distinct is_unchanged path_below root_of walk",
-    "dfs_core.client.transfers.upload": "Progress Source hash_file",
+    "dfs_core.client.tree": "Problem Root Walked check_distinct is_unchanged path_below root_of walk",
+    "dfs_core.client.transfers.upload": "Progress",
+    "dfs_core.client.local_files.found_files": "Found",
+    "dfs_core.client.local_files.upload_sources": "Source hash_file",
     "dfs_core.model.access_rules": "BucketScope KeyPolicy KeyStatement",
     "dfs_core.model.disk_report": "DiskReport",
     "dfs_core.encoding.disk_messages": "DiskChanged",

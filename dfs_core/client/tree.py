@@ -17,7 +17,6 @@ from __future__ import annotations
 import os
 import re
 import stat
-import struct
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -26,6 +25,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dfs_core.client.exclusions.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, folder_key, is_folder_key, key_part
 from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.found_files import Found, PackedStat, has_mtime, mtime_of  # noqa: F401 - released here
 from dfs_core.client.local_files.symlink_following import STORED_LINK, is_from_cluster, is_stored_link, stat_followed
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
 from dfs_core.macos_privacy import file_error_text
@@ -35,85 +35,13 @@ from dfs_core.paths import CLUSTER_NAME
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import KeyEntry
 
+
 FOLDER_MODE = 0o755  # the permissions of a folder that has no folder entry
-TIME_MAX_NS = 2**63 - 1
-
-
-class PackedStat(bytes):
-    """The fields of an os.stat_result that change detection compares, packed into a sixth of the memory."""
-
-    __slots__ = ()
-
-    @classmethod
-    def of(cls, file_stat: os.stat_result, mode: int = 0) -> PackedStat:
-        """Pack a stat result. Times are clamped to the years 1677 to 2262, as they are when a file is stored.
-
-        A nonzero `mode` takes the place of the file's own.
-        """
-        mode = mode or file_stat.st_mode
-        ctime_ns = max(-TIME_MAX_NS, min(file_stat.st_ctime_ns, TIME_MAX_NS))
-        return cls(
-            _PACKED_STAT.pack(
-                mode, file_stat.st_dev, file_stat.st_ino, file_stat.st_size, mtime_of(file_stat), ctime_ns
-            )
-        )
-
-    def with_times(self, mtime_ns: int, ctime_ns: int) -> PackedStat:
-        return PackedStat(_PACKED_STAT.pack(*_PACKED_STAT.unpack(self)[:4], min(mtime_ns, TIME_MAX_NS), ctime_ns))
-
-    def fields(self) -> tuple[int, ...]:
-        """Return the mode, device, inode, size, mtime and ctime. That is faster than reading several properties."""
-        return _PACKED_STAT.unpack(self)
-
-    @property
-    def st_mode(self) -> int:
-        return int(_PACKED_STAT.unpack(self)[0])
-
-    @property
-    def st_dev(self) -> int:
-        return int(_PACKED_STAT.unpack(self)[1])
-
-    @property
-    def st_ino(self) -> int:
-        return int(_PACKED_STAT.unpack(self)[2])
-
-    @property
-    def st_size(self) -> int:
-        return int(_PACKED_STAT.unpack(self)[3])
-
-    @property
-    def st_mtime_ns(self) -> int:
-        return int(_PACKED_STAT.unpack(self)[4])
-
-    @property
-    def st_ctime_ns(self) -> int:
-        return int(_PACKED_STAT.unpack(self)[5])
-
-
-_PACKED_STAT = struct.Struct("<IQQqqq")
-
-
-def mtime_of(file_stat: os.stat_result) -> int:
-    """Return the mtime to store, clamped to the range of 64-bit nanoseconds (the years 1677 to 2262)."""
-    mtime_ns = file_stat.st_mtime_ns
-    return mtime_ns if abs(mtime_ns) <= TIME_MAX_NS else max(-TIME_MAX_NS, min(mtime_ns, TIME_MAX_NS))
-
-
-# The mtime resolutions of FAT, HFS+ and ext3, exFAT, some network file systems, and NTFS and SMB.
-_TIME_STEPS_NS = (2 * 10**9, 10**9, 10**7, 10**6, 10**3, 100)
-TIME_STEP_MAX_NS = max(_TIME_STEPS_NS)  # the coarsest resolution of file times
-
-
-def has_mtime(found: Found, entry: KeyEntry) -> bool:
-    """Return whether the file has the stored mtime, allowing for rounding by the file system."""
-    on_disk = found.facts.st_mtime_ns
-    apart = abs(entry.mtime_ns - on_disk)
-    return not apart or any(on_disk % step == 0 and apart < step for step in _TIME_STEPS_NS)
 
 
 STATE_DIR = "client"  # in `paths.home()`
 STAT_CACHE_NAME = "seen.sqlite"
-SYNC_BASE_NAME = "agreed.sqlite"  # `folders.state_db.SyncBase`
+SYNC_BASE_NAME = "agreed.sqlite"  # `folders.state.sync_base`
 _PARTIAL = re.compile(r"\.([0-9a-f]{16}-)?[0-9a-f]{32}\.dfs-partial")
 
 # Files that identify a directory as belonging to dfs, each with a pattern for its first bytes.
@@ -144,7 +72,7 @@ def belongs_to_dfs(folder: str, names: Collection[str]) -> bool:
 
 
 def is_partial(name: str) -> bool:
-    """Return whether `name` is the name of a download's temporary file (see `local_writer`)."""
+    """Return whether `name` is the name of a download's temporary file (see `local_files.partial_files`)."""
     return _PARTIAL.fullmatch(name) is not None
 
 
@@ -167,14 +95,6 @@ class Root(NamedTuple):
     path: str
     key: str
     folder: bool
-
-
-class Found(NamedTuple):
-    """A local file, symlink or directory, with its key. `facts` is its stat result at the time when it was found."""
-
-    path: str
-    key: str
-    facts: os.stat_result
 
 
 _CLOCK_TICK_NS = 100_000_000  # the resolution of file times: two changes within one tick may get the same time

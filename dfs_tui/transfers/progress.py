@@ -333,7 +333,7 @@ class FolderDownloadTracker:
 
     async def _replace_older_version(self, client: Client, key: str, path: str) -> None:
         """Download `key` again if `path` has one of its older versions, which an earlier attempt has written."""
-        from dfs_core.client.transfers.upload import hash_file
+        from dfs_core.client.local_files.upload_sources import hash_file
 
         facts = await asyncio.to_thread(os.lstat, path)
         versions = (await client.page_history(key, hashes=True)).entries

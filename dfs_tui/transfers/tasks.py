@@ -591,7 +591,7 @@ class OwnTransfers:
         progress = job.file_progress()
 
         async def download(client: Client) -> Retrieved:
-            from dfs_core.client.local_files.local_writer import replacing_unless  # imported here for a faster start
+            from dfs_core.client.transfers.download_target import replacing_unless  # imported here for a faster start
 
             client.jobs.add(job, SOURCE)
             job.started(key)

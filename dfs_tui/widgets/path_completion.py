@@ -148,6 +148,6 @@ def free_name(wanted: str, taken: set[str]) -> str:
 
 
 def numbered(name: str) -> Iterator[str]:
-    from dfs_core.client.local_files.local_writer import numbered  # imported late: the splash screen does not need it
+    from dfs_core.client.local_files.safe_renames import numbered  # imported late: the splash screen does not need it
 
     return map(str, numbered(Path(name)))

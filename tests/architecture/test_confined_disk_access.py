@@ -4,9 +4,8 @@ import ast
 from pathlib import Path
 
 CLIENT = Path(__file__).parents[2] / "dfs_core/client"
-MODULES = """exclusions/excludes local_files/atomic_file_swap local_files/local_writer local_files/symlink_following
-transfers/delta_download transfers/delta_upload transfers/download transfers/upload tree
-sync_service/conflicts units/git/download units/git/rescue units/git/state units/git/upload"""
+PACKAGES = ("folders", "local_files", "transfers", "units/git")
+MODULES = ("exclusions/excludes.py", "sync_service/conflicts.py", "tree.py")
 
 _OS = """access chmod chown getxattr lchown link listdir listxattr lstat makedirs mkdir open readlink remove
 removedirs removexattr rename renames replace rmdir scandir setxattr stat symlink truncate unlink utime walk
@@ -17,11 +16,18 @@ readlink rename rglob rmdir stat symlink_to touch unlink write_bytes write_text"
 METHODS = set(_PATH.split())
 NOT_PATHS = ("disk", "client", "link", "PartialFile")  # the last names of objects with methods of the same names
 
-# These keep the client's own state, which is not in the tree.
-STATE_MODULES = ("state_db.py", "transfer_base.py")
+# Besides `confined_disk` itself, these use only descriptors, /proc or the client's own state.
+EXEMPT = (
+    "confined_disk.py",
+    "local_attributes.py",
+    "open_files.py",
+    "state_file.py",
+    "sync_base.py",
+    "upload_journal.py",
+)
 ALLOWED = {
     ("folders/inotify.py", "folder.stat"),  # the root, which the user has named
-    ("local_files/local_writer.py", "Path('/proc/self/status').open"),
+    ("local_files/file_metadata.py", "Path('/proc/self/status').open"),
     ("transfers/download.py", "path.open"),  # a device that the user has named
 }
 
@@ -50,6 +56,6 @@ def _direct_calls(path: Path) -> set[str]:
 
 
 def test_no_module_of_folder_transfers_calls_the_disk_directly():
-    paths = [path for path in (CLIENT / "folders").rglob("*.py") if path.name not in STATE_MODULES]
-    paths += [CLIENT / f"{name}.py" for name in MODULES.split()]
+    paths = [path for name in PACKAGES for path in (CLIENT / name).rglob("*.py") if path.name not in EXEMPT]
+    paths += [CLIENT / name for name in MODULES]
     assert {(str(path.relative_to(CLIENT)), name) for path in paths for name in _direct_calls(path)} == ALLOWED

@@ -11,7 +11,7 @@ _NOT_PATHS = {"presence", "disk", "entry"}  # `os.DirEntry` raises errors
 
 # In these places False is the right answer after an error: the next call fails, or the damaged file is replaced.
 ALLOWED = [
-    ("client/folders/state_db.py", "bases.glob"),
+    ("client/folders/state/sync_base.py", "bases.glob"),
     ("client/sync_service/add.py", "os.path.lexists"),
     ("client/sync_service/daemon.py", "self._config_dir.glob"),
     ("db/page_checksums.py", "Path(apsw.__file__).parent.glob"),

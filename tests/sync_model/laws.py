@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dfs_core.client.filename_key_mapping import is_folder_key, original_name
-from dfs_core.client.local_files.local_writer import substitute_name
+from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.encoding.control_messages import KeyEntry
 from tests.sync_model.computer import REFUSED_CHARACTER, Computer
 from tests.sync_model.ledger import Ledger, excluding_patterns, patterns_matching

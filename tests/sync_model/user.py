@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
-from dfs_core.client.local_files.local_writer import substitute_name
+from dfs_core.client.local_files.substitute_names import substitute_name
 from tests.sync_model.computer import REFUSED_CHARACTER, Computer
 from tests.sync_model.ledger import (
     IGNORE,

@@ -7,7 +7,8 @@ import pytest
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.secret_input import read_secret
 from dfs_core.client.exclusions.excludes import Excluded
-from dfs_core.client.tree import Found, Problem, Root, Walked, walk
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import Problem, Root, Walked, walk
 from dfs_core.crypto.recovery import PREFIX, RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import ConfigError, InvalidInput

@@ -221,7 +221,7 @@ def _destination(name: str, output: str | None, if_exists: str | None) -> Place:
     if output is not None and not (output.endswith("/") or path.is_dir()):
         return Place(path, policy or IfExists.REPLACE)
     path = path / last if output is not None else path
-    from dfs_core.client.local_files.local_writer import SupportedNames  # `cat` starts faster without it
+    from dfs_core.client.local_files.substitute_names import SupportedNames  # `cat` starts faster without it
 
     return Place(SupportedNames().of(path) if path.parent.is_dir() else path, policy or IfExists.FAIL)
 

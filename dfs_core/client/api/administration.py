@@ -8,12 +8,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from dfs_core.client.api.version_history import wall_ms
-from dfs_core.client.connections.connection import (
-    Calls,
-    label_link_errors,
-)
+from dfs_core.client.connections.connection import Calls, label_link_errors
 from dfs_core.client.connections.read_scope import confirmed_reads
-from dfs_core.client.transfers import upload
+from dfs_core.client.local_files.upload_sources import open_file
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding import alert_messages, disk_messages
 from dfs_core.encoding.control_messages import (
@@ -469,7 +466,7 @@ class AdministrationCalls(Calls):
         or VersionNotFound if the version does not exist, FileUnusable if the file cannot be read, and FileChanged if it
         changes while it is read.
         """
-        source = await upload.open_file(Path(path))
+        source = await open_file(Path(path))
         try:
             link = await self._open_link()
             with label_link_errors(link):

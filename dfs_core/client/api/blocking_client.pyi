@@ -12,9 +12,10 @@ from typing import Any, Self, TypeVar
 
 from dfs_core.client.api.client import Client, NamePage
 from dfs_core.client.local_files.download_destination import IfExists
-from dfs_core.client.local_files.local_writer import Afterwards
+from dfs_core.client.local_files.partial_files import Afterwards
+from dfs_core.client.local_files.upload_sources import Source
 from dfs_core.client.transfers.download import Retrieved
-from dfs_core.client.transfers.upload import Progress, Source
+from dfs_core.client.transfers.upload import Progress
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding.admin_messages import (
     AccessEntry,

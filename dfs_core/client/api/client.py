@@ -52,6 +52,7 @@ from dfs_core.client.connections.read_scope import Demand, confirmed_if, current
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.download_destination import IfExists, Place
+from dfs_core.client.local_files.upload_sources import StreamSource
 from dfs_core.client.progress.job_reporter import JobReporter
 from dfs_core.client.transfers import batch, download, upload
 from dfs_core.client.transfers.upload_scope import record_uploads
@@ -127,9 +128,10 @@ from dfs_core.transport.progress import call_with_progress
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from dfs_core.client.local_files.local_writer import Afterwards
+    from dfs_core.client.local_files.partial_files import Afterwards
+    from dfs_core.client.local_files.upload_sources import Source
     from dfs_core.client.transfers.download import Retrieval, Retrieved
-    from dfs_core.client.transfers.upload import Progress, Source
+    from dfs_core.client.transfers.upload import Progress
     from dfs_core.encoding.admin_messages import FoldersSummed, FolderTotal
 from dfs_core.transport.link import Link
 
@@ -580,7 +582,7 @@ class Client(HistoryCalls, AdministrationCalls):
         retention of its S3 bucket, if there is one.
         """
         stored_at = time.time_ns() if mtime_ns is None else mtime_ns
-        source = upload.StreamSource(stream, size=size, mtime_ns=stored_at, mode=mode)
+        source = StreamSource(stream, size=size, mtime_ns=stored_at, mode=mode)
         return await self.store_source(
             source, key, min_copies=min_copies, progress=progress, expects=expects, attributes=attributes, lock=lock
         )

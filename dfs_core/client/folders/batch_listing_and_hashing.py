@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, TypeVar
 from dfs_core.client.api.client import Client
 from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.local_files.upload_sources import hash_source, open_found, open_found_blocking
 from dfs_core.client.transfers.download import read_symlink_target
-from dfs_core.client.transfers.upload import hash_source, open_found, open_found_blocking
-from dfs_core.client.tree import Found
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileChanged, FileUnusable
 from dfs_core.limits import BATCH_BYTES_MAX, MIB
 
 if TYPE_CHECKING:
-    from dfs_core.client.folders.state_db import StatCache
+    from dfs_core.client.folders.state.stat_cache import StatCache
 
 Item = TypeVar("Item")
 CONNECTION_RETRIES_MAX = 3  # retries for one file after the connection to the node was lost

@@ -14,10 +14,10 @@ from typing import NamedTuple, Self, cast
 
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.comparison_policy import ReadPolicy
-from dfs_core.client.tree import TIME_MAX_NS, Found, PackedStat, has_mtime, mtime_of
+from dfs_core.client.local_files.found_files import TIME_MAX_NS, Found, PackedStat, has_mtime, mtime_of
 from dfs_core.encoding.control_messages import KeyEntry
 
-SETTLE_S = 60  # a ctime is trusted only if it was this old when the file was read (see `state_db`)
+SETTLE_S = 60  # a ctime is trusted only if it was this old when the file was read (see `state.stat_cache`)
 UNKNOWN_NS = -1  # recorded in place of an untrusted ctime, so that the file is read again
 
 
@@ -37,7 +37,7 @@ class KnownFile(NamedTuple):
     mtime_ns: int
     ctime_ns: int
     mode: int
-    # The other fields are used only by `sync` (see `state_db.SyncBaseEntry`).
+    # The other fields are used only by `sync` (see `SyncBaseEntry`).
     shared: bool = False
     hash: str = ""
     stored_mtime_ns: int = 0

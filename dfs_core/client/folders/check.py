@@ -23,15 +23,16 @@ from dfs_core.client.folders.omissions import failures, own_data_note, special_f
 from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
 from dfs_core.client.folders.upload_exclusions import UploadExclusions
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.local_writer import has_content
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.sqlite_files import database_key, has_database_size, is_database, live_journals
-from dfs_core.client.tree import Found, Problem, Root, Walked
+from dfs_core.client.transfers.download_target import has_content
+from dfs_core.client.tree import Problem, Root, Walked
 from dfs_core.client.units.git.names import Role, has_role, is_transient
 from dfs_core.client.units.sqlite.stored_journals import stored_side_files
 from dfs_core.errors import IntegrityError
 
 if TYPE_CHECKING:
-    from dfs_core.client.folders.state_db import StatCache
+    from dfs_core.client.folders.state.stat_cache import StatCache
 
 _UNREADABLE = (
     "the stored version cannot be read, because some of its chunks are lost or only on offline nodes. "

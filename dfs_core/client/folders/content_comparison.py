@@ -22,8 +22,10 @@ from dfs_core.client.folders.batch_listing_and_hashing import batched, hash_smal
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, ContentMatch, compare
 from dfs_core.client.folders.comparison_policy import Direction, FolderPolicy, ReadPolicy
 from dfs_core.client.folders.merge_join import Pair
-from dfs_core.client.folders.state_db import StatCache, SyncBaseEntry
-from dfs_core.client.tree import Found, Problem
+from dfs_core.client.folders.state.stat_cache import StatCache
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import DfsError
 from dfs_core.limits import INLINE_BYTES_MAX, LIST_PAGE_MAX, METADATA_OPS_IN_FLIGHT

@@ -10,7 +10,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.local_writer import SupportedNames, where_supported
+from dfs_core.client.local_files.file_metadata import where_supported
+from dfs_core.client.local_files.substitute_names import SupportedNames
 from dfs_core.client.tree import FOLDER_MODE
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput
 

@@ -17,9 +17,10 @@ from itertools import islice
 from typing import Protocol
 
 from dfs_core.client.filename_key_mapping import file_name, folder_key, is_folder_key, key_part, to_nfc
-from dfs_core.client.folders.state_db import ExcludedPath
+from dfs_core.client.folders.state.sync_base_rows import ExcludedPath
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.tree import Root, mtime_of
+from dfs_core.client.local_files.found_files import mtime_of
+from dfs_core.client.tree import Root
 
 MOVED_MARK = "# This was excluded before its path or the rules changed."
 _SEARCHED_ENTRIES = 8  # of each directory, for a file by which to recognise it

@@ -28,7 +28,8 @@ from dfs_core.client.folders.store import (
     unit_uploads,
 )
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.tree import Found, Problem, Root, Walked, confined_to_roots, folders_in, is_folder, stat_path
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import Problem, Root, Walked, confined_to_roots, folders_in, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable, VersionChanged
 

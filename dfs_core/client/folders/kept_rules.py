@@ -25,10 +25,11 @@ from dfs_core.client.exclusions.gitignore_pattern import Pattern
 from dfs_core.client.exclusions.ignore_file_syntax import parse_ignore_file
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.excluded_paths import MOVED_MARK, RenamedDirectories, path_of, rules_for
-from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.tree import Found, Root, Walked
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import Root, Walked
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
 from dfs_core.util.typed_text import TypingMistake

@@ -16,8 +16,9 @@ from typing import NamedTuple
 from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import file_name, key_part
 from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.symlink_following import SYMLINK_DEPTH_MAX
-from dfs_core.client.tree import Found, Problem, Root
+from dfs_core.client.tree import Problem, Root
 
 
 class _Inode(NamedTuple):

@@ -15,7 +15,8 @@ from dfs_core.client.api.client import Client
 from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.connections.paged_listing import PageRetry
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.tree import Found, Problem
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.limits import LIST_PAGE_MAX
 

@@ -5,7 +5,7 @@ Names differ for two reasons:
 - Unicode normalization. On a Mac, names are composed (NFC); a directory that was copied from an old Mac to Linux has
   decomposed names (NFD). Both look the same, so a file that the cluster has in one form must not be stored again in the
   other.
-- A file whose name the file system rejected was downloaded under a substitute name (`local_writer.substitute_name`).
+- A file whose name the file system rejected was downloaded under a substitute name (`local_files.substitute_names`).
 
 Except on a Mac, a directory can also hold two files whose names differ only in their normal form. Each then keeps its
 own name.
@@ -26,7 +26,7 @@ from dfs_core.client.api.client import Client
 from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_below, key_part
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.local_writer import SupportedNames, substitute_name
+from dfs_core.client.local_files.substitute_names import SupportedNames, substitute_name
 from dfs_core.client.tree import Root
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import Refused

@@ -52,21 +52,13 @@ from dfs_core.client.folders.unit_downloads import (
     retrieve_database,
 )
 from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.batch_writer import DownloadedFile, write_batch
+from dfs_core.client.local_files.content_reuse import SameContent, reuse_local_file
 from dfs_core.client.local_files.download_destination import IfExists, Place
-from dfs_core.client.local_files.local_writer import (
-    Afterwards,
-    DownloadedFile,
-    SameContent,
-    SupportedNames,
-    has_metadata,
-    is_portable_name,
-    replacing_unless,
-    reuse_local_file,
-    set_metadata,
-    substitute_name,
-    write_batch,
-)
+from dfs_core.client.local_files.file_metadata import set_metadata
 from dfs_core.client.local_files.open_files import require_no_writer
+from dfs_core.client.local_files.partial_files import Afterwards
+from dfs_core.client.local_files.substitute_names import SupportedNames, is_portable_name, substitute_name
 from dfs_core.client.local_files.symlink_following import is_from_cluster
 from dfs_core.client.transfers.download import (
     PlannedSymlink,
@@ -75,6 +67,7 @@ from dfs_core.client.transfers.download import (
     make_symlinks,
     symlink_result,
 )
+from dfs_core.client.transfers.download_target import has_metadata, replacing_unless
 from dfs_core.client.tree import Problem, has_files, path_below
 from dfs_core.client.units.git.download import RepositoryDownload
 from dfs_core.client.units.git.names import HEAD, is_essential

@@ -19,24 +19,22 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from dfs_core.client.api.client import Client
 from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.changing_files import ChangingFiles
 from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.pending_changes import PendingChanges
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction, holding, transfer_size
 from dfs_core.client.folders.transfer_queue import Batch, TransferQueue
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.local_writer import Afterwards
-from dfs_core.client.tree import Found, has_mtime
+from dfs_core.client.local_files.found_files import Found, has_mtime
+from dfs_core.client.local_files.partial_files import Afterwards
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import KIB, MIB
-
-if TYPE_CHECKING:
-    from dfs_core.client.folders.watch import PendingChanges
 
 PASS_BYTES = 2 * MIB  # a pass itself transfers this much, which takes two seconds at 8 Mbit/s
 POLL_S = 15.0

@@ -43,20 +43,11 @@ from dfs_core.client.folders.omissions import CopiedLinks, Note, failures, speci
 from dfs_core.client.folders.unit_uploads import UnitUploads
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import sqlite_files as sqlite
+from dfs_core.client.local_files.found_files import Found, mtime_of
 from dfs_core.client.local_files.symlink_following import open_followed
-from dfs_core.client.transfers.upload import FileSource, new_upload_id, open_file_blocking, translate_read_errors
-from dfs_core.client.tree import (
-    FOLDER_MODE,
-    Found,
-    Problem,
-    Root,
-    Walked,
-    confined_to_roots,
-    is_folder,
-    mtime_of,
-    needs_entry,
-    walk,
-)
+from dfs_core.client.local_files.upload_sources import FileSource, open_file_blocking, translate_read_errors
+from dfs_core.client.transfers.upload import new_upload_id
+from dfs_core.client.tree import FOLDER_MODE, Problem, Root, Walked, confined_to_roots, is_folder, needs_entry, walk
 from dfs_core.client.units.sqlite.sources import is_whole_by_itself, open_whole_blocking
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
 from dfs_core.errors import (
@@ -74,7 +65,7 @@ from dfs_core.model.file_version import stored_mode
 from dfs_core.model.ids import as_list
 
 if TYPE_CHECKING:
-    from dfs_core.client.folders.state_db import StatCache
+    from dfs_core.client.folders.state.stat_cache import StatCache
 
 SYMLINKS_RELEASE = (0, 2)  # the first release whose nodes store the file type
 NODE_BATCHING_RELEASE = (0, 8)  # the first release whose nodes batch concurrent uploads with the same `min_copies`
@@ -240,7 +231,7 @@ async def open_stat_cache(client: Client, *, is_needed: bool) -> AsyncIterator[S
     if not is_needed:
         yield None
         return
-    from dfs_core.client.folders.state_db import StatCache  # imported here, since other calls need no SQLite
+    from dfs_core.client.folders.state.stat_cache import StatCache  # imported here, since other calls need no SQLite
 
     stat_cache = await asyncio.to_thread(StatCache, (await with_reconnect(client.status)).cluster)
     try:

@@ -41,13 +41,15 @@ from dfs_core.client.folders.plan.withheld_links import concerns_absent_link
 from dfs_core.client.folders.record.recorder import Recorder
 from dfs_core.client.folders.record.sync_checkpoint import advance_checkpoint, verify_base
 from dfs_core.client.folders.scheduler import Scheduler
-from dfs_core.client.folders.state_db import StatCache, SyncBase
+from dfs_core.client.folders.state.stat_cache import StatCache
+from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.sync_reports import PassReport, SyncWatcher
 from dfs_core.client.folders.transfer_queue import Batch
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.tree import Found, Problem, Root, identity_of, is_partial, root_of
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import Problem, Root, identity_of, is_partial, root_of
 from dfs_core.encoding.control_messages import NodeStatus
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 from dfs_core.errors import Unconfirmed as Unconfirmed  # the question that a run may end with

@@ -10,9 +10,10 @@ import asyncio
 import contextlib
 from collections.abc import Collection, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn, Protocol
+from typing import NoReturn, Protocol
 
 from dfs_core.client.filename_key_mapping import key_part
+from dfs_core.client.folders.pending_changes import COMPARE_ALL_S, PendingChanges
 from dfs_core.client.folders.scheduler import Scheduler
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_jobs import SyncJobs
@@ -20,10 +21,6 @@ from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.tree import Problem
 from dfs_core.errors import Unconfirmed
 
-if TYPE_CHECKING:
-    from dfs_core.client.folders.watch import PendingChanges
-
-COMPARE_ALL_S = 3600.0
 FULL_COMPARISON_FACTOR = 5000  # the interval between full comparisons is at least this many times their duration
 FULL_COMPARISON_S_MAX = 86400.0  # but at most this, since the first comparison may have read every file
 FILE_RETRY_S = (60.0, 300.0, 900.0, 3600.0)  # retry delays for individual files that failed

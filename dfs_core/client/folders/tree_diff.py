@@ -24,8 +24,9 @@ from dfs_core.client.folders.merge_join import FolderScan, Pair, Result
 from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, listings_from_keys, name_on_disk
 from dfs_core.client.folders.omissions import CopiedLinks
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.local_writer import BAD_NAME_ERRNOS
-from dfs_core.client.tree import Found, Problem, Root, Walked, belongs_to_dfs, stat_path, walk
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.local_files.substitute_names import BAD_NAME_ERRNOS
+from dfs_core.client.tree import Problem, Root, Walked, belongs_to_dfs, stat_path, walk
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileUnusable
 

@@ -19,14 +19,10 @@ from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.local_files.download_destination import IfExists, Place
-from dfs_core.client.local_files.local_writer import Afterwards, FinalName
+from dfs_core.client.local_files.partial_files import Afterwards
+from dfs_core.client.local_files.safe_renames import FinalName
 from dfs_core.client.transfers.download import Retrieved, existing_file_result
-from dfs_core.client.units.git.names import (
-    HEAD,
-    Role,
-    possible_git_folders,
-    role_of,
-)
+from dfs_core.client.units.git.names import HEAD, Role, possible_git_folders, role_of
 from dfs_core.client.units.sqlite.stored_journals import retrieve_combined
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileThere

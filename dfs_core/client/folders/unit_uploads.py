@@ -23,8 +23,9 @@ from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.change_detection import ContentMatch
 from dfs_core.client.local_files import sqlite_files as sqlite
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.operations.conditional_removal import Remover
-from dfs_core.client.tree import Found, Problem
+from dfs_core.client.tree import Problem
 from dfs_core.client.units.git.names import (
     Role,
     holds_refs,
@@ -44,7 +45,7 @@ from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
-    from dfs_core.client.folders.state_db import SyncBase
+    from dfs_core.client.folders.state.sync_base import SyncBase
     from dfs_core.client.folders.store import UploadCandidate
     from dfs_core.encoding.control_messages import KeyEntry
 
@@ -162,7 +163,7 @@ class UnitUploads:
 
     async def _in_sync_base(self, repository: _Repository, use: Callable[[SyncBase], T]) -> T:
         """Call `use` in a thread, with the sync base of the uploaded directory that contains `repository`."""
-        from dfs_core.client.folders.state_db import SyncBase  # other files need no SQLite
+        from dfs_core.client.folders.state.sync_base import SyncBase  # other files need no SQLite
 
         self._cluster = self._cluster or (await with_reconnect(self._client.status)).cluster
         path = f"{repository.path}/"

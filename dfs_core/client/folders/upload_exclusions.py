@@ -26,10 +26,11 @@ from dfs_core.client.folders.kept_rules import (
 )
 from dfs_core.client.folders.observe.readers import ClusterReader
 from dfs_core.client.folders.record.excluded_records import record_excluded
-from dfs_core.client.folders.state_db import SyncBase, has_sync_base
+from dfs_core.client.folders.state.sync_base import SyncBase, has_sync_base
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.tree import Found, Problem, Root, Walked, stat_path
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import Problem, Root, Walked, stat_path
 from dfs_core.errors import FileUnusable
 
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.local_writer import numbered, rename_no_replace
 from dfs_core.client.local_files.open_files import require_no_writer
+from dfs_core.client.local_files.safe_renames import numbered, rename_no_replace
 from dfs_core.client.local_files.sqlite_files import require_replaceable
 from dfs_core.errors import FileUnusable
 

@@ -18,7 +18,7 @@ from dfs_core.client.exclusions.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.observe.mount_guard import check_no_mount
-from dfs_core.client.folders.state_db import SyncBase
+from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, check_new, edit_folders, load_folders, now_ms
 from dfs_core.client.sync_service.move import move, moved_to
 from dfs_core.client.tree import has_files

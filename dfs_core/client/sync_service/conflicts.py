@@ -13,7 +13,7 @@ from typing import Literal
 from dfs_core.client.filename_key_mapping import original_name
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import sqlite_files as sqlite
-from dfs_core.client.local_files.local_writer import move_users_file, numbered
+from dfs_core.client.local_files.safe_renames import move_users_file, numbered
 from dfs_core.client.units.sqlite.journals import apply_journals, set_journals_aside
 from dfs_core.errors import FileUnusable
 

@@ -14,7 +14,8 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.client.filename_key_mapping import file_name, is_folder_key
-from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
+from dfs_core.client.folders.state.sync_base import SyncBase
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, check_new
 from dfs_core.disk import presence

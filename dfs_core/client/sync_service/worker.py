@@ -29,12 +29,13 @@ from dfs_core.client.exclusions.excludes import Excluded, is_ignore_file
 from dfs_core.client.filename_key_mapping import is_folder_key, original_name
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
+from dfs_core.client.folders.pending_changes import PendingChanges
 from dfs_core.client.folders.plan import Step, SyncAction, SyncOptions
 from dfs_core.client.folders.plan.steps import basic_steps, transfer_size
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_loop import SyncLoop
 from dfs_core.client.folders.sync_reports import SyncOutcome
-from dfs_core.client.folders.watch import PendingChanges, watch_changes
+from dfs_core.client.folders.watch import watch_changes
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.sqlite_files import database_key
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, now_ms

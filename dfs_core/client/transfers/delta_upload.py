@@ -22,9 +22,10 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.client.connections.connection import is_own_link_error
+from dfs_core.client.local_files.upload_sources import FileSource, Source
 from dfs_core.client.transfers import upload
 from dfs_core.client.transfers.batch_stream import send_batch
-from dfs_core.client.transfers.upload import FileSource, OutcomeQueries, Progress, Source
+from dfs_core.client.transfers.upload import OutcomeQueries, Progress
 from dfs_core.client.transfers.upload_journal import UploadJournal
 from dfs_core.client.transfers.upload_scope import record_uploads
 from dfs_core.encoding.control_messages import FileMoved, FilesStored, FileStored, FileVersion, SmallFile, StoreFile

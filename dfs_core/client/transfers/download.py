@@ -26,19 +26,12 @@ from blake3 import blake3
 from dfs_core.client.connections.connection import uses_deltas
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.download_destination import IfExists, Place
-from dfs_core.client.local_files.local_writer import (
-    Afterwards,
-    FinalName,
-    PartialFile,
-    Target,
-    has_content,
-    has_metadata,
-    random_partial_name,
-    resolve_target,
-    where_supported,
-)
+from dfs_core.client.local_files.file_metadata import where_supported
+from dfs_core.client.local_files.partial_files import Afterwards, PartialFile, random_partial_name
+from dfs_core.client.local_files.safe_renames import FinalName
 from dfs_core.client.local_files.sqlite_files import has_database_size, is_database
 from dfs_core.client.local_files.symlink_following import SYMLINK_DEPTH_MAX, mark_from_cluster
+from dfs_core.client.transfers.download_target import Target, has_content, has_metadata, resolve_target
 from dfs_core.encoding.control_messages import FileFollows, FileMoved, KeyEntry, RetrieveFile
 from dfs_core.errors import (
     Cancelled,

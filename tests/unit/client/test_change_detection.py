@@ -11,14 +11,14 @@ from unittest.mock import MagicMock, patch
 import pytest
 
 from dfs_core.client import retrieve_folder, root_of, store_roots
-from dfs_core.client.folders import state_db
 from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import SyncOptions
+from dfs_core.client.folders.state import stat_cache
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.local_writer import substitute_name
-from dfs_core.client.transfers import upload
+from dfs_core.client.local_files import upload_sources
+from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.encoding.admin_messages import GetHealth, HealthFound, HealthReport
 from dfs_core.encoding.control_messages import GetStatus, ListKeys, ListLevel, StoreFile, StoreFiles
 
@@ -302,15 +302,15 @@ async def test_small_files_share_log_entries_however_many_copies_are_wanted(worl
 
 
 async def test_check_says_which_side_is_newer_and_reads_unchanged_files_only_once(world, folder, tmp_path, monkeypatch):
-    monkeypatch.setattr(state_db, "SETTLE_S", 0)
+    monkeypatch.setattr(stat_cache, "SETTLE_S", 0)
     await world.put("k/same", "k/newer", data=b"same")
     await world.client.store(world.key("k/older"), b"theirs", mtime_ns=2 * 10**18)
     for name, data, at_ns in (("same", b"same", 10**18), ("newer", b"diff", 4 * 10**18), ("older", b"mine", 10**18)):
         write(folder / name, data, when_ns=at_ns)
     root = root_of(folder, key=world.key("k"), recursive=True)
     for read in (["newer", "same"], ["newer"]):
-        watcher, seen = MagicMock(), state_db.StatCache("c", tmp_path / "seen.sqlite")
-        with patch.object(upload, "open_file_blocking", wraps=upload.open_file_blocking) as opened:
+        watcher, seen = MagicMock(), stat_cache.StatCache("c", tmp_path / "seen.sqlite")
+        with patch.object(upload_sources, "open_file_blocking", wraps=upload_sources.open_file_blocking) as opened:
             await check_folder(world.client, root, watcher, stat_cache=seen)
         seen.close()
         assert sorted(call.args[0].name for call in opened.call_args_list) == read

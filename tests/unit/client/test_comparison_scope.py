@@ -11,7 +11,7 @@ import pytest
 from dfs_core.client import Client
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.watch import sync_continuously
-from dfs_core.client.local_files.local_writer import substitute_name
+from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.errors import Unconfirmed
 
 from .conftest import fill, on_disk, write

@@ -8,7 +8,8 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import Client, FileChanged, KeyNotFound, NotAllowed, VersionChanged
-from dfs_core.client.local_files.local_writer import partial_name
+from dfs_core.client.local_files import upload_sources
+from dfs_core.client.local_files.partial_files import partial_name
 from dfs_core.client.transfers import delta_upload, upload
 from dfs_core.client.tree import STATE_DIR
 from dfs_core.encoding.control_messages import FileVersion, SmallFile
@@ -97,7 +98,7 @@ def before_upload(monkeypatch, action):
 
 async def interrupt(client, path, key, at):
     """Start an upload, and cancel it when the node has stored the first `at` bytes."""
-    source = await upload.open_file(path)
+    source = await upload_sources.open_file(path)
     blocks = source.blocks()
 
     async def stuck():
@@ -122,7 +123,7 @@ async def test_content_that_the_cluster_has_is_not_sent(world, laptop, file, mon
     file.chmod(0o640)
     os.utime(file, ns=(5, 10**18))
     for name in ("a", "b"):
-        source, hashes, progress = await upload.open_file(file), [], []
+        source, hashes, progress = await upload_sources.open_file(file), [], []
         source.report_hash(hashes.append)
         assert (
             await laptop.cost(laptop.client.store_source(source, world.key(name), progress=progress.append)) < 2 * KIB
@@ -225,7 +226,7 @@ async def test_a_rebuilt_file_with_the_wrong_hash_is_not_committed(world, laptop
     path.write_bytes(random.randbytes(size))
     half = await world.client.store(world.key("half"), random.randbytes(size // 2))
     parts = [FileVersion(half.key, half.version)] * 2
-    await world.client.compose(world.key("liar"), parts, content_hash=await upload.hash_file(path))
+    await world.client.compose(world.key("liar"), parts, content_hash=await upload_sources.hash_file(path))
     if batched:
         await laptop.client.store_files(small(world, "a", path.read_bytes()))
     else:
@@ -256,7 +257,7 @@ async def test_a_file_that_is_rewritten_with_an_insertion_is_not_stored_cut_off(
 ):
     monkeypatch.setattr(delta_upload, "PROBE_BYTES_MIN", 0 if probes else 2 * SIZE)
     append(file)
-    content, rewind = file.read_bytes(), upload.FileSource.rewind
+    content, rewind = file.read_bytes(), upload_sources.FileSource.rewind
 
     def save():
         file.write_bytes(content[:at] + b"inserted" + content[at:])
@@ -265,7 +266,7 @@ async def test_a_file_that_is_rewritten_with_an_insertion_is_not_stored_cut_off(
         save()
         rewind(source)
 
-    monkeypatch.setattr(upload.FileSource, "rewind", save_and_rewind)
+    monkeypatch.setattr(upload_sources.FileSource, "rewind", save_and_rewind)
     before_upload(monkeypatch, world.chunks[world.node.node_id].chunks.clear if loses_base else save)
     with pytest.raises(FileChanged):
         await laptop.client.store_path(file, world.key("a"))
@@ -288,7 +289,7 @@ async def test_a_download_survives_a_change_of_the_local_file(world, laptop, fil
 
 async def test_an_interrupted_download_resumes_with_its_base(world, laptop, file):
     content = file.read_bytes()
-    partial = file.with_name(partial_name(file.name, await upload.hash_file(file)))
+    partial = file.with_name(partial_name(file.name, await upload_sources.hash_file(file)))
     partial.write_bytes(content[: 100 * KIB + 1])
     file.write_bytes(b"tag" + content)
     assert await laptop.cost(laptop.client.retrieve_path(world.key("a"), file)) < 40 * KIB

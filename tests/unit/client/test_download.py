@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from dfs_core.client import FileThere, FileUnusable, IfExists, IntegrityError, PeerUnreachable
 from dfs_core.client.connections import connection
-from dfs_core.client.local_files.local_writer import partial_name
+from dfs_core.client.local_files.partial_files import partial_name
 from dfs_core.client.transfers.download import CreatedSymlink, PlannedSymlink, escapes_root, make_symlinks, request_for
 from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB

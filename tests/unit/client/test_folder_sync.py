@@ -22,7 +22,6 @@ from hypothesis import strategies as st
 from dfs_core.client import Client, FileUnusable, KeyNotFound, NoMajority, tree
 from dfs_core.client.connections import paged_listing
 from dfs_core.client.filename_key_mapping import FOLDER_PART
-from dfs_core.client.folders import state_db as records
 from dfs_core.client.folders import store
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.execute import delete_propagation as remove
@@ -33,13 +32,15 @@ from dfs_core.client.folders.plan import SyncOptions, missing_disks, safe_replac
 from dfs_core.client.folders.plan.decision import draft_steps
 from dfs_core.client.folders.plan.planner import Planner
 from dfs_core.client.folders.record.recorder import Recorder
-from dfs_core.client.folders.state_db import StatCache, SyncBase, SyncBaseEntry
+from dfs_core.client.folders.state import stat_cache
+from dfs_core.client.folders.state.stat_cache import StatCache
+from dfs_core.client.folders.state.sync_base import SyncBase
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files import local_writer
-from dfs_core.client.local_files.local_writer import substitute_name
-from dfs_core.client.transfers import upload
+from dfs_core.client.local_files import safe_renames, upload_sources
+from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.client.tree import Walked, root_of
 from dfs_core.disk import mounts
 from dfs_core.disk.mounts import Mount
@@ -189,7 +190,7 @@ async def test_what_an_editor_saves_before_sync_replaces_or_deletes_is_kept(worl
         await put(world, "letter", b"theirs", mtime_ns=7)
     else:
         await world.client.remove(world.key("k/letter"))
-    check, is_untouched = Planner.plan, local_writer.is_untouched
+    check, is_untouched = Planner.plan, safe_renames.is_untouched
 
     def save(path: Path) -> None:
         if path.read_bytes() == b"old":
@@ -207,7 +208,7 @@ async def test_what_an_editor_saves_before_sync_replaces_or_deletes_is_kept(worl
         return answer if moment == "after the last look" else is_untouched(path, before)
 
     monkeypatch.setattr(Planner, "plan", compared)
-    for module in (local_writer, remove):
+    for module in (safe_renames, remove):
         monkeypatch.setattr(module, "is_untouched", looked)
     await synchronise(world, folder, BOTH, delete=True)
     assert b"new" in on_disk(folder).values()
@@ -394,7 +395,7 @@ async def test_a_file_that_vanishes_or_moves_meanwhile_is_no_failure(world, fold
             shutil.rmtree(path, ignore_errors=True)
         return scan(path)
 
-    read = upload.open_file_blocking
+    read = upload_sources.open_file_blocking
 
     def moving(name: Path | str, _: object) -> Any:
         if (path := Path(name)).name == "z" and path.exists():
@@ -403,7 +404,7 @@ async def test_a_file_that_vanishes_or_moves_meanwhile_is_no_failure(world, fold
 
     monkeypatch.setattr(tree, "stat_path", vanishing)
     monkeypatch.setattr(disk, "entries", vanishing_folder)
-    with patch.object(upload, "open_file_blocking", moving), patch.object(store, "open_file_blocking", moving):
+    with patch.object(upload_sources, "open_file_blocking", moving), patch.object(store, "open_file_blocking", moving):
         watcher = await synchronise(world, folder, BOTH, delete=True)
     assert watcher.problems == []
     assert await in_store(world) == {"a": b"a", "0": b"z"}
@@ -437,7 +438,7 @@ async def test_a_folder_that_was_missing_catches_up_when_it_returns(world, folde
 @pytest.mark.parametrize("size", [10, 3 * MIB])
 async def test_a_file_that_grows_while_it_is_stored_is_in_no_conflict_with_itself(world, folder, size):
     """As one that is being copied into the folder, or a log."""
-    film, read = folder / "film", upload.open_file_blocking
+    film, read = folder / "film", upload_sources.open_file_blocking
 
     def growing(path: Path, _: object) -> Any:
         with film.open("ab") as file:
@@ -446,7 +447,10 @@ async def test_a_file_that_grows_while_it_is_stored_is_in_no_conflict_with_itsel
 
     film.write_bytes(b"it begins")
     for _ in range(3):
-        with patch.object(upload, "open_file_blocking", growing), patch.object(store, "open_file_blocking", growing):
+        with (
+            patch.object(upload_sources, "open_file_blocking", growing),
+            patch.object(store, "open_file_blocking", growing),
+        ):
             assert not (await synchronise(world, folder, BOTH)).problems
     await synchronise(world, folder, BOTH)
     assert await in_store(world) == on_disk(folder) == {"film": film.read_bytes()}
@@ -596,7 +600,7 @@ async def test_on_a_usb_stick_only_files_that_may_have_changed_are_read_again(wo
     watcher = Watcher()
     sync = Synchroniser(world.client, usb_stick, world.key("k"), sync_options(BOTH, delete=True), watcher)
     await sync.run()
-    with patch.object(upload, "open_file_blocking", side_effect=AssertionError("is read")):
+    with patch.object(upload_sources, "open_file_blocking", side_effect=AssertionError("is read")):
         await sync.run(changed=())
         await sync.run({world.key("k/photo")}, changed=())
     change_unseen(photo, "two", own_record)
@@ -610,12 +614,15 @@ async def test_on_a_usb_stick_only_files_that_may_have_changed_are_read_again(wo
 
 
 async def test_files_that_store_r_knows_are_not_read_again(world, folder, monkeypatch):
-    monkeypatch.setattr(records, "SETTLE_S", 0)
+    monkeypatch.setattr(stat_cache, "SETTLE_S", 0)
     write(folder / "a", "a")
     await store_all(world.client, folder, world.key("k"))
     world.requests.clear()
     is_read = {"side_effect": AssertionError("is read")}
-    with patch.object(upload, "open_file_blocking", **is_read), patch.object(store, "open_file_blocking", **is_read):
+    with (
+        patch.object(upload_sources, "open_file_blocking", **is_read),
+        patch.object(store, "open_file_blocking", **is_read),
+    ):
         await store_all(world.client, folder, world.key("k"))
         assert (await synchronise(world, folder)).acts == []
     assert sent(world, StoreFile, StoreFiles, RetrieveFile) == 0
@@ -629,7 +636,7 @@ async def test_a_file_is_read_once_and_then_known_by_its_ctime(world, folder, mo
     with patch.object(os, "utime"), patch.object(os, "chmod"):
         assert (await synchronise(world, folder, DOWN)).acts == ["retrieve a", "retrieve b"]
         await synchronise(world, folder, DOWN)
-        with patch.object(upload, "open_file_blocking", side_effect=AssertionError("is read")):
+        with patch.object(upload_sources, "open_file_blocking", side_effect=AssertionError("is read")):
             for direction in (DOWN, UP, BOTH):
                 assert (await synchronise(world, folder, direction)).acts == []
 
@@ -728,7 +735,7 @@ async def test_a_locked_file_in_the_way_of_a_folder_does_not_stop_the_others(wor
 
     for name in ("link", "replace", "unlink"):
         monkeypatch.setattr(disk, name, refuses(getattr(disk, name)))
-    monkeypatch.setattr("dfs_core.client.local_files.local_writer.rename_if_free", lambda *_: False)
+    monkeypatch.setattr("dfs_core.client.local_files.safe_renames.rename_if_free", lambda *_: False)
     write(folder / "c", "c")
     watcher = await synchronise(world, folder, BOTH, delete=True)
     assert {"retrieve b", "store c"} <= set(watcher.acts)

@@ -17,7 +17,7 @@ from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.plan import ignore_file_saves
 from dfs_core.client.folders.store import files_to_store
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.local_files.local_writer import PartialFile, partial_name
+from dfs_core.client.local_files.partial_files import PartialFile, partial_name
 from dfs_core.client.tree import Root, walk
 from dfs_core.errors import Unconfirmed
 from tests.support.sync_machines import Machine as Service

@@ -18,17 +18,10 @@ from hypothesis import strategies as st
 
 from dfs_core.client.local_files import confined_disk
 from dfs_core.client.local_files.download_destination import Place
-from dfs_core.client.local_files.local_writer import (
-    FinalName,
-    PartialFile,
-    SupportedNames,
-    has_content,
-    numbered,
-    partial_name,
-    rename_no_replace,
-    resolve_target,
-    substitute_name,
-)
+from dfs_core.client.local_files.partial_files import PartialFile, partial_name
+from dfs_core.client.local_files.safe_renames import FinalName, numbered, rename_no_replace
+from dfs_core.client.local_files.substitute_names import SupportedNames, substitute_name
+from dfs_core.client.transfers.download_target import has_content, resolve_target
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import Cancelled, FileThere, FileUnusable, IntegrityError
 from tests.support.odd_files import without_root
@@ -65,7 +58,7 @@ def test_a_cancelled_caller_gets_no_file_from_a_slow_disk(tmp_path, monkeypatch)
                 self.acquire()
 
     with monkeypatch.context() as patch:
-        patch.setattr("dfs_core.client.local_files.local_writer.threading", SimpleNamespace(Lock=Lock))
+        patch.setattr("dfs_core.client.local_files.partial_files.threading", SimpleNamespace(Lock=Lock))
         partial = PartialFile.open(tmp_path / "out", TEA)
     partial.append(memoryview(b"tea"))
     closing = threading.Thread(target=partial.close)

@@ -17,15 +17,11 @@ from msgspec.structs import replace
 from dfs_core.client import FileThere, FileUnusable, IfExists, InvalidInput, KeyNotFound, retrieve_folder
 from dfs_core.client.connections import connection as lost_links
 from dfs_core.client.filename_key_mapping import FOLDER_PART, folder_key
+from dfs_core.client.local_files import batch_writer
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files import local_writer
-from dfs_core.client.local_files.local_writer import (
-    Afterwards,
-    DownloadedFile,
-    partial_name,
-    substitute_name,
-    write_batch,
-)
+from dfs_core.client.local_files.batch_writer import DownloadedFile, write_batch
+from dfs_core.client.local_files.partial_files import Afterwards, partial_name
+from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.encoding.control_messages import FilesRetrieved, ListKeys, RetrieveFile, RetrieveFiles, SmallContent
 from dfs_core.errors import ChunkNotFound, IntegrityError, PeerUnreachable
 from dfs_core.limits import MIB
@@ -472,7 +468,7 @@ async def test_small_files_are_retrieved_together_and_succeed_or_fail_separately
     await put_all(client, {f"t/{name}": data for name, data in files.items()}, mtime_ns=5, mode=0o600)
     out = tmp_path / "out"
     write(out / "0/f0", "there before")
-    put_new = local_writer.rename_if_free
+    put_new = batch_writer.rename_if_free
 
     def taken_meanwhile(source: str, target: str) -> bool:
         path = Path(target)
@@ -480,7 +476,7 @@ async def test_small_files_are_retrieved_together_and_succeed_or_fail_separately
             path.write_bytes(b"there now")
         return put_new(source, target)
 
-    monkeypatch.setattr(local_writer, "rename_if_free", taken_meanwhile)
+    monkeypatch.setattr(batch_writer, "rename_if_free", taken_meanwhile)
     watcher = await bring(client, out)
     assert errors(watcher) == {"t/0/f0": FileThere, "t/1/f1": FileThere}
     assert tree(out) == files | {"0/f0": b"there before", "1/f1": b"there now"}
@@ -500,7 +496,7 @@ async def test_an_interrupted_batch_of_small_files_leaves_no_partial_files(clien
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
-        patched.setattr(local_writer, "fsync_files", power_cut)
+        patched.setattr(batch_writer, "fsync_files", power_cut)
         write_batch([DownloadedFile((await client.stat("t/f1")).entry, tmp_path / "out" / "f1", b"x")], Afterwards())
     assert len(list((tmp_path / "out").iterdir())) == 1
     await bring(client, tmp_path / "out")

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from dfs_core.client.folders import watch
 from dfs_core.client.folders.changing_files import ChangingFiles
+from dfs_core.client.folders.pending_changes import PendingChanges
 from dfs_core.client.folders.scheduler import PASS_BYTES
 from dfs_core.client.folders.sync_loop import FILE_RETRY_S
 from dfs_core.client.sync_service.status_text import details, summary
@@ -217,7 +217,7 @@ async def test_an_interrupted_transfer_is_made_again(machine, world, folder, act
 
 
 async def test_an_own_upload_causes_no_comparison():
-    changes = watch.PendingChanges()
+    changes = PendingChanges()
     for key, version, announced_early in (("k/a", 5, True), ("k/b", 6, False)):
         event = SimpleNamespace(key=key, version=version, removed=False)
         changes.uploads_begin([key])

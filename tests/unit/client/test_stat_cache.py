@@ -8,7 +8,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from dfs_core.client.folders.state_db import SETTLE_S, StatCache
+from dfs_core.client.folders.change_detection import SETTLE_S
+from dfs_core.client.folders.state.stat_cache import StatCache
 from dfs_core.disk import mounts
 
 SECOND_NS = 10**9

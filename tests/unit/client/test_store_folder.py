@@ -24,8 +24,8 @@ from dfs_core.client.folders import store as many
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHES_IN_FLIGHT
 from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files import upload_sources
 from dfs_core.client.operations.restore import removed_below, restore_all
-from dfs_core.client.transfers import upload
 from dfs_core.encoding.control_messages import GetHistory, ListKeys, StoreFile, StoreFiles, VersionPage
 from dfs_core.errors import FileUnusable, InvalidInput, NoMajority, NotEnoughCopies, NotFound
 from dfs_core.limits import FILES_IN_FLIGHT, MIB
@@ -127,14 +127,14 @@ async def test_folders_that_are_renamed_meanwhile_are_stored_whole(client, tmp_p
     tree, watcher = tmp_path / "tree", Watcher()
     fill(tree, "b/1", "b/2", "c/1", "d")
     (tree / "link").symlink_to("nowhere")
-    scan, open_now = disk.entries, upload.open_file_blocking
+    scan, open_now = disk.entries, upload_sources.open_file_blocking
 
     def rename(path: Path | str | int, at: str) -> None:
         if str(path).endswith(at) and (tree / "b").exists():
             (tree / "b").rename(tree / "a")
 
     monkeypatch.setattr(disk, "entries", lambda path: (walked and rename(path, "tree/b"), scan(path))[1])
-    for module in (many, upload):
+    for module in (many, upload_sources):
         monkeypatch.setattr(
             module, "open_file_blocking", lambda path, _: (walked or rename(path, "b/1"), open_now(path))[1]
         )
@@ -226,8 +226,8 @@ def test_a_file_whose_mtime_was_set_back_after_the_upload_counts_as_changed(tmp_
 
 def put_clock_ahead(monkeypatch):
     """By an hour, for the client and not for its node."""
-    later = SimpleNamespace(time=time.time, time_ns=lambda: time.time_ns() + 3600 * 10**9)
-    monkeypatch.setattr("dfs_core.client.transfers.upload.time", later)
+    later = SimpleNamespace(time_ns=lambda: time.time_ns() + 3600 * 10**9)
+    monkeypatch.setattr("dfs_core.client.local_files.upload_sources.time", later)
 
 
 EDITS = ["nothing", "rewrite", "rewrite and set the date back", "swap for a twin", "append", "touch", "chmod", "remove"]

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
+from dfs_core.client.folders.state.sync_base import SyncBase
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.model.file_version import VersionsLost
 
 ROW = SyncBaseEntry(7, 5, 1, 2, 0o100644, shared=True)

@@ -11,7 +11,8 @@ import pytest
 
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.local_files.local_writer import Afterwards, substitute_name
+from dfs_core.client.local_files.partial_files import Afterwards
+from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint

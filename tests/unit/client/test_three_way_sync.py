@@ -13,7 +13,7 @@ from dfs_core.client import Client, retrieve_folder
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.record import sync_checkpoint, transfer_base
-from dfs_core.client.folders.state_db import SyncBase
+from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sync_service.status_text import details
 from dfs_core.disk import mounts

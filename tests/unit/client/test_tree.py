@@ -17,9 +17,10 @@ from hypothesis import strategies as st
 
 from dfs_core.client import Found, IfExists, Problem, Root, path_below, retrieve_folder, root_of, store_roots, walk
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, is_folder_key, key_part, typed_key
-from dfs_core.client.folders.state_db import StatCache
-from dfs_core.client.local_files.local_writer import partial_name
-from dfs_core.client.tree import STAT_CACHE_NAME, Walked, mtime_of
+from dfs_core.client.folders.state.stat_cache import StatCache
+from dfs_core.client.local_files.found_files import mtime_of
+from dfs_core.client.local_files.partial_files import partial_name
+from dfs_core.client.tree import STAT_CACHE_NAME, Walked
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, encode_operator
 from dfs_core.encoding.peer_messages import MembersKnown
 from dfs_core.errors import FileUnusable, InvalidInput

@@ -11,8 +11,9 @@ from dfs_core.client.folders.change_detection import attributes_match
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.local_writer import substitute_name
-from dfs_core.client.tree import Found, Walked, stat_path
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.local_files.substitute_names import substitute_name
+from dfs_core.client.tree import Walked, stat_path
 
 from .conftest import write
 

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client import FileChanged, FileStored, FileUnusable, KeyDetail, NotEnoughCopies, SmallFile
-from dfs_core.client.transfers.upload import new_upload_id, open_file, open_found
+from dfs_core.client.local_files.upload_sources import open_file, open_found
+from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.client.tree import Walked, stat_path
 from dfs_core.encoding.control_messages import FilesStored, SettleStore, StatKey, StoreFile, StoreFiles
 from dfs_core.errors import FileDamaged, NoMajority, OutcomeUnknown, PeerUnreachable, StoreFull

@@ -17,11 +17,13 @@ from dfs_core.client.folders.execute.leftover_files import move_leftover_aside
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan.steps import DOWNLOADS, HoldReason, Step, SyncAction
 from dfs_core.client.folders.plan.transfer_modes import with_upload_mode
-from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.conflict_names import conflict_name, rename_to_conflict_copy
-from dfs_core.client.local_files.local_writer import move_users_file, substitute_name
-from dfs_core.client.tree import Found, Problem, Walked, is_folder, stat_path
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.local_files.safe_renames import move_users_file
+from dfs_core.client.local_files.substitute_names import substitute_name
+from dfs_core.client.tree import Problem, Walked, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 

@@ -16,11 +16,13 @@ from dfs_core.client.folders.observe.databases import Database, combined_version
 from dfs_core.client.folders.plan.database_units import changes_content_on_disk
 from dfs_core.client.folders.plan.safe_replace import restat, with_precondition
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
-from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.local_files.download_destination import IfExists, Place
-from dfs_core.client.local_files.local_writer import FinalName, SupportedNames, set_metadata
+from dfs_core.client.local_files.file_metadata import set_metadata
+from dfs_core.client.local_files.safe_renames import FinalName
+from dfs_core.client.local_files.substitute_names import SupportedNames
 from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.units.sqlite.journals import apply_journals, install, set_journals_aside
 from dfs_core.client.units.sqlite.snapshot import hash_copy, private_path, snapshot_hash

@@ -20,13 +20,15 @@ from dfs_core.client.folders.execute.execution import Execution, report_holds
 from dfs_core.client.folders.observe.directory_modes import needs_step
 from dfs_core.client.folders.plan.safe_replace import with_precondition
 from dfs_core.client.folders.plan.steps import Step, SyncAction
-from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.atomic_file_swap import seems_unchanged
 from dfs_core.client.local_files.conflict_names import conflict_name
-from dfs_core.client.local_files.local_writer import BAD_NAME_ERRNOS, is_untouched, move_users_file, random_partial_name
 from dfs_core.client.local_files.open_files import require_no_writer
+from dfs_core.client.local_files.partial_files import random_partial_name
+from dfs_core.client.local_files.safe_renames import is_untouched, move_users_file
 from dfs_core.client.local_files.sqlite_files import require_replaceable
+from dfs_core.client.local_files.substitute_names import BAD_NAME_ERRNOS
 from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import KeyEntry

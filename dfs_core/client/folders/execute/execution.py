@@ -10,7 +10,7 @@ from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import HoldReason, Step
 from dfs_core.client.folders.record.recorder import Recorder
 from dfs_core.client.folders.sync_reports import PassReport
-from dfs_core.client.tree import Found
+from dfs_core.client.local_files.found_files import Found
 
 
 @dataclass

@@ -27,7 +27,8 @@ from dfs_core.client.folders.observe.local_tree import LocalTree
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.local_writer import move_users_file, numbered, partial_prefix, remove_unused_partial
+from dfs_core.client.local_files.partial_files import partial_prefix, remove_unused_partial
+from dfs_core.client.local_files.safe_renames import move_users_file, numbered
 from dfs_core.client.local_files.sqlite_files import database_key, is_database
 from dfs_core.client.tree import is_partial
 

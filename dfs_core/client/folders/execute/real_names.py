@@ -1,7 +1,7 @@
 """Give a file with a substitute name its real name once that is free.
 
 The cluster can have both `a` and `a/b`, if only for a moment while a user replaces the directory with a file. The file
-then gets a substitute name on disk (`local_writer.substitute_name`), which must not outlast the directory.
+then gets a substitute name on disk (`local_files.substitute_names`), which must not outlast the directory.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.execute.leftover_files import move_leftover_aside
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.local_writer import SupportedNames, move_users_file, substitute_name
+from dfs_core.client.local_files.safe_renames import move_users_file
 from dfs_core.client.local_files.sqlite_files import require_replaceable
+from dfs_core.client.local_files.substitute_names import SupportedNames, substitute_name
 from dfs_core.errors import FileUnusable
 
 

@@ -28,9 +28,10 @@ from dfs_core.client.folders.plan.safe_replace import restat
 from dfs_core.client.folders.plan.steps import Step, SyncAction, basic_steps
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.local_writer import substitute_name
+from dfs_core.client.local_files.found_files import mtime_of
+from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.client.operations.ending_settings import denials_left
-from dfs_core.client.tree import Problem, mtime_of
+from dfs_core.client.tree import Problem
 from dfs_core.errors import InvalidInput, NotEnoughCopies
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 

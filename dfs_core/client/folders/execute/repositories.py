@@ -11,7 +11,7 @@ from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import REMOVALS, RENAMES, HoldReason, Rescue, Step, SyncAction, Wave
 from dfs_core.client.folders.sync_reports import PassReport
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.tree import Found
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.units.git.names import holds_refs, path_of
 from dfs_core.client.units.git.rescue import rescue_in_cluster, rescue_notes, rescue_on_disk
 

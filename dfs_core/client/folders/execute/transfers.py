@@ -24,11 +24,13 @@ from dfs_core.client.folders.retrieve import LocalFiles, folder_of, retrieve_ent
 from dfs_core.client.folders.store import FolderUploader, UploadCandidate
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.atomic_file_swap import seems_unchanged
-from dfs_core.client.local_files.local_writer import SameContent, set_metadata, where_supported
+from dfs_core.client.local_files.content_reuse import SameContent
+from dfs_core.client.local_files.file_metadata import set_metadata, where_supported
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.symlink_following import set_link_mtime
+from dfs_core.client.local_files.upload_sources import FileSource
 from dfs_core.client.transfers.download import Retrieved
-from dfs_core.client.transfers.upload import FileSource
-from dfs_core.client.tree import Found, Problem
+from dfs_core.client.tree import Problem
 from dfs_core.client.units.sqlite.snapshot import open_consistent
 from dfs_core.client.units.sqlite.sources import open_whole_blocking
 from dfs_core.encoding.control_messages import FileStored, KeyEntry

@@ -14,7 +14,7 @@ from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.local_writer import random_partial_name
+from dfs_core.client.local_files.partial_files import random_partial_name
 from dfs_core.client.operations.conditional_removal import Remover
 
 _NO_SYMLINKS = (errno.EPERM, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP)

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from dfs_core.client.filename_key_mapping import is_folder_key, to_nfc
 from dfs_core.client.folders.attribute_merge import usual_mode
 from dfs_core.client.folders.merge_join import Pair
-from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 
 
 @dataclass(slots=True)

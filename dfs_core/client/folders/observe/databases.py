@@ -10,9 +10,9 @@ from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.journal_owners import has_foreign_journal
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
-from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files import sqlite_files as sqlite
-from dfs_core.client.tree import Found
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.units.sqlite.journals import was_set_aside
 from dfs_core.client.units.sqlite.snapshot import with_journal_time
 from dfs_core.client.units.sqlite.stored_journals import fitting_journals

@@ -19,8 +19,9 @@ from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.content_comparison import Compared
 from dfs_core.client.folders.observe.readers import BaseReader, ClusterReader, disk
 from dfs_core.client.folders.observe.tree_overlap import Overlap
-from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.tree import FOLDER_MODE, Found, needs_entry
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import FOLDER_MODE, needs_entry
 
 _USUAL = stat.S_IFDIR | FOLDER_MODE
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, original_name
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import BaseReader, disk
-from dfs_core.client.folders.state_db import JournalOwner
+from dfs_core.client.folders.state.sync_base_rows import JournalOwner
 from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.units.sqlite.snapshot import hash_file
 

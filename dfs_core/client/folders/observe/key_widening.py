@@ -15,8 +15,8 @@ from dfs_core.client.folders.name_mapping import looks_like_substitute
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.local_files.local_writer import substitute_name
 from dfs_core.client.local_files.sqlite_files import JOURNALS, database_key
+from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.client.units.git.names import is_git_directory, possible_git_folders
 from dfs_core.model.ids import normal_forms
 

@@ -14,8 +14,9 @@ from dfs_core.client.folders.kept_rules import LostRules, rules_to_move
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.tree_diff import IgnoredKeys
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.symlink_following import open_followed, target_of
-from dfs_core.client.tree import Found, Problem, Root, Walked, has_files, walk
+from dfs_core.client.tree import Problem, Root, Walked, has_files, walk
 from dfs_core.errors import FileUnusable
 
 

@@ -37,17 +37,14 @@ from dfs_core.client.folders.observe.directory_modes import DirectoryModes, need
 from dfs_core.client.folders.observe.readers import BaseReader, ClusterReader, disk
 from dfs_core.client.folders.observe.tree_overlap import Overlap
 from dfs_core.client.folders.omissions import Note, failures, special_file_notes
-from dfs_core.client.folders.state_db import (
-    EXCLUDED_NS,
-    JournalOwner,
-    StatCache,
-    SyncBaseCursor,
-    SyncBaseEntry,
-)
+from dfs_core.client.folders.state.stat_cache import StatCache
+from dfs_core.client.folders.state.sync_base import SyncBaseCursor
+from dfs_core.client.folders.state.sync_base_rows import EXCLUDED_NS, JournalOwner, SyncBaseEntry
 from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.folders.tree_diff import IgnoredKeys, TreeDiff, is_at_or_below, merge_remapped
-from dfs_core.client.tree import PackedStat, Problem, Root, Walked, path_below
+from dfs_core.client.local_files.found_files import PackedStat
+from dfs_core.client.tree import Problem, Root, Walked, path_below
 from dfs_core.disk.mounts import devices_without_ctime, devices_without_modes
 
 Difference = tuple[Pair, SyncBaseEntry | None, Contents]

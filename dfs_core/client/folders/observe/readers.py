@@ -18,7 +18,8 @@ from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.folders.batch_listing_and_hashing import stored_hash, stored_link_text
 from dfs_core.client.folders.confirmed_deletions import confirmed_keys
 from dfs_core.client.folders.content_comparison import with_hashes
-from dfs_core.client.folders.state_db import ExcludedPath, GuardRecord, JournalOwner, SyncBaseCursor, SyncBaseEntry
+from dfs_core.client.folders.state.sync_base import SyncBaseCursor
+from dfs_core.client.folders.state.sync_base_rows import ExcludedPath, GuardRecord, JournalOwner, SyncBaseEntry
 from dfs_core.client.local_files import confined_disk
 from dfs_core.client.operations.restore import removed_below
 from dfs_core.encoding.control_messages import KeyEntry

@@ -10,7 +10,8 @@ from dfs_core.client.folders.content_comparison import hash_files, recorded_hash
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Step
 from dfs_core.client.folders.sync_reports import has_vanished
-from dfs_core.client.tree import TIME_STEP_MAX_NS, Problem
+from dfs_core.client.local_files.found_files import TIME_STEP_MAX_NS
+from dfs_core.client.tree import Problem
 
 Hashed = list[tuple[Step, str]]
 

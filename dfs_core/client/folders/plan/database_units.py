@@ -41,10 +41,9 @@ from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
 from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_files import sqlite_files as sqlite
-from dfs_core.client.tree import Found, Problem, Walked
-from dfs_core.client.units.sqlite.snapshot import (
-    snapshot_hash,
-)
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import Problem, Walked
+from dfs_core.client.units.sqlite.snapshot import snapshot_hash
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 

@@ -16,7 +16,7 @@ from dfs_core.client.folders.content_comparison import Contents
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Step, SyncAction
-from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 
 _SAME = (SyncAction.NONE, SyncAction.AGREE)
 

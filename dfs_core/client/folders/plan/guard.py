@@ -28,7 +28,7 @@ from dfs_core.client.folders.plan.steps import (
     basic_steps,
     holding,
 )
-from dfs_core.client.folders.state_db import GuardRecord
+from dfs_core.client.folders.state.sync_base_rows import GuardRecord
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.tree import Problem
 

@@ -23,7 +23,7 @@ from dfs_core.client.folders.plan.losses import (
     without_moved_contents,
 )
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
-from dfs_core.client.folders.state_db import GuardRecord
+from dfs_core.client.folders.state.sync_base_rows import GuardRecord
 from dfs_core.client.folders.tree_diff import is_at_or_below
 
 _WINDOW_S = 600  # a restore that is still running is seen in several passes

@@ -36,7 +36,8 @@ from dfs_core.client.folders.plan.steps import (
     holding,
 )
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.tree import Found, Problem
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
 from dfs_core.util.typed_text import TypingMistake

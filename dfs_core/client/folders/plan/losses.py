@@ -19,7 +19,7 @@ from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, Step, SyncAction, basic_steps
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.tree import Found
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.units.sqlite.snapshot import snapshot_hash
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT, MIB
 

@@ -13,7 +13,7 @@ from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.plan.ignore_file_changes import excluded_in_cluster
 from dfs_core.client.folders.plan.steps import HoldReason, KeptCopy, Plan, Step, SyncAction, holding
-from dfs_core.client.tree import Found
+from dfs_core.client.local_files.found_files import Found
 
 
 async def hold_moved_exclusions(seen: Observation, plan: Plan) -> None:

@@ -20,10 +20,10 @@ from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.plan.content_index import ContentIndex, hash_lookalikes
 from dfs_core.client.folders.plan.steps import RENAMES, Plan, Source, Step, SyncAction, Wave
 from dfs_core.client.folders.plan.transfer_modes import with_download_mode
-from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.open_files import require_no_writer
-from dfs_core.client.tree import Found
 from dfs_core.errors import FileUnusable
 
 if TYPE_CHECKING:

@@ -21,8 +21,9 @@ from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.safe_replace import is_dispensable
 from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, Plan, Rescue, Step, SyncAction, Wave
-from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.tree import Found, Problem
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import Problem
 from dfs_core.client.units.git.leftovers import leftover_names, leftover_notes
 from dfs_core.client.units.git.names import (
     CONFIG,

@@ -26,7 +26,7 @@ from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
 from dfs_core.client.folders.plan.transfer_modes import with_download_mode, with_upload_mode
-from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.local_files.open_files import require_no_writer
 from dfs_core.client.local_files.symlink_following import stat_followed

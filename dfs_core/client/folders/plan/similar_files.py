@@ -19,9 +19,9 @@ from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.plan.steps import REMOVALS, Source, Step, SyncAction, Wave
-from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.tree import Found
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.limits import KIB, MIB
 
 COPY_BYTES_MIN = 16 * KIB  # a smaller file arrives sooner in a batch

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.merge_join import Pair
-from dfs_core.client.folders.state_db import NEVER_SHARED_NS, UNCONFIRMED_NS, GuardRecord, SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import NEVER_SHARED_NS, UNCONFIRMED_NS, GuardRecord, SyncBaseEntry
 
 if TYPE_CHECKING:
     import os

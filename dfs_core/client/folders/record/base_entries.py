@@ -9,10 +9,10 @@ from pathlib import Path
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, ContentMatch, compare
 from dfs_core.client.folders.comparison_policy import ReadPolicy
-from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.found_files import Found, has_mtime, mtime_of
 from dfs_core.client.local_files.symlink_following import stat_followed
-from dfs_core.client.tree import Found, has_mtime, mtime_of
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.model.file_version import stored_mode
 

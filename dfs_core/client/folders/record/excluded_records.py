@@ -7,7 +7,8 @@ from collections.abc import Collection, Iterable, Mapping
 from dfs_core.client.exclusions.excludes import MOVED_PREFIX
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
 from dfs_core.client.folders.excluded_paths import describe, path_of
-from dfs_core.client.folders.state_db import ExcludedPath, SyncBase
+from dfs_core.client.folders.state.sync_base import SyncBase
+from dfs_core.client.folders.state.sync_base_rows import ExcludedPath
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.tree import Root
 

@@ -12,10 +12,11 @@ from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Plan, Step
 from dfs_core.client.folders.record.base_entries import downloaded_entry, read_entry
 from dfs_core.client.folders.record.excluded_records import record_excluded
-from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
+from dfs_core.client.folders.state.sync_base import SyncBase
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.tree import Found
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.encoding.control_messages import KeyEntry
 
 

@@ -19,7 +19,8 @@ from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.folders.observe.observation import Checkpoint, Observation
-from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
+from dfs_core.client.folders.state.sync_base import SyncBase
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import DfsError, KeyNotFound, PeerTooOld
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT

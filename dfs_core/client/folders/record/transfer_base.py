@@ -20,9 +20,11 @@ from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, is_fold
 from dfs_core.client.folders.observe.directory_modes import created_directories
 from dfs_core.client.folders.record.base_entries import downloaded_entry, read_entry, uploaded_version
 from dfs_core.client.folders.record.sync_checkpoint import advance_checkpoint
-from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry, delete_unused_bases
+from dfs_core.client.folders.state.sync_base import SyncBase, delete_unused_bases
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.tree import Found, Problem
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.errors import FileThere
 from dfs_core.model.ids import to_nfc

@@ -25,7 +25,7 @@ from dfs_core.errors import KeyNotFound
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
-    from dfs_core.client.tree import Found
+    from dfs_core.client.local_files.found_files import Found
     from dfs_core.encoding.control_messages import KeyEntry
 
 

@@ -13,7 +13,8 @@ from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.download_destination import IfExists, Place
-from dfs_core.client.local_files.local_writer import FinalName, PartialFile
+from dfs_core.client.local_files.partial_files import PartialFile
+from dfs_core.client.local_files.safe_renames import FinalName
 from dfs_core.client.units.git.names import Role, path_of, role_of
 from dfs_core.client.units.git.rules import Survivors
 from dfs_core.client.units.git.state import own_files, ref_file

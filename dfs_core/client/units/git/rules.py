@@ -19,8 +19,9 @@ from blake3 import blake3
 
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above
 from dfs_core.client.local_files.conflict_names import conflict_name
-from dfs_core.client.local_files.local_writer import numbered
-from dfs_core.client.tree import Found, Problem
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.local_files.safe_renames import numbered
+from dfs_core.client.tree import Problem
 from dfs_core.client.units.git.names import (
     HEAD,
     Role,

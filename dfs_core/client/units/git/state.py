@@ -18,7 +18,8 @@ from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key, key_part, to_nfc
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.tree import Found, is_partial
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.tree import is_partial
 from dfs_core.client.units.git.names import HEAD, PACKED_REFS, Role, holds_refs, is_ref, name_in, role_of
 from dfs_core.encoding.control_messages import KeyEntry
 

@@ -13,8 +13,9 @@ from pathlib import Path
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.local_files.local_attributes import keep_local_attributes
-from dfs_core.client.local_files.local_writer import FinalName, PartialFile, rename_no_replace
 from dfs_core.client.local_files.open_files import require_no_writer
+from dfs_core.client.local_files.partial_files import PartialFile
+from dfs_core.client.local_files.safe_renames import FinalName, rename_no_replace
 from dfs_core.client.units.sqlite.snapshot import hash_copy, require_sound, snapshot, stamps
 from dfs_core.errors import FileThere
 from dfs_core.limits import CLIENT_BLOCK_BYTES

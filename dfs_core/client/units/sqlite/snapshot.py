@@ -22,6 +22,7 @@ from typing import cast
 from blake3 import blake3
 
 from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.found_files import Found, PackedStat
 from dfs_core.client.local_files.sqlite_files import (
     JOURNAL,
     JOURNAL_MAGIC,
@@ -33,8 +34,8 @@ from dfs_core.client.local_files.sqlite_files import (
     needs_snapshot,
     side_file,
 )
-from dfs_core.client.transfers.upload import FileSource, open_file_blocking, open_found_blocking
-from dfs_core.client.tree import STATE_DIR, Found, PackedStat
+from dfs_core.client.local_files.upload_sources import FileSource, open_file_blocking, open_found_blocking
+from dfs_core.client.tree import STATE_DIR
 from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileChanged, FileUnusable
 from dfs_core.limits import CLIENT_BLOCK_BYTES

@@ -9,9 +9,14 @@ from pathlib import Path
 
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import sqlite_files as sqlite
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.symlink_following import target_of
-from dfs_core.client.transfers.upload import FileSource, open_file_blocking, open_found_blocking, translate_read_errors
-from dfs_core.client.tree import Found
+from dfs_core.client.local_files.upload_sources import (
+    FileSource,
+    open_file_blocking,
+    open_found_blocking,
+    translate_read_errors,
+)
 
 
 async def open_whole(path: Path) -> FileSource:

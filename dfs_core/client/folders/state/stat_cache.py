@@ -1,0 +1,118 @@
+"""The stat cache: which local files are known to have the content of a stored version.
+
+`StatCache` avoids reading unchanged files, like git's index. A row says that a version of a key has the content of the
+file with this device, inode, size, mtime and ctime. The kernel updates the ctime on every change and no program can set
+it, so a file with the same five values is normally unchanged. The exception is a second change within the resolution of
+file times. That resolution is up to 2 s (FAT), and a write to mapped memory may get a timestamp that is half a minute
+old. A row is therefore trusted only if the file had been unchanged for SETTLE_S when it was read. Only times from this
+machine's clock are compared. On file systems that do not store the ctime, no row is trusted.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from pathlib import Path
+from typing import NamedTuple
+
+from blake3 import blake3
+
+from dfs_core.client.folders.change_detection import SETTLE_S, KnownFile
+from dfs_core.client.folders.state.state_file import StateFile, default_path
+from dfs_core.client.tree import STAT_CACHE_NAME
+from dfs_core.disk.mounts import devices_without_ctime
+
+_UNWRITTEN_MAX = 1000  # rows buffered in memory; if a crash loses them, their files are read again
+_STAT_CACHE_SCHEMA = """
+CREATE TABLE IF NOT EXISTS seen (
+    name BLOB PRIMARY KEY, version INTEGER, device INTEGER, inode INTEGER, size INTEGER, mtime_ns INTEGER,
+    ctime_ns INTEGER, first_ns INTEGER, settled INTEGER
+) WITHOUT ROWID
+"""
+_ROW = "SELECT version, device, inode, size, mtime_ns, ctime_ns, first_ns, settled FROM seen WHERE name = ?"
+_SAME_STAMP = """
+(device, inode, size, mtime_ns, ctime_ns)
+= (excluded.device, excluded.inode, excluded.size, excluded.mtime_ns, excluded.ctime_ns)
+"""
+# The file system's clock may be ahead of this machine's, so a row also settles by the time since its attributes were
+# first seen.
+_REMEMBER = f"""
+INSERT INTO seen VALUES (?) ON CONFLICT (name) DO UPDATE
+SET (version, device, inode, size, mtime_ns, ctime_ns)
+    = (excluded.version, excluded.device, excluded.inode, excluded.size, excluded.mtime_ns, excluded.ctime_ns),
+    first_ns = CASE WHEN {_SAME_STAMP} THEN first_ns ELSE excluded.first_ns END,
+    settled = excluded.settled OR {_SAME_STAMP} AND excluded.first_ns - first_ns >= {{settle_ns}}
+"""
+
+
+class _Stamp(NamedTuple):
+    """The `stat` fields that are compared to detect a change to a file."""
+
+    device: int
+    inode: int
+    size: int
+    mtime_ns: int
+    ctime_ns: int
+
+    @classmethod
+    def of(cls, file_stat: os.stat_result) -> _Stamp:
+        # SQLite integers are signed 64-bit; inode numbers and unusual timestamps may be larger.
+        numbers = (file_stat.st_dev, file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns, file_stat.st_ctime_ns)
+        fits = min(numbers) >= -(2**63) and max(numbers) < 2**63
+        return cls._make(numbers if fits else ((number + 2**63) % 2**64 - 2**63 for number in numbers))
+
+
+class StatCache:
+    """A cache from the `stat` results of local files to their stored versions. It saves reading unchanged files.
+
+    Methods block briefly, are thread-safe, and never raise database errors.
+    """
+
+    def __init__(self, cluster: str, path: Path | None = None) -> None:
+        """Open the cache for `cluster` at `path`, or at the user's default path. An unusable cache behaves as empty."""
+        self._cluster = cluster.encode()
+        self._lock = threading.Lock()
+        self._unwritten: list[tuple[object, ...]] = []
+        self._keeps_ctime: dict[int, bool] = {}  # device number → whether its file system stores the ctime
+        self._state_file = StateFile(path or default_path(STAT_CACHE_NAME), _STAT_CACHE_SCHEMA)
+
+    def lookup(self, key: str, path: str, file_stat: os.stat_result) -> KnownFile | None:
+        """Look up the file at `path` by its `stat` result, and return the record of which version of `key` it matches.
+
+        Returns None if the cache has no trusted row with these attributes.
+        """
+        device = file_stat.st_dev
+        if device not in self._keeps_ctime:
+            self._keeps_ctime[device] = device not in devices_without_ctime(Path(path))
+        row = self._row(key) if self._keeps_ctime[device] else None
+        is_same = row is not None and row[1:6] == _Stamp.of(file_stat) and row[7]
+        return KnownFile.of(key, row[0], file_stat) if row is not None and is_same else None
+
+    def remember(self, key: str, version: int, file_stat: os.stat_result, began_ns: int) -> None:
+        """Record that a local file has the content of this version of `key`.
+
+        `began_ns` is the time at which reading the file began. Its attributes must not have changed while it was read.
+        """
+        settled = began_ns - file_stat.st_ctime_ns >= SETTLE_S * 10**9
+        with self._lock:
+            self._unwritten.append((self._name(key), version, *_Stamp.of(file_stat), began_ns, settled))
+            if len(self._unwritten) >= _UNWRITTEN_MAX:
+                self._write()
+
+    def close(self) -> None:
+        """Write the buffered rows and close the database."""
+        with self._lock:
+            self._write()
+            self._state_file.close()
+
+    def _name(self, key: str) -> bytes:
+        return blake3(self._cluster + b"\0" + key.encode()).digest(16)
+
+    def _row(self, key: str) -> tuple[int, ...] | None:
+        with self._lock:
+            return next(self._state_file.read(_ROW, self._name(key)), None)
+
+    def _write(self) -> None:
+        rows, self._unwritten = self._unwritten, []
+        if rows:
+            self._state_file.write((_REMEMBER.format(settle_ns=int(SETTLE_S * 10**9)), rows))

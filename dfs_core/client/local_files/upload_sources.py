@@ -1,0 +1,390 @@
+"""Read and hash the content of an upload, and notice if its file changes meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import stat
+import threading
+import time
+from collections.abc import AsyncIterable, AsyncIterator, Callable
+from pathlib import Path
+from typing import Protocol
+
+from blake3 import blake3
+
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.found_files import Found, mtime_of
+from dfs_core.client.local_files.symlink_following import open_followed
+from dfs_core.errors import (
+    FileChanged,
+    FileUnusable,
+)
+from dfs_core.limits import CLIENT_BLOCK_BYTES, KIB
+from dfs_core.model.file_version import stored_mode
+
+_UNSIZED_READS_MAX = 10_000
+_HASH_SECTION_BYTES = 16 * CLIENT_BLOCK_BYTES  # hashed in one call of a thread, which cannot be cancelled
+_END_BYTES = 64 * KIB  # more than the zeros at the end of a tar archive, which look the same after an insertion
+
+
+class Source(Protocol):
+    """The data of an upload, with its size, mtime and mode.
+
+    If a value is unknown, `size` is -1, `mode` is 0 and `mtime_ns` is the current time.
+    """
+
+    size: int
+    mtime_ns: int
+    mode: int
+
+    def blocks(self) -> AsyncIterator[bytes]:
+        """Yield all data once, in order. The caller may keep references to the blocks.
+
+        Raises an exception if the data is incomplete or has changed while it was read.
+        """
+        ...
+
+    async def close(self) -> None:
+        """Close the source, also after a cancelled read. Idempotent."""
+        ...
+
+
+class StreamSource:
+    """An upload source that reads from an async iterable of blocks. `size` is -1 if it is unknown."""
+
+    def __init__(self, stream: AsyncIterable[bytes], *, size: int, mtime_ns: int, mode: int) -> None:
+        self.size, self.mtime_ns, self.mode = size, mtime_ns, mode
+        self._stream = stream
+
+    async def blocks(self) -> AsyncIterator[bytes]:
+        sent = 0
+        async for block in self._stream:
+            sent += len(block)
+            yield block
+        if self.size not in (-1, sent):
+            raise FileChanged(f"the upload's stream ended after {sent} of {self.size} bytes; nothing was stored")
+
+    async def close(self) -> None:
+        closing = getattr(self._stream, "aclose", None)
+        if closing is not None:
+            await closing()
+
+
+class FileSource:
+    """An upload source for a regular file, or for the target path of a symlink. Use `open_file` or `open_found`.
+
+    `first_block` is read when the file is opened. For a file smaller than CLIENT_BLOCK_BYTES it is the whole content,
+    and the file has already been checked for changes and closed.
+
+    A file is uploaded with the length that it had when reading began. If a program writes to it during the upload, the
+    uploaded part is read again. The upload succeeds if that part is unchanged, as in a log file that has only grown.
+    A file that has become longer must also still have its former last bytes in their place, since an insertion moves
+    them. Otherwise FileChanged is raised and nothing is stored. If a rename replaces the file, the old file is still
+    read to its end.
+
+    `file_stat` is the file's metadata when reading began, and `began_ns` is that time on this machine's clock. After
+    the last block, `touched` is true if the file was modified during the upload, and `grown` if it is now longer.
+    """
+
+    def __init__(
+        self, path: Path | str, descriptor: int, file_stat: os.stat_result, first: bytes, *, began_ns: int
+    ) -> None:
+        """Wrap an open file. If `descriptor` is -1, `first` is the whole content. Does blocking I/O."""
+        self.size = file_stat.st_size if descriptor >= 0 else len(first)
+        self.mtime_ns = mtime_of(file_stat)
+        self.mode = stored_mode(file_stat.st_mode)
+        self.file_stat, self.began_ns = file_stat, began_ns
+        self.touched = self.grown = False
+        self._path = path  # most small files never need a `Path`, which takes as long to build as the file to read
+        self.similar_key = ""  # a stored file that can be the base of a delta if the upload's own key has none
+        self._descriptor = descriptor
+        self.first_block = self._beginning = first
+        self._end_hash = _hash_end(descriptor, self.size) if self._open and self.size >= CLIENT_BLOCK_BYTES else None
+        self._earlier_hash: bytes | None = None  # from `hash_ahead`
+        self._on_hash: Callable[[str], None] = lambda content: None
+        self._running_hash: blake3 | None = None  # created lazily, since the hash is often not needed
+        self._lock = threading.Lock()  # after a cancellation, a worker thread may still be reading
+
+    @property
+    def path(self) -> Path:
+        return Path(self._path)
+
+    @path.setter
+    def path(self, path: Path) -> None:
+        self._path = path
+
+    async def blocks(self) -> AsyncIterator[bytes]:
+        if not self._open:  # `first_block` is the whole file, and has already been checked
+            if self.first_block:
+                yield self.first_block
+            return
+        hasher = self._hasher()
+        block, self.first_block = self.first_block, b""
+        sent = len(block)
+        while block:
+            next_block = asyncio.ensure_future(asyncio.to_thread(self._read, sent, hasher))  # read ahead
+            try:
+                yield block
+            except BaseException:
+                next_block.cancel()
+                raise
+            block = await next_block
+            sent += len(block)
+        await asyncio.to_thread(self._finish, sent, hasher.digest)
+
+    async def close(self) -> None:
+        self.release()
+
+    def check_small(self) -> None:
+        """Finish reading a file that fits in `first_block`: check that it has not changed, and close it."""
+        try:
+            self._check(len(self.first_block), lambda: self._hasher().digest())
+        finally:
+            self.release()
+
+    def read_whole(self) -> None:
+        """Read the whole file into `first_block` and close it. Does blocking I/O.
+
+        Raises FileChanged if the file changed while it was read.
+        """
+        if not self._open:
+            return
+        parts = [self.first_block]
+        done = len(self.first_block)
+        while done < self.size and (block := self._read(done, self._running_hash)):
+            parts.append(block)
+            done += len(block)
+        self.first_block = b"".join(parts)
+        self.check_small()
+
+    def read_at(self, offset: int, length: int) -> bytes:
+        """Read a range of the file without affecting `blocks`. Does blocking I/O."""
+        with self._lock, translate_read_errors(self._path):
+            if not self._open:
+                return self.first_block[offset : offset + length]
+            return os.pread(self._descriptor, min(length, self.size - offset), offset)
+
+    async def hash_ahead(self) -> str:
+        """Return the file's BLAKE3 hash in hexadecimal, without affecting `blocks`. See also `check_read`."""
+        hasher = blake3()
+
+        def hash_section(start: int) -> None:
+            for offset in range(start, min(start + _HASH_SECTION_BYTES, self.size), CLIENT_BLOCK_BYTES):
+                hasher.update(self.read_at(offset, CLIENT_BLOCK_BYTES))
+
+        for start in range(0, self.size, _HASH_SECTION_BYTES):
+            await asyncio.to_thread(hash_section, start)
+        self._earlier_hash = hasher.digest()
+        return hasher.hexdigest()
+
+    def rewind(self) -> None:
+        """Make the next call of `blocks` start at the beginning, with the block that was read on opening."""
+        if self._open:
+            self.first_block, self._running_hash = self._beginning, None
+
+    def release(self) -> None:
+        """Close the file. Idempotent."""
+        with self._lock:
+            if self._open:
+                os.close(self._descriptor)
+                self._descriptor = -1
+
+    def content_hash(self) -> str:
+        """Return the BLAKE3 hash of the blocks read so far, in hexadecimal."""
+        return self._hasher().hexdigest()
+
+    def report_hash(self, on_hash: Callable[[str], None]) -> None:
+        """Call `on_hash` with the hash of the whole content, before an upload of it can be committed.
+
+        The call is made at once if the file has been read already, and otherwise in a worker thread. It may block.
+        """
+        if self._open:
+            self._on_hash = on_hash
+        else:
+            on_hash(self.content_hash())
+
+    def _hasher(self) -> blake3:
+        """Return the running hash of the data read so far. The first call must come before `first_block` is cleared."""
+        if self._running_hash is None:
+            self._running_hash = blake3(self.first_block)
+        return self._running_hash
+
+    @property
+    def descriptor(self) -> int:
+        """The file descriptor, for reading the file directly instead of through `blocks`, or -1 once closed.
+
+        If it is -1 right after opening, the whole content is in `first_block`.
+        """
+        return self._descriptor
+
+    async def check_read(self, content: str) -> None:
+        """Check that the file did not change while the node read it through a passed descriptor.
+
+        `content` is the BLAKE3 hash of the data that the node read. Raises FileChanged if the file now differs from it.
+        """
+        await asyncio.to_thread(self._finish, self.size, lambda: bytes.fromhex(content))
+
+    @property
+    def _open(self) -> bool:
+        return self._descriptor >= 0
+
+    def _read(self, offset: int, hasher: blake3 | None) -> bytes:
+        """Read and hash a block. Both are arguments, because a cancelled read may still run after `rewind`."""
+        block = self.read_at(offset, CLIENT_BLOCK_BYTES)
+        if hasher is not None:
+            hasher.update(block)
+        return block
+
+    def _finish(self, sent: int, content: Callable[[], bytes]) -> None:
+        self._check(sent, content)
+        self._on_hash(content().hex())
+
+    def _check(self, sent: int, content: Callable[[], bytes]) -> None:
+        with self._lock, translate_read_errors(self._path):
+            now = os.fstat(self._descriptor)
+            if sent != self.size or now.st_size < self.size:
+                raise file_changed_error(self.path)
+            if _stat_unchanged(self.file_stat, now):
+                return
+            # A file that was rewritten before the upload read it has not merely grown, and would be stored cut off.
+            if now.st_size > self.size and self._end_hash not in (None, _hash_end(self._descriptor, self.size)):
+                raise file_changed_error(self.path)
+            if self._earlier_hash not in (None, content()) or _hash_beginning(self._descriptor, self.size) != content():
+                raise file_changed_error(self.path)
+            self.touched, self.grown = True, now.st_size > self.size
+
+
+def _stat_unchanged(before: os.stat_result, now: os.stat_result) -> bool:
+    """Return whether two stat results show an unchanged file. The ctime is included because the mtime can be set."""
+    return (before.st_size, before.st_mtime_ns, before.st_ctime_ns) == (now.st_size, now.st_mtime_ns, now.st_ctime_ns)
+
+
+def _hash_beginning(descriptor: int, size: int) -> bytes:
+    hasher = blake3()
+    at = 0
+    while block := os.pread(descriptor, min(CLIENT_BLOCK_BYTES, size - at), at):
+        hasher.update(block)
+        at += len(block)
+    return hasher.digest()
+
+
+def _hash_end(descriptor: int, size: int) -> bytes:
+    """Return the hash of the last bytes before the offset `size`."""
+    length = min(size, _END_BYTES)
+    return blake3(os.pread(descriptor, length, size - length)).digest()
+
+
+def file_changed_error(path: Path) -> FileChanged:
+    """Return the error for a file that changed while it was being read."""
+    return FileChanged(f"{path}: changed while it was read; nothing was stored. Try again when it is not in use")
+
+
+class translate_read_errors:  # noqa: N801 - named like a function; a generator would be three times slower
+    """A context manager that converts an OSError to FileUnusable."""
+
+    def __init__(self, path: Path | str) -> None:
+        self._path = path
+
+    def __enter__(self) -> None: ...
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if isinstance(error, OSError):
+            raise FileUnusable(str(self._path), error.strerror or str(error)) from error
+
+
+async def hash_file(path: Path | str, progress: Callable[[int], None] | None = None) -> str:
+    """Return the BLAKE3 hash of a file in hexadecimal, in the same form as `KeyEntry.hash`.
+
+    `progress` is called with the number of bytes read. Raises FileUnusable if the file cannot be read, and FileChanged
+    if it changes while it is read.
+    """
+    source = await open_file(Path(path))
+    try:
+        return await hash_source(source, progress)
+    finally:
+        await source.close()
+
+
+async def hash_source(source: FileSource, progress: Callable[[int], None] | None = None) -> str:
+    """Read all of `source` and return its BLAKE3 hash in hexadecimal.
+
+    Raises FileUnusable if the file cannot be read, and FileChanged if it changes while it is read.
+    """
+    done = 0
+    async for block in source.blocks():
+        done += len(block)
+        if progress is not None:
+            progress(done)
+    return source.content_hash()
+
+
+async def open_file(path: Path) -> FileSource:
+    """Open a regular file for upload, following symlinks.
+
+    Raises FileUnusable if it cannot be read or is not a regular file. A fifo or socket is rejected without blocking.
+    """
+    with disk.confined_to():
+        return await asyncio.to_thread(open_file_blocking, path)
+
+
+async def open_found(found: Found) -> FileSource:
+    """Open a file that `walk` returned. The content of a symlink is its target path."""
+    return await asyncio.to_thread(open_found_blocking, found)
+
+
+def open_found_blocking(found: Found) -> FileSource:
+    """Open a file or symlink that `walk` returned, like `open_found`. Does blocking I/O."""
+    path = Path(found.path)
+    return _open_symlink(path) if stat.S_ISLNK(found.facts.st_mode) else open_file_blocking(path, found.facts)
+
+
+def open_file_blocking(path: Path | str, expected: os.stat_result | None = None) -> FileSource:
+    """Open a regular file for upload, like `open_file`; see `open_followed` for `expected`. Does blocking I/O."""
+    began_ns = time.time_ns()
+    with translate_read_errors(path):
+        descriptor = open_followed(path, expected=expected)
+        try:
+            source = _read_beginning(path, descriptor, began_ns)
+        except BaseException:
+            os.close(descriptor)
+            raise
+        if source.descriptor < 0:
+            os.close(descriptor)
+        elif source.size < CLIENT_BLOCK_BYTES:
+            source.check_small()
+        return source
+
+
+def _read_beginning(path: Path | str, descriptor: int, began_ns: int) -> FileSource:
+    """Read the first block of an open file. The result owns `descriptor`, unless it has the whole content."""
+    file_stat = os.fstat(descriptor)
+    if not stat.S_ISREG(file_stat.st_mode):
+        is_directory = stat.S_ISDIR(file_stat.st_mode)
+        raise FileUnusable(str(path), "is a directory; store it with -r" if is_directory else "not a regular file")
+    length = min(file_stat.st_size, CLIENT_BLOCK_BYTES)
+    first = os.read(descriptor, length or CLIENT_BLOCK_BYTES)
+    if first and len(first) != length:
+        content = _read_rest(path, descriptor, first)
+        now = os.fstat(descriptor).st_size
+        if len(content) != now == file_stat.st_size:  # st_size is not the real length, as in /proc and /sys
+            return FileSource(path, -1, file_stat, content, began_ns=began_ns)
+    return FileSource(path, descriptor, file_stat, first[:length], began_ns=began_ns)
+
+
+def _open_symlink(path: Path) -> FileSource:
+    began_ns = time.time_ns()
+    with translate_read_errors(path):
+        return FileSource(path, -1, disk.lstat(path), os.fsencode(disk.readlink(path)), began_ns=began_ns)
+
+
+def _read_rest(path: Path | str, descriptor: int, first: bytes) -> bytes:
+    """Read to the end of a file whose `st_size` may be wrong, and return its whole content including `first`."""
+    parts = [first]
+    while block := os.read(descriptor, CLIENT_BLOCK_BYTES):
+        parts.append(block)
+        if len(parts) > _UNSIZED_READS_MAX:
+            raise FileUnusable(
+                str(path), "reports no size and seems to be endless; pipe a part of it to 'dfs-core store -'"
+            )
+    return b"".join(parts)
