@@ -23,8 +23,9 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         removed_below as removed_below,
         restore_all as restore_all,
     )
-    from dfs_core.client.folders.retrieve import RetrieveWatcher as RetrieveWatcher, retrieve_folder as retrieve_folder
-    from dfs_core.client.folders.store import StoreWatcher as StoreWatcher, store_roots as store_roots
+    from dfs_core.client.folders.retrieve import retrieve_folder as retrieve_folder
+    from dfs_core.client.folders.store import store_roots as store_roots
+    from dfs_core.client.folders.watchers import RetrieveWatcher as RetrieveWatcher, StoreWatcher as StoreWatcher
     from dfs_core.client.local_files.partial_files import Afterwards as Afterwards
     from dfs_core.client.connections.read_scope import (
         TrackedReads as TrackedReads,
@@ -181,8 +182,9 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.client.exclusions.excludes": "Excluded Rules",
     "dfs_core.client.operations.folder_transfer": "transfer_folder",
     "dfs_core.client.operations.restore": "RestoreWatcher removed_below restore_all",
-    "dfs_core.client.folders.retrieve": "RetrieveWatcher retrieve_folder",
-    "dfs_core.client.folders.store": "StoreWatcher store_roots",
+    "dfs_core.client.folders.retrieve": "retrieve_folder",
+    "dfs_core.client.folders.store": "store_roots",
+    "dfs_core.client.folders.watchers": "RetrieveWatcher StoreWatcher",
     "dfs_core.client.local_files.partial_files": "Afterwards",
     "dfs_core.client.connections.read_scope": "TrackedReads confirmed_reads track_reads",
     "dfs_core.client.texts.timespec": "parse_moment",

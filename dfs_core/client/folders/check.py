@@ -22,6 +22,7 @@ from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.omissions import failures, own_data_note, special_file_notes
 from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
 from dfs_core.client.folders.upload_exclusions import UploadExclusions
+from dfs_core.client.folders.watchers import FullWatcher
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.sqlite_files import database_key, has_database_size, is_database, live_journals
@@ -74,11 +75,11 @@ async def _is_surplus_object(root: Root, key: str) -> bool:
     return "/objects/" in key and await asyncio.to_thread(has_role, path_of(root, key), Role.OBJECT)
 
 
-async def _storable(exclusions: UploadExclusions, files: list[Found], watcher: CheckWatcher) -> set[str]:
+async def _storable(exclusions: UploadExclusions, files: list[Found], watcher: FullWatcher[CheckWatcher]) -> set[str]:
     """Return the paths of those `files` that `store -r` would not keep excluded, and report why it would."""
     allowed = await asyncio.to_thread(list, exclusions.filter(files, writes=False))
     for path, text in exclusions.notices.items():
-        getattr(watcher, "noted", lambda *_: None)(path, text)
+        watcher.noted(path, text)
     for one in allowed:
         if isinstance(one, Problem):
             watcher.failed(one)
@@ -135,7 +136,7 @@ async def check_folder(
         added = [pair.found for pair in merged if pair.found is not None and pair.entry is None]
         exclusions = await UploadExclusions.load(client, root, how)
         exclusions.excluded += scan.excluded
-        storable = await _storable(exclusions, added, watcher)
+        storable = await _storable(exclusions, added, FullWatcher(watcher))
         for pair in merged:
             if pair.found is None or pair.entry is not None or pair.found.path in storable:
                 yield pair
@@ -166,12 +167,12 @@ async def check_folder(
 
     with disk.confined_to(root.path), confirmed_reads():
         await run_concurrently(pairs(), check)
-    _report_walk(scan, watcher)
+    _report_walk(scan, FullWatcher(watcher))
 
 
-def _report_walk(scan: TreeDiff[Any], watcher: CheckWatcher) -> None:
+def _report_walk(scan: TreeDiff[Any], watcher: FullWatcher[CheckWatcher]) -> None:
     for problem in failures(scan.problems):
         watcher.failed(problem)
     notes = [*map(own_data_note, scan.left_out), *special_file_notes(scan.problems), *scan.followed.notes()]
     for note in notes:
-        getattr(watcher, "noted", lambda *_: None)(*note)
+        watcher.noted(*note)

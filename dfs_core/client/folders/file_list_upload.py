@@ -19,7 +19,6 @@ from dfs_core.client.folders.comparison_policy import STORE
 from dfs_core.client.folders.store import (
     ChangeScanner,
     FolderUploader,
-    StoreWatcher,
     Turn,
     UploadCandidate,
     leaving_base,
@@ -28,6 +27,7 @@ from dfs_core.client.folders.store import (
     unit_uploads,
 )
 from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.folders.watchers import FullStoreWatcher, StoreWatcher
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.tree import Problem, Root, Walked, confined_to_roots, folders_in, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry
@@ -62,7 +62,7 @@ async def store_named(
     directories = [root.path for root in found_in if root.folder]
     with confined_to_roots(found_in):
         for root, inside in _by_directory(files, found_in).items():
-            held = await _held(client, root, Walked(excluded=excluded or Excluded()), inside, watcher)
+            held = await _held(client, root, Walked(excluded=excluded or Excluded()), inside, FullStoreWatcher(watcher))
             files = [named for named in files if named not in held]
     async with (
         open_stat_cache(client, is_needed=len(files) > 1) as stat_cache,
@@ -115,7 +115,7 @@ def _by_directory(files: Sequence[tuple[str, str]], roots: Sequence[Root]) -> di
 
 
 async def _held(
-    client: Client, root: Root, how: Walked, files: Sequence[tuple[str, str]], watcher: StoreWatcher
+    client: Client, root: Root, how: Walked, files: Sequence[tuple[str, str]], watcher: FullStoreWatcher
 ) -> set[tuple[str, str]]:
     """Return those of the `files` in `root` that must not be uploaded, and report them to `watcher`."""
     from dfs_core.client.folders.upload_exclusions import UploadExclusions  # single files need no SQLite
@@ -142,7 +142,7 @@ async def _held(
             top = next((above for above in (path, *folders_above(path)) if above in reasons), path)
             watcher.failed(Problem(path, FileUnusable(top, reasons.get(top, "is excluded")), key))
     for path, text in exclusions.notices.items():
-        getattr(watcher, "noted", lambda *_: None)(path, text)
+        watcher.noted(path, text)
     return {(one.path, one.key) for one in held}
 
 

@@ -23,7 +23,7 @@ import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -45,12 +45,8 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
 from dfs_core.client.folders.directory_maker import DirectoryMaker
 from dfs_core.client.folders.disk_reserve import growth, on_disk, room_for
 from dfs_core.client.folders.name_mapping import LocalNameFinder, fetch_listing
-from dfs_core.client.folders.unit_downloads import (
-    StoredRepository,
-    UnitEntries,
-    is_stored_database,
-    retrieve_database,
-)
+from dfs_core.client.folders.unit_downloads import StoredRepository, UnitEntries, is_stored_database, retrieve_database
+from dfs_core.client.folders.watchers import FullRetrieveWatcher, RetrieveWatcher
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.batch_writer import DownloadedFile, write_batch
 from dfs_core.client.local_files.content_reuse import SameContent, reuse_local_file
@@ -82,19 +78,6 @@ if TYPE_CHECKING:
 
 BATCHES_FETCHED = 2  # one being read by the node and one in transit; the node holds each until it has been sent
 _BATCHES_WRITTEN = 2  # one batch is written while another is fsynced
-
-
-class RetrieveWatcher(Protocol):
-    """Callbacks that receive the results of `retrieve_folder`. They run in the event loop and must not block.
-
-    An optional method `started(key)` reports that a file is being downloaded on its own (not in a batch).
-    """
-
-    def retrieved(self, outcome: Retrieved) -> None: ...
-    def failed(self, problem: Problem) -> None: ...
-    def moved(self, count: int) -> None:
-        """Report that `count` more bytes have been downloaded."""
-        ...
 
 
 async def retrieve_folder(
@@ -153,9 +136,9 @@ async def retrieve_folder(
         use_batches = release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
         recording: contextlib.AbstractAsyncContextManager[RetrieveWatcher] = contextlib.nullcontext(watcher)
         if leave_base and prefix and at is None:
-            from dfs_core.client.folders.record.transfer_base import recording_base  # other calls need no SQLite
+            from dfs_core.client.folders.record.transfer_base import recording_downloads  # other calls need no SQLite
 
-            recording = recording_base(client, watcher, [folder], prefix, skips_unread=if_exists is IfExists.SKIP)
+            recording = recording_downloads(client, watcher, folder, prefix, skips_unread=if_exists is IfExists.SKIP)
         async with recording as recorder:
             downloader = _TreeDownloader(
                 client,
@@ -298,7 +281,8 @@ class _TreeDownloader:
         protects: Callable[[os.stat_result], bool] | None = None,
     ) -> None:
         self._protects = protects
-        self._client, self._watcher = client, watcher
+        self._client = client
+        self._watcher = FullRetrieveWatcher(watcher)
         self._prefix, self._folder = prefix, folder
         self._if_exists, self._outside_links = if_exists, outside_links
         self._compares = if_exists is IfExists.FAIL or (if_exists is IfExists.REPLACE and keep_same)
@@ -376,7 +360,7 @@ class _TreeDownloader:
             return
         with self._per_file_errors(msgspec.structs.replace(stored.files[HEAD], key=stored.key)):
             path = folder_of(self._folder, self._prefix, stored.key)
-            note = functools.partial(getattr(self._watcher, "noted", lambda *_: None), str(path))
+            note = functools.partial(self._watcher.noted, str(path))
             download = RepositoryDownload(self._client, stored.key, path, note)
             await download.examine(stored.files)
             replaces = self._if_exists is IfExists.REPLACE
@@ -573,7 +557,7 @@ class _TreeDownloader:
         elif if_exists is IfExists.REPLACE:
             await asyncio.to_thread(require_no_writer, path, "Close it, and retrieve it again")
             replaces = place.replaces
-        getattr(self._watcher, "started", lambda _: None)(entry.key)
+        self._watcher.started(entry.key)
         moved = ProgressDelta(self._watcher.moved)
         return await with_reconnect(
             lambda: self._client.retrieve_path(

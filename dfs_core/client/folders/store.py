@@ -13,7 +13,7 @@ import stat
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
@@ -41,6 +41,7 @@ from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_belo
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
 from dfs_core.client.folders.omissions import CopiedLinks, Note, failures, special_file_notes
 from dfs_core.client.folders.unit_uploads import UnitUploads
+from dfs_core.client.folders.watchers import FullStoreWatcher, StoreWatcher
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.local_files.found_files import Found, mtime_of
@@ -72,27 +73,6 @@ NODE_BATCHING_RELEASE = (0, 8)  # the first release whose nodes batch concurrent
 PEER_WAIT_RELEASE = (0, 2)  # the first release whose nodes wait for peers that have just disconnected
 PEER_WAIT_S = 2.0  # with an older node, the client waits this long for such peers
 PASSES_MAX = 3  # passes over a directory, if files are renamed during the upload
-
-
-class StoreWatcher(Protocol):
-    """Callbacks that receive the results of `store_roots`. They run in the event loop and must not block.
-
-    Four more methods are optional: `started(key)` reports that a file is being uploaded on its own (not in a batch),
-    `noted(path, text)` receives remarks such as a skipped socket, `left_out(path)` reports dfs's own data, which is
-    never stored, and `stored_folder(found, outcome)` reports an uploaded folder entry (the key of a directory).
-    """
-
-    def stored(self, found: Found, outcome: FileStored) -> None: ...
-    def unchanged(self, found: Found, entry: KeyEntry) -> None: ...
-    def failed(self, problem: Problem) -> None: ...
-    def moved(self, count: int) -> None:
-        """Report that `count` more bytes were sent or skipped."""
-        ...
-
-
-def _call_optional(watcher: StoreWatcher, method: str, *arguments: object) -> None:
-    """Call the method named `method` on `watcher`, if it has one."""
-    getattr(watcher, method, lambda *_: None)(*arguments)
 
 
 # A context manager that is entered with the size of a file, or of a batch of small files, before the upload. The caller
@@ -166,7 +146,7 @@ async def files_to_store(
     how = Walked(keep_links, excluded=excluded)
     async with open_stat_cache(client, is_needed=any(root.folder for root in roots)) as stat_cache:
         with confined_to_roots(roots):
-            candidates = ChangeScanner(client, watcher, stat_cache).roots(roots, how, writes=False)
+            candidates = ChangeScanner(client, FullStoreWatcher(watcher), stat_cache).roots(roots, how, writes=False)
             units = unit_uploads(client, watcher, roots)
             async for found, entry, same, *_ in units.without_surplus(candidates):
                 try:
@@ -191,35 +171,32 @@ def require_uploadable(found: Found, opener: Callable[[Found], FileSource] | Non
             os.close(open_followed(found.path))
 
 
-class _DedupWatcher:
-    """Wraps a `StoreWatcher` and drops duplicate reports, which occur when the same files are processed again."""
+class _DedupWatcher(FullStoreWatcher):
+    """Drops duplicate reports, which occur when the same files are processed again."""
 
     def __init__(self, watcher: StoreWatcher) -> None:
-        self._watcher, self._failed = watcher, set[str]()
+        super().__init__(watcher)
+        self._failed: set[str] = set()
         self._notes: set[str] = set()
         self.is_repeat = False
-        self.stored, self.moved = watcher.stored, watcher.moved
 
     def unchanged(self, found: Found, entry: KeyEntry) -> None:
         if not self.is_repeat:
-            self._watcher.unchanged(found, entry)
+            super().unchanged(found, entry)
 
     def failed(self, problem: Problem) -> None:
         if problem.name not in self._failed:
             self._failed.add(problem.name)
-            self._watcher.failed(problem)
+            super().failed(problem)
 
     def left_out(self, path: str) -> None:
         if not self.is_repeat:
-            _call_optional(self._watcher, "left_out", path)
+            super().left_out(path)
 
     def noted(self, path: str, text: str) -> None:
         if text not in self._notes:
             self._notes.add(text)
-            _call_optional(self._watcher, "noted", path, text)
-
-    def stored_folder(self, found: Found, outcome: FileStored) -> None:
-        _call_optional(self._watcher, "stored_folder", found, outcome)
+            super().noted(path, text)
 
 
 @contextlib.asynccontextmanager
@@ -246,9 +223,9 @@ def leaving_base(
     """Return a context with a stand-in for `watcher` that leaves a sync base for each of the uploaded `directories`."""
     if not directories:
         return contextlib.nullcontext(watcher)
-    from dfs_core.client.folders.record.transfer_base import recording_base  # other calls need no SQLite
+    from dfs_core.client.folders.record.transfer_base import recording_uploads  # other calls need no SQLite
 
-    return recording_base(client, watcher, directories)
+    return recording_uploads(client, watcher, directories)
 
 
 class UploadCandidate(NamedTuple):
@@ -304,7 +281,7 @@ class _JournalScan(FolderScan[UploadCandidate]):
 class ChangeScanner:
     """Compares local files with their stored versions by attributes, to find those that need uploading."""
 
-    def __init__(self, client: Client, watcher: StoreWatcher, stat_cache: StatCache | None) -> None:
+    def __init__(self, client: Client, watcher: FullStoreWatcher, stat_cache: StatCache | None) -> None:
         self._client, self._watcher, self._stat_cache = client, watcher, stat_cache
         self.databases: dict[str, Found] = {}  # by key, those that may have side files in the cluster
         self._with_journals = lru_cache(maxsize=64)(_names_with_journals)
@@ -329,13 +306,13 @@ class ChangeScanner:
                 self._watcher.failed(Problem(root.path, FileUnusable(root.path, text)))
                 left_out.remove(root.path)
             for path in left_out:
-                _call_optional(self._watcher, "left_out", path)
+                self._watcher.left_out(path)
             left_out.clear()
         self._note(followed.notes())
 
     def _note(self, notes: Iterable[Note]) -> None:
         for note in notes:
-            _call_optional(self._watcher, "noted", *note)
+            self._watcher.noted(*note)
 
     def _report_problems(self, scan: _JournalScan) -> None:
         """Report the problems that `scan` has found since the last call."""
@@ -354,7 +331,7 @@ class ChangeScanner:
         async for candidate in self.compare_below(f"{root.key}/", files, name_mapper):
             yield candidate
         for path, text in exclusions.notices.items():
-            _call_optional(self._watcher, "noted", path, text)
+            self._watcher.noted(path, text)
 
     async def without_comparing(self, files: Iterator[Found | Problem]) -> AsyncIterator[UploadCandidate]:
         """Yield each file as a candidate that must be uploaded, without comparing it with the cluster."""
@@ -445,7 +422,7 @@ class FolderUploader:
     def __init__(
         self,
         client: Client,
-        watcher: StoreWatcher,
+        watcher: FullStoreWatcher,
         policy: FolderPolicy,
         *,
         min_copies: int = 0,
@@ -626,7 +603,7 @@ class FolderUploader:
         if entry is None and stat.S_IMODE(mode) == FOLDER_MODE and not await asyncio.to_thread(needs_entry, found):
             return
         outcome = await self._client.store(found.key, b"", mode=mode, mtime_ns=mtime_ns, expects=self._expected(entry))
-        _call_optional(self._watcher, "stored_folder", found, outcome)
+        self._watcher.stored_folder(found, outcome)
 
     async def _has_stored_content(self, found: Found, entry: KeyEntry) -> bool:
         """Read a local file and return whether it has the content of the stored version `entry`."""
@@ -646,11 +623,14 @@ class FolderUploader:
         """Upload one file. Retry if it changes while being read, or if the connection to the node is lost."""
         changes, waits = 1, self._node_waits_for_peers
         lost: list[PeerUnreachable] = []
-        _call_optional(self._watcher, "started", found.key)
+        has_started = False
         while True:
             moved = ProgressDelta(self._watcher.moved)
             try:
                 source = await asyncio.to_thread(self._open, found, opener)
+                if not has_started:  # only now, because no later report would end a file that has vanished
+                    has_started = True
+                    self._watcher.started(found.key)
                 source.mode = source.mode if mode is None else mode
                 outcome = await self._client.store_source(
                     source,
@@ -665,7 +645,7 @@ class FolderUploader:
                 if not changes:
                     raise
                 changes -= 1
-                self._note(found.path, f"{found.path}: changed while it was read; reading it again")
+                self._watcher.noted(found.path, f"{found.path}: changed while it was read; reading it again")
             except PeerUnreachable as error:
                 if len(lost) == CONNECTION_RETRIES_MAX:
                     raise
@@ -681,7 +661,7 @@ class FolderUploader:
                 raise
             moved.reset()
         if source.grown:
-            self._note(
+            self._watcher.noted(
                 found.path, f"{found.path}: grew while it was read; only its first {source.size:,} bytes were stored"
             )
         self._remember(found, outcome.version, source)
@@ -690,14 +670,11 @@ class FolderUploader:
     async def _report(self, found: Found, outcome: FileStored) -> None:
         self._watcher.stored(found, outcome)
         for warning in await asyncio.to_thread(ineffective_lines, found.path) if is_ignore_file(found.key) else ():
-            self._note(found.path, warning)
+            self._watcher.noted(found.path, warning)
 
     def _remember(self, found: Found, version: int, source: FileSource) -> None:
         if self._stat_cache is not None and not source.touched:
             self._stat_cache.remember(found.key, version, source.file_stat, source.began_ns)
-
-    def _note(self, path: str, text: str) -> None:
-        _call_optional(self._watcher, "noted", path, text)
 
 
 @disk.batch()

@@ -13,7 +13,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
@@ -22,6 +22,7 @@ from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.change_detection import ContentMatch
+from dfs_core.client.folders.watchers import FullStoreWatcher, StoreWatcher
 from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.operations.conditional_removal import Remover
@@ -62,12 +63,16 @@ class _Repository(msgspec.Struct):
     plan: UploadPlan | None = None
 
 
-class UnitUploads:
+class UnitUploads(FullStoreWatcher):
     """Orders the uploads of one pass over some files. It stands in for `watcher`, to learn which files fail."""
 
-    def __init__(self, client: Client, watcher: Any, directories: Collection[str], files: Collection[str] = ()) -> None:
+    def __init__(
+        self, client: Client, watcher: StoreWatcher, directories: Collection[str], files: Collection[str] = ()
+    ) -> None:
         """`directories` are the paths that are uploaded as a whole, and `files` those that were named singly."""
-        self._client, self._watcher, self._files = client, watcher, frozenset(files)
+        super().__init__(watcher)
+        self._client = client
+        self._files = frozenset(files)
         self._directories = tuple(f"{path.rstrip('/')}/" for path in directories)
         self._repositories: dict[str, _Repository | None] = {}  # by key; None for a folder that only looks like one
         self._failed: list[str] = []
@@ -75,12 +80,9 @@ class UnitUploads:
         self._began_ns = time.time_ns()
         self.changed: list[str] = []  # the git directories in which a ref has moved during the pass
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._watcher, name)
-
     def failed(self, problem: Problem) -> None:
         self._failed.append(problem.name)
-        self._watcher.failed(problem)
+        super().failed(problem)
 
     async def run(
         self, candidates: Candidates, upload: Callable[[Candidates], Awaitable[None]], databases: Mapping[str, Found]
@@ -204,7 +206,7 @@ class UnitUploads:
 
     def _report(self, repository: _Repository, plan: UploadPlan, *, is_dry_run: bool) -> None:
         for text in plan.notes(is_dry_run=is_dry_run):
-            getattr(self._watcher, "noted", lambda *_: None)(repository.path, text)
+            self.noted(repository.path, text)
 
     async def _remove(self, entries: Collection[KeyEntry]) -> None:
         remover = Remover(self._client)

@@ -11,7 +11,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock, call
 
 import pytest
 from blake3 import blake3
@@ -69,6 +69,16 @@ async def test_a_folder_tree_is_stored_under_its_names_with_few_files_at_once(cl
     assert [Path(problem.name).name for problem in watcher.problems] == ["dangling"]
 
 
+async def test_a_watcher_learns_that_a_file_has_started_before_its_bytes_move(client, tmp_path):
+    fill(tmp_path / "tree", "a")
+    watcher = Mock()
+    await store_roots(client, Root(str(tmp_path / "tree"), "t", True), watcher)
+    assert watcher.mock_calls[0] == call.started("t/a")
+    watcher = Mock()
+    await retrieve_folder(client, "t", tmp_path / "copy", watcher, leave_base=True)
+    assert watcher.mock_calls[0] == call.started("t/a")
+
+
 async def test_files_that_have_grown_do_not_make_a_batch_too_large(client, world, tmp_path, monkeypatch):
     fill(tmp_path / "tree", "a", "b", "c")
     open_now, sizes = many.open_file_blocking, {"a": 6 * MIB, "b": 4 * MIB, "c": 2 * MIB}
@@ -104,6 +114,7 @@ async def test_a_file_that_changes_while_its_batch_is_read_is_stored_alone(clien
 async def test_a_deleted_file_is_reported_only_if_its_disk_is_gone(client, tmp_path, monkeypatch, disk_is_gone):
     fill(tmp_path / "tree", "a", "b")
     watcher = Watcher()
+    watcher.started = Mock()
     walk = many.walk
 
     def then_it_vanishes(root, how):
@@ -118,6 +129,7 @@ async def test_a_deleted_file_is_reported_only_if_its_disk_is_gone(client, tmp_p
     await store_roots(client, [Root(str(tmp_path / "tree"), "t", True)], watcher)
     assert watcher.done == ["t/b"]
     assert [type(problem.error) for problem in watcher.problems] == [FileUnusable] * disk_is_gone
+    assert call("t/a") not in watcher.started.mock_calls
 
 
 @each_version

@@ -22,6 +22,7 @@ from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.record.base_entries import uploaded_version
 from dfs_core.client.folders.retrieve import LocalFiles, folder_of, retrieve_entries
 from dfs_core.client.folders.store import FolderUploader, UploadCandidate
+from dfs_core.client.folders.watchers import FullStoreWatcher
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.atomic_file_swap import seems_unchanged
 from dfs_core.client.local_files.content_reuse import SameContent
@@ -166,7 +167,7 @@ class Uploads:
                     self._uploading([one.pair.key for one in steps if not one.is_folder])
                 )
             record = run.recorder.uploads_commit if run.seen.is_two_way else None
-            uploader = FolderUploader(run.client, self, run.seen.options.policy, before_commit=record)
+            uploader = FolderUploader(run.client, FullStoreWatcher(self), run.seen.options.policy, before_commit=record)
             await uploader.run(as_async(map(upload_candidate, steps)))
 
     def stored(self, found: Found, outcome: FileStored) -> None:

@@ -10,9 +10,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dfs_core.client.api.client import Client
 from dfs_core.client.connections.connection import with_reconnect
@@ -22,6 +22,7 @@ from dfs_core.client.folders.record.base_entries import downloaded_entry, read_e
 from dfs_core.client.folders.record.sync_checkpoint import advance_checkpoint
 from dfs_core.client.folders.state.sync_base import SyncBase, delete_unused_bases
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
+from dfs_core.client.folders.watchers import FullRetrieveWatcher, FullStoreWatcher, RetrieveWatcher, StoreWatcher
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.tree import Problem
@@ -38,23 +39,72 @@ _BATCH_FILES = 2000
 
 
 @contextlib.asynccontextmanager
-async def recording_base(
-    client: Client, watcher: Any, directories: Iterable[Path | str], prefix: str = "", *, skips_unread: bool = False
-) -> AsyncIterator[Any]:
-    """Yield a stand-in for `watcher`, a `StoreWatcher` or `RetrieveWatcher`, that records the files in `directories`.
+async def recording_uploads(
+    client: Client, watcher: StoreWatcher, directories: Sequence[str]
+) -> AsyncIterator[StoreWatcher]:
+    """Yield a stand-in for `watcher` that records the files in `directories`."""
+    async with _recording(client, directories[:UNUSED_BASES_MAX]) as recorder:
+        yield _UploadWatcher(watcher, recorder)
 
-    `prefix` is the key prefix of a download, and `skips_unread` says that it skips existing files without reading them.
+
+@contextlib.asynccontextmanager
+async def recording_downloads(
+    client: Client, watcher: RetrieveWatcher, directory: Path, prefix: str, *, skips_unread: bool
+) -> AsyncIterator[RetrieveWatcher]:
+    """Yield a stand-in for `watcher` that records the files that are downloaded from `prefix` into `directory`.
+
+    `skips_unread` says that the download skips existing files without reading them.
     """
-    paths = [str(one) for one in directories][:UNUSED_BASES_MAX]
-    recorder = _Recorder(
-        (await with_reconnect(client.status)).cluster, watcher, paths, prefix, skips_unread=skips_unread
-    )
+    async with _recording(client, [str(directory)], prefix) as recorder:
+        yield _DownloadWatcher(watcher, recorder, skips_unread=skips_unread)
+
+
+@contextlib.asynccontextmanager
+async def _recording(client: Client, directories: Sequence[str], prefix: str = "") -> AsyncIterator[_Recorder]:
+    status = await with_reconnect(client.status)
+    recorder = _Recorder(status.cluster, directories, prefix)
     try:
         yield recorder
     finally:
         await recorder.finish()
     for base_id in recorder.new_bases:
         await advance_checkpoint(client, base_id)
+
+
+class _UploadWatcher(FullStoreWatcher):
+    def __init__(self, watcher: StoreWatcher, recorder: _Recorder) -> None:
+        super().__init__(watcher)
+        self._recorder = recorder
+
+    def stored(self, found: Found, outcome: FileStored) -> None:
+        self._recorder.add_read(found, uploaded_version(found, outcome))
+        super().stored(found, outcome)
+
+    def stored_folder(self, found: Found, outcome: FileStored) -> None:
+        self._recorder.add_read(found, uploaded_version(found, outcome))
+        super().stored_folder(found, outcome)
+
+    def unchanged(self, found: Found, entry: KeyEntry) -> None:
+        self._recorder.add_read(found, entry)
+        super().unchanged(found, entry)
+
+
+class _DownloadWatcher(FullRetrieveWatcher):
+    def __init__(self, watcher: RetrieveWatcher, recorder: _Recorder, *, skips_unread: bool) -> None:
+        super().__init__(watcher)
+        self._recorder = recorder
+        self._skips_unread = skips_unread
+
+    def retrieved(self, outcome: Retrieved) -> None:
+        is_stored_content = not (outcome.skipped and self._skips_unread)
+        if is_stored_content:
+            self._recorder.add_downloaded(outcome.entry, outcome.path)
+        super().retrieved(outcome)
+
+    def failed(self, problem: Problem) -> None:
+        if not isinstance(problem.error, FileThere):
+            self._recorder.add_refused(problem.name)
+        super().failed(problem)
 
 
 class _Batch:
@@ -81,44 +131,27 @@ class _Batch:
 
 
 class _Recorder:
-    """Passes the reports of a transfer on to its watcher, and saves them in batches, in a thread."""
+    """Saves the files of a transfer in batches, in a thread. Only a download has a `prefix`."""
 
-    def __init__(self, cluster: str, watcher: Any, directories: list[str], prefix: str, *, skips_unread: bool) -> None:
-        self._cluster, self._watcher, self._prefix = cluster, watcher, prefix
+    def __init__(self, cluster: str, directories: Sequence[str], prefix: str) -> None:
+        self._cluster = cluster
+        self._prefix = prefix
         self._directories = [(path, f"{path.rstrip('/')}/") for path in directories]
-        self._skips_unread, self._began_ns = skips_unread, time.time_ns()
+        self._began_ns = time.time_ns()
         self._batches: dict[tuple[str, str], _Batch] = {}
         self._counts: dict[tuple[str, str], int] = {}
         self.new_bases: list[bytes] = []  # the ids of the sync bases that have only entries from this transfer
         self._saving: asyncio.Task[None] | None = None
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._watcher, name)
+    def add_downloaded(self, entry: KeyEntry, path: Path) -> None:
+        if (batch := self._batch_of(str(path), entry.key)) is not None:
+            batch.downloaded.append((entry, path))
 
-    def stored(self, found: Found, outcome: FileStored) -> None:
-        self._add_read(found, uploaded_version(found, outcome))
-        self._watcher.stored(found, outcome)
+    def add_refused(self, key: str) -> None:
+        if key.startswith(f"{self._prefix}/"):
+            self._count(self._directories[0][0], self._prefix).refused.append(key)
 
-    def stored_folder(self, found: Found, outcome: FileStored) -> None:
-        self._add_read(found, uploaded_version(found, outcome))
-        getattr(self._watcher, "stored_folder", lambda *_: None)(found, outcome)
-
-    def unchanged(self, found: Found, entry: KeyEntry) -> None:
-        self._add_read(found, entry)
-        self._watcher.unchanged(found, entry)
-
-    def retrieved(self, outcome: Retrieved) -> None:
-        is_stored_content = not (outcome.skipped and self._skips_unread)
-        if is_stored_content and (batch := self._batch_of(str(outcome.path), outcome.entry.key)) is not None:
-            batch.downloaded.append((outcome.entry, outcome.path))
-        self._watcher.retrieved(outcome)
-
-    def failed(self, problem: Problem) -> None:
-        if self._prefix and problem.name.startswith(f"{self._prefix}/") and not isinstance(problem.error, FileThere):
-            self._count(self._directories[0][0], self._prefix).refused.append(problem.name)
-        self._watcher.failed(problem)
-
-    def _add_read(self, found: Found, entry: KeyEntry) -> None:
+    def add_read(self, found: Found, entry: KeyEntry) -> None:
         path = f"{found.path.rstrip('/')}/{FOLDER_PART}" if is_folder_key(entry.key) else found.path
         if (batch := self._batch_of(path, entry.key)) is not None:
             batch.read.append((found, entry))

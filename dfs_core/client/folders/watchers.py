@@ -1,0 +1,102 @@
+"""The callbacks through which uploads and downloads of folders report to their caller.
+
+The protocols cannot get new methods, because the classes of users implement them. A caller's watcher is therefore
+wrapped in a class that has all methods, and only this module knows which of them the caller may omit. A part of a
+transfer that needs some of the reports itself subclasses that class, so the others still reach the caller.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
+
+if TYPE_CHECKING:
+    from dfs_core.client.local_files.found_files import Found
+    from dfs_core.client.transfers.download import Retrieved
+    from dfs_core.client.tree import Problem
+    from dfs_core.encoding.control_messages import FileStored, KeyEntry
+
+
+class StoreWatcher(Protocol):
+    """Callbacks that receive the results of `store_roots`. They run in the event loop and must not block.
+
+    Four more methods are optional: `started(key)` reports that a file is being uploaded on its own (not in a batch),
+    `noted(path, text)` receives remarks such as a skipped socket, `left_out(path)` reports dfs's own data, which is
+    never stored, and `stored_folder(found, outcome)` reports an uploaded folder entry (the key of a directory).
+    """
+
+    def stored(self, found: Found, outcome: FileStored) -> None: ...
+    def unchanged(self, found: Found, entry: KeyEntry) -> None: ...
+    def failed(self, problem: Problem) -> None: ...
+    def moved(self, count: int) -> None:
+        """Report that `count` more bytes were sent or skipped."""
+        ...
+
+
+class RetrieveWatcher(Protocol):
+    """Callbacks that receive the results of `retrieve_folder`. They run in the event loop and must not block.
+
+    Two more methods are optional: `started(key)` reports that a file is being downloaded on its own (not in a batch),
+    and `noted(path, text)` receives remarks about git repositories.
+    """
+
+    def retrieved(self, outcome: Retrieved) -> None: ...
+    def failed(self, problem: Problem) -> None: ...
+    def moved(self, count: int) -> None:
+        """Report that `count` more bytes have been downloaded."""
+        ...
+
+
+class _FailureWatcher(Protocol):
+    def failed(self, problem: Problem) -> None: ...
+
+
+_Watcher = TypeVar("_Watcher", bound=_FailureWatcher)
+_TransferWatcher = TypeVar("_TransferWatcher", bound=StoreWatcher | RetrieveWatcher)
+
+
+class FullWatcher(Generic[_Watcher]):
+    """Passes on the reports that uploads, downloads and `check` all make."""
+
+    def __init__(self, watcher: _Watcher) -> None:
+        self._watcher = watcher
+
+    def failed(self, problem: Problem) -> None:
+        self._watcher.failed(problem)
+
+    def noted(self, path: str, text: str) -> None:
+        if hasattr(self._watcher, "noted"):
+            self._watcher.noted(path, text)
+
+
+class _FullTransferWatcher(FullWatcher[_TransferWatcher]):
+    def started(self, key: str) -> None:
+        if hasattr(self._watcher, "started"):
+            self._watcher.started(key)
+
+    def moved(self, count: int) -> None:
+        self._watcher.moved(count)
+
+
+class FullStoreWatcher(_FullTransferWatcher[StoreWatcher]):
+    """Passes on all reports of an upload."""
+
+    def stored(self, found: Found, outcome: FileStored) -> None:
+        self._watcher.stored(found, outcome)
+
+    def stored_folder(self, found: Found, outcome: FileStored) -> None:
+        if hasattr(self._watcher, "stored_folder"):
+            self._watcher.stored_folder(found, outcome)
+
+    def unchanged(self, found: Found, entry: KeyEntry) -> None:
+        self._watcher.unchanged(found, entry)
+
+    def left_out(self, path: str) -> None:
+        if hasattr(self._watcher, "left_out"):
+            self._watcher.left_out(path)
+
+
+class FullRetrieveWatcher(_FullTransferWatcher[RetrieveWatcher]):
+    """Passes on all reports of a download."""
+
+    def retrieved(self, outcome: Retrieved) -> None:
+        self._watcher.retrieved(outcome)
