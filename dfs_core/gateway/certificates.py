@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import cached_property
 from ipaddress import ip_address
 from pathlib import Path
 from typing import NoReturn
@@ -92,6 +93,17 @@ class GeneratedCertificates:
         self._addresses: list[str] = []
         self._refresh()
 
+    @cached_property
+    def context(self) -> ssl.SSLContext:
+        """A context for a server that can have only one. Of the addresses, it is sure to cover only `host`."""
+
+        def choose(connection: ssl.SSLObject, name: str | None, _: ssl.SSLContext) -> None:
+            connection.context = self._serving(name)[1]
+
+        context = self._new_context(self.authority_for(None))
+        context.sni_callback = choose
+        return context
+
     def context_at(self, address: str) -> ssl.SSLContext:
         """Return the context for a connection to the local `address`. It changes if the client names a host."""
         return self._serving(address)[1]
@@ -122,7 +134,8 @@ class GeneratedCertificates:
             connection.context = self._serving(name)[1]
 
     def _serving(self, host: str | None) -> tuple[Authority, ssl.SSLContext]:
-        name = (host or _OTHER).lower()
+        main_address = self.host if is_address(self.host) else _OTHER
+        name = (host or main_address).lower()
         wildcard = f"*.{name.partition('.')[2]}"
         return self._by_host.get(name) or self._by_host.get(wildcard) or self._by_host[_OTHER]
 

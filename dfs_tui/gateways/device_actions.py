@@ -44,7 +44,7 @@ class DeviceActions(Controller):
         route_to, add = partial(self._route, bridge), partial(self._add, bridge)
         row = self.app.main_widget(GatewaysPane, "#gateways").selected()
         dialog = DeviceDialog(
-            partial(_listed_key, bridge), route_to, partial(missing_folders, bridge), add, bridge.wall, self.glyphs
+            route_to, partial(missing_folders, bridge), add, bridge.wall, self.glyphs, partial(_listed_key, bridge)
         )
         dialog.suggest(row.name if isinstance(row, AccessEntry) and not row.public else "", self._address)
         self.show_dialog(dialog)

@@ -42,12 +42,12 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
 
     def __init__(
         self,
-        key_named: Callable[[str], AccessEntry | None],
         route_to: Callable[[DriveAudience], DriveRoute],
         missing: Callable[[NewAccessKey], Coroutine[Any, Any, list[str] | str]],
         add: Callable[[NewAccessKey, DriveRoute], Coroutine[Any, Any, DeviceLogin | str]],
         now_s: Callable[[], float],
         glyphs: Glyphs,
+        key_named: Callable[[str], AccessEntry | None] = lambda _: None,
     ) -> None:
         is_open = route_to(DriveAudience.NETWORK).running is not None  # the user has made that choice before
         choices = (DriveAudience.NETWORK,) if is_open else tuple(DriveAudience)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from functools import partial
 from itertools import compress
@@ -17,9 +16,6 @@ from dfs_core.gateway.drive.history import History
 from dfs_core.gateway.drive.name_search import Words
 from dfs_core.gateway.drive.paths import is_shown
 from dfs_core.gateway.request import with_failover
-
-_FIRST_PAGE = 10  # most callers of `last_versions` need only one
-_LATER_PAGES = 1000
 
 
 class DeletedFiles:
@@ -44,22 +40,6 @@ class DeletedFiles:
         found.sort(key=lambda entry: -entry.deleted_ms)
         return found, "-".join(map(str, positions)) if any(positions) else ""
 
-    async def last_versions(self, prefix: str) -> AsyncGenerator[KeyEntry, None]:
-        """Yield the last version of each deleted file that begins with `prefix`, without authorizing it."""
-        before = 0
-        while True:
-            limit = _LATER_PAGES if before else _FIRST_PAGE
-            page = await with_failover(partial(self._client.page_deleted, prefix, before, limit, flat=True))
-            for entry in page.entries:
-                assert entry.last is not None
-                yield entry.last
-            if not (before := page.before):
-                return
-
-    async def may_see(self, last: KeyEntry, prefix: str) -> bool:
-        """Return whether the key may know of a deleted file that begins with the listable `prefix`."""
-        return await self._request.permissions.may_list_name(last.key, prefix) and await self._history.may_see(last)
-
     async def _page_of(
         self, prefix: str, before: int, words: Words | None, limit: int
     ) -> tuple[list[DeletedEntry], int]:
@@ -81,14 +61,14 @@ class DeletedFiles:
     async def _shows(self, prefix: str, entry: DeletedEntry) -> bool:
         if entry.last:
             return await self._shows_file(prefix, entry.last)
-        async with aclosing(self.last_versions(entry.key)) as versions:
-            async for last in versions:
+        async with aclosing(self._history.deletions(entry.key)) as deletions:
+            async for _, last in deletions:
                 if await self._shows_file(prefix, last):
                     return True
         return False
 
     async def _shows_file(self, prefix: str, last: KeyEntry) -> bool:
-        return is_file(last) and is_shown(last.key) and await self.may_see(last, prefix)
+        return is_file(last) and is_shown(last.key) and await self._history.may_see_deleted(last, prefix)
 
 
 def _positions(cursor: str, count: int) -> list[int]:

@@ -36,11 +36,11 @@ class _CheckedContent(RequestContent):
 
 
 class DriveRequest:
-    def __init__(self, http: web.BaseRequest, files: Files, locks: Locks, thumbnails: Thumbnails) -> None:
+    def __init__(self, http: web.BaseRequest, files: Files, locks: Locks, thumbnails: Thumbnails | None = None) -> None:
         """Parse the path and the If header. Raises DriveError if one of them is malformed."""
         self.http, self.headers, self.files, self.locks = http, http.headers, files, locks
         self.permissions, self.user = files.permissions, files.permissions.access.name
-        self.thumbnails = thumbnails
+        self.thumbnails = thumbnails or Thumbnails(enabled=False)
         url = http.raw_path.partition("?")[0]
         self.path, self._names_folder = path_of(url), url.endswith("/")
         self._alternatives = parse_if(self.headers.get("if", ""), self.path)

@@ -1,4 +1,4 @@
-"""The earlier versions that one access key may see and restore.
+"""The earlier versions and the deleted files that one access key may see and restore.
 
 S3 hides the history of an unversioned bucket, so this is the one right that the drive adds: a key that may read and
 delete a file may also use its history. A history follows renames, so each version is authorized under the name that it
@@ -8,7 +8,7 @@ the file's latest name, so that a file which is taken back into a private folder
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import aclosing
 from functools import partial
 
@@ -20,6 +20,7 @@ from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import S3Request, S3Response, access_denied, with_failover
 
 LISTED_MAX = 1000
+_FIRST_DELETIONS = 10  # most callers of `deletions` need only one
 
 
 class History:
@@ -64,6 +65,35 @@ class History:
         expects = await self._files.objects.expected_version(request, bucket)
         key = (await self._client.page_history(path, limit=1)).entries[0].key  # it may be in another normal form
         await self._client.copy(key, key, entry.version, expects=expects)
+
+    async def deleted(self, folder: str, is_wanted: Callable[[str], bool]) -> list[tuple[int, KeyEntry]]:
+        """Return the newest `deletions` that the key may see below `folder`: one more than LISTED_MAX at most."""
+        found: list[tuple[int, KeyEntry]] = []
+        for prefix in await self._files.listable_prefixes(folder):
+            enough = len(found) + LISTED_MAX
+            async with aclosing(self.deletions(prefix)) as deletions:
+                async for deleted_ms, last in deletions:
+                    if is_file(last) and is_wanted(last.key) and await self.may_see_deleted(last, prefix):
+                        found.append((deleted_ms, last))
+                    if len(found) > enough:
+                        break
+        return sorted(found, key=lambda each: -each[0])[: LISTED_MAX + 1]
+
+    async def deletions(self, prefix: str) -> AsyncGenerator[tuple[int, KeyEntry], None]:
+        """Yield the time and the last version of each deleted file that begins with `prefix`, without authorizing."""
+        before = 0
+        while True:
+            limit = LISTED_MAX if before else _FIRST_DELETIONS
+            page = await with_failover(partial(self._client.page_deleted, prefix, before, limit, flat=True))
+            for entry in page.entries:
+                assert entry.last is not None
+                yield entry.deleted_ms, entry.last
+            if not (before := page.before):
+                return
+
+    async def may_see_deleted(self, last: KeyEntry, prefix: str) -> bool:
+        """Return whether the key may know of a deleted file that begins with the listable `prefix`."""
+        return await self._permissions.may_list_name(last.key, prefix) and await self.may_see(last)
 
     async def may_see(self, row: KeyEntry) -> bool:
         return await is_allowed(self._require(row))

@@ -13,6 +13,7 @@ from dfs_core.client import AccessKey, Client, KeyNotFound
 from dfs_core.gateway.drive import login_token
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.login_token import COOKIE, COOKIE_S, LINK
+from dfs_core.gateway.drive.login_token import SECRET_CHARS_MIN as SECRET_CHARS_MIN  # release 0.11 has it here
 from dfs_core.gateway.request import Peer, with_failover
 from dfs_core.gateway.server import AccessCache
 

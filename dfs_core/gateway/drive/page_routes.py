@@ -149,8 +149,12 @@ async def _zip(request: DriveRequest, selections: Selections) -> web.StreamRespo
 
 async def _deleted(request: DriveRequest) -> web.StreamResponse:
     """List the newest deleted files one by one, for the page of release 0.11."""
-    found, _ = await DeletedFiles(request).page("", Words(""), limit=LISTED_MAX + 1)
-    return _json({"entries": [*map(_deleted_row, found[:LISTED_MAX])], "more": len(found) > LISTED_MAX})
+    found = await History(request.files).deleted(request.path, is_shown)
+    entries = [
+        {"path": last.key, "version": last.version, "size": last.size, "deleted_ms": deleted_ms}
+        for deleted_ms, last in found[:LISTED_MAX]
+    ]
+    return _json({"entries": entries, "more": len(found) > LISTED_MAX})
 
 
 async def _trash(request: DriveRequest) -> web.StreamResponse:

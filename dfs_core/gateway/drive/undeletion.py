@@ -13,7 +13,6 @@ from dfs_core.client.filename_key_mapping import is_folder_key, to_nfc
 from dfs_core.client.operations.execution import gather_each
 from dfs_core.client.operations.restore_plan import RestorePlan, plan_tombstones, plan_undeletion, plan_versions
 from dfs_core.client.operations.warning_types import LeftOut
-from dfs_core.gateway.drive.deleted_files import DeletedFiles
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import drive_error
 from dfs_core.gateway.drive.history import History
@@ -38,7 +37,7 @@ class Undeletion:
         self._request = request
         self._files = request.files
         self._permissions = request.permissions
-        self._deleted = DeletedFiles(request)
+        self._history = History(request.files)
         self._after = after
 
     async def restore(self, paths: Sequence[str]) -> RestoreCounts:
@@ -65,15 +64,15 @@ class Undeletion:
     async def _tombstone(self, path: str) -> KeyEntry | None:
         """Return the tombstone of the deleted file `path`, or None if there is none that could return."""
         await self._permissions.require("PUT", path)
-        versions = [last async for last in self._deleted.last_versions(path) if to_nfc(last.key) == to_nfc(path)]
-        if versions and await History(self._files).may_see(versions[0]) and not await self._files.folder(path):
+        versions = [last async for _, last in self._history.deletions(path) if to_nfc(last.key) == to_nfc(path)]
+        if versions and await self._history.may_see(versions[0]) and not await self._files.folder(path):
             return (await self._files.client.page_history(versions[0].key, limit=1)).entries[0]
         return None
 
     async def _plan_below(self, prefix: str) -> RestorePlan:
         # A tombstone alone is not enough: the version before it may be that of a file which was moved away.
-        deleted = self._deleted
-        visible = {last.key async for last in deleted.last_versions(prefix) if await deleted.may_see(last, prefix)}
+        deletions = self._history.deletions(prefix)
+        visible = {last.key async for _, last in deletions if await self._history.may_see_deleted(last, prefix)}
 
         async def is_wanted(tombstone: KeyEntry) -> bool:
             key = tombstone.key

@@ -105,6 +105,7 @@ async def test_only_devices_that_use_a_lost_address_need_another_authority(tmp_p
             assert (generated.host, offered == installed) == (shown, shown != "192.168.1.77")
             connect(generated.context_at, shown, offered)
             connect(generated.context_at, "dev.local", installed)
+            connect(lambda _: generated.context, shown, generated.authority_for(None).pem)
 
 
 @pytest.mark.parametrize("are_named", [False, True])
