@@ -12,17 +12,15 @@ import asyncio
 import os
 import signal
 import sys
-import tempfile
 from pathlib import Path
 
-from bench.drive import drive_of
-from bench.figure import Figure
+from bench.drive import drive_of, one_node
+from bench.figure import Figure, report
 from dfs_core.client import Client
 from dfs_core.gateway.drive.login_token import login_link
-from dfs_core.local import LocalCluster, LocalNode
+from dfs_core.local import LocalNode
 from tests.browser.chromium import chromium
 from tests.browser.file_page import FilePage
-from tests.support.cli import draw_base_port
 from tests.support.weak_link import weak_link
 
 MB = 10**6
@@ -54,15 +52,9 @@ async def sent_bytes(node: LocalNode, file: Path) -> int:
 
 
 def main() -> int:
-    with tempfile.TemporaryDirectory(prefix="dfs-bench-") as name:
-        cluster = LocalCluster(Path(name) / "local")
-        (node,) = asyncio.run(cluster.up(1, base_port=draw_base_port()))
-        try:
-            sent_mb = asyncio.run(sent_bytes(node, Path(name) / "film.bin")) / MB
-        finally:
-            asyncio.run(cluster.down())
-    print(Figure(f"sent for {FILE_MB} MB, cut at {CUT_MB} MB", sent_mb, "MB", TARGET_MB))
-    return int(sent_mb > TARGET_MB)
+    with one_node() as (folder, node):
+        sent_mb = asyncio.run(sent_bytes(node, folder / "film.bin")) / MB
+    return report([Figure(f"sent for {FILE_MB} MB, cut at {CUT_MB} MB", sent_mb, "MB", TARGET_MB)])
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from bench.endpoint import PROGRAM, gateway_of
-from bench.figure import Figure, peak_mib
+from bench.figure import Figure, peak_mib, report
 from bench.transfers import BASE_PORT, make_large, used_s
 from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster, LocalNode
@@ -31,6 +31,18 @@ MEMORY_TARGET_MIB, CPU_TARGET = 150, 1.2
 CURL = ("curl", "--silent", "--show-error", "--fail", "--noproxy", "*")
 
 Command = Sequence[str | Path]
+
+
+@contextmanager
+def one_node() -> Iterator[tuple[Path, LocalNode]]:
+    """Run a node in a temporary directory, and yield both."""
+    with tempfile.TemporaryDirectory(prefix="dfs-bench-") as name:
+        cluster = LocalCluster(Path(name) / "local")
+        (node,) = asyncio.run(cluster.up(1, base_port=BASE_PORT))
+        try:
+            yield Path(name), node
+        finally:
+            asyncio.run(cluster.down())
 
 
 @contextmanager
@@ -112,17 +124,8 @@ def figures(folder: Path, node: LocalNode, mib: int, files: int, rounds: int) ->
 def main() -> int:
     given = [int(word) for word in sys.argv[1:4]]
     mib, files, rounds = (*given, *DEFAULTS[len(given) :])
-    missed = False
-    with tempfile.TemporaryDirectory(prefix="dfs-bench-") as name:
-        cluster = LocalCluster(Path(name) / "local")
-        (node,) = asyncio.run(cluster.up(1, base_port=BASE_PORT))
-        try:
-            for figure in figures(Path(name), node, mib, files, rounds):
-                print(figure, flush=True)
-                missed |= 0 < figure.target < figure.value
-        finally:
-            asyncio.run(cluster.down())
-    return int(missed)
+    with one_node() as (folder, node):
+        return report(figures(folder, node, mib, files, rounds))
 
 
 if __name__ == "__main__":

@@ -13,19 +13,18 @@ import json
 import os
 import subprocess
 import sys
-import tempfile
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import quote
 
-from bench.drive import CURL, Command, drive_of
-from bench.figure import Figure, peak_mib
-from bench.transfers import BASE_PORT, used_s
+from bench.drive import CURL, Command, drive_of, one_node
+from bench.figure import Figure, peak_mib, report
+from bench.transfers import used_s
 from dfs_core.client import Client, FileVersion
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.limits import MIB
-from dfs_core.local import LocalCluster, LocalNode
+from dfs_core.local import LocalNode
 
 DEFAULTS = (100_000, 5120)
 PART_MIB = 64
@@ -85,17 +84,8 @@ def figures(folder: Path, node: LocalNode, files: int, mib: int) -> Iterator[Fig
 def main() -> int:
     given = [int(word) for word in sys.argv[1:3]]
     files, mib = (*given, *DEFAULTS[len(given) :])
-    missed = False
-    with tempfile.TemporaryDirectory(prefix="dfs-bench-") as name:
-        cluster = LocalCluster(Path(name) / "local")
-        (node,) = asyncio.run(cluster.up(1, base_port=BASE_PORT))
-        try:
-            for figure in figures(Path(name), node, files, mib):
-                print(figure, flush=True)
-                missed |= 0 < figure.target < figure.value
-        finally:
-            asyncio.run(cluster.down())
-    return int(missed)
+    with one_node() as (folder, node):
+        return report(figures(folder, node, files, mib))
 
 
 if __name__ == "__main__":

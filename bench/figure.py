@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -22,12 +22,25 @@ class Figure:
     target: float = 0.0
     cpu_ms: float = 0.0
 
+    @property
+    def is_missed(self) -> bool:
+        return 0 < self.target < self.value
+
     def __str__(self) -> str:
         line = f"{self.name:<52} {self.value:8.1f} {self.unit:<6}"
         line += f" (CPU {self.cpu_ms:6.1f} ms)" if self.cpu_ms else " " * 16
         if self.target:
-            line += f" target {self.target:g}, {'met' if self.value <= self.target else 'MISSED'}"
+            line += f" target {self.target:g}, {'MISSED' if self.is_missed else 'met'}"
         return line.rstrip()
+
+
+def report(figures: Iterable[Figure]) -> int:
+    """Print each figure as soon as it is measured. Return the exit code, which is 1 if a target is missed."""
+    missed = False
+    for figure in figures:
+        print(figure, flush=True)
+        missed |= figure.is_missed
+    return int(missed)
 
 
 def table(columns: Sequence[str], rows: Mapping[str, Sequence[str]]) -> str:

@@ -23,12 +23,12 @@ import aiohttp
 import psutil
 from PIL import Image, ImageChops
 
-from bench.drive import drive_of
-from bench.figure import Figure, peak_mib
+from bench.drive import drive_of, one_node
+from bench.figure import Figure, peak_mib, report
 from bench.transfers import BASE_PORT, used_s
 from dfs_core.client import AccessKey, Client
 from dfs_core.gateway.drive.login_token import login_link
-from dfs_core.local import LocalCluster, LocalNode
+from dfs_core.local import LocalNode
 from screenshots.landscapes import landscape
 from tests.browser.chromium import chromium
 from tests.browser.file_page import DESKTOP, PHONE, FilePage
@@ -174,22 +174,17 @@ async def figures(photos: Path, node: LocalNode, rounds: int, files: int) -> Asy
             yield figure
 
 
-async def main() -> int:
+async def report_each(measured: AsyncIterator[Figure]) -> int:
+    return max([report([figure]) async for figure in measured])
+
+
+def main() -> int:
     given = [int(word) for word in sys.argv[1:3]]
     rounds, files = (*given, *DEFAULTS[len(given) :])
-    missed = False
-    with tempfile.TemporaryDirectory(prefix="dfs-bench-") as name:
-        write_photos(Path(name, "photos"))
-        cluster = LocalCluster(Path(name, "local"))
-        (node,) = await cluster.up(1, base_port=BASE_PORT)
-        try:
-            async for figure in figures(Path(name, "photos"), node, rounds, files):
-                print(figure, flush=True)
-                missed |= 0 < figure.target < figure.value
-        finally:
-            await cluster.down()
-    return int(missed)
+    with one_node() as (folder, node):
+        write_photos(folder / "photos")
+        return asyncio.run(report_each(figures(folder / "photos", node, rounds, files)))
 
 
 if __name__ == "__main__":
-    sys.exit(asyncio.run(main()))
+    sys.exit(main())

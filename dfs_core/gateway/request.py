@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, TypeVar
 
@@ -348,6 +349,15 @@ class S3Response:
     @classmethod
     def document(cls, name: str, value: dict[str, Value], headers: Mapping[str, str] | None = None) -> S3Response:
         return cls(200, {"content-type": "application/xml", **(headers or {})}, to_xml(name, value))
+
+    async def blocks(self) -> AsyncGenerator[memoryview, None]:
+        """Yield the body, whether or not it is streamed."""
+        if self.stream is None:
+            yield memoryview(self.body)
+            return
+        async with aclosing(self.stream) as blocks:  # type: ignore[type-var]
+            async for block in blocks:
+                yield block
 
 
 Operation = Callable[[S3Request], Awaitable[S3Response]]

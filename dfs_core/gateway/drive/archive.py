@@ -66,7 +66,8 @@ class Archive:
                 if member.size and not content:
                     yield memoryview(unsent)
                     unsent = bytearray()
-                    async with aclosing(self._content(entry)) as blocks:
+                    result = await self._files.read("GET", Item(entry.key, entry), {})
+                    async with aclosing(result.blocks()) as blocks:
                         async for block in blocks:
                             crc = zlib.crc32(block, crc)
                             yield block
@@ -135,12 +136,3 @@ class Archive:
         small = [entry for entry in batch if is_file(entry) and 0 < entry.size <= _SMALL_BYTES]
         found = await with_failover(partial(self._files.client.retrieve_files, small)) if small else []
         return {entry.key: one.content for entry, one in zip(small, found, strict=True) if one.known}
-
-    async def _content(self, entry: KeyEntry) -> AsyncGenerator[memoryview, None]:
-        result = await self._files.read("GET", Item(entry.key, entry), {})
-        if result.stream is None:
-            yield memoryview(result.body)
-            return
-        async with aclosing(result.stream) as blocks:  # type: ignore[type-var]
-            async for block in blocks:
-                yield block

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import aclosing
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from aiohttp import web
@@ -32,7 +31,7 @@ async def picture(request: DriveRequest) -> web.StreamResponse:
     headers = PROTECTION | {"etag": f'"{entry.hash[:32]}-{side}"'}
     if matches(request.headers.get("if-none-match", ""), headers["etag"]):
         return web.Response(status=304, headers=headers)
-    jpeg = await request.thumbnails.get(entry, int(side), partial(_blocks, read), request.check_connected)
+    jpeg = await request.thumbnails.get(entry, int(side), partial(read, "GET"), request.check_connected)
     if not jpeg:
         raise DriveError(415, "This picture is damaged, or too large for a thumbnail.")
     return web.Response(headers=headers | {"content-type": "image/jpeg"}, body=jpeg)
@@ -47,13 +46,3 @@ async def _original(request: DriveRequest) -> tuple[KeyEntry, _Read]:
     if item is None or item.entry is None:
         raise DriveError(404)
     return item.entry, lambda method: request.files.read(method, item, {})
-
-
-async def _blocks(read: _Read) -> AsyncGenerator[memoryview]:
-    result = await read("GET")
-    if result.stream is None:
-        yield memoryview(result.body)
-        return
-    async with aclosing(result.stream) as blocks:  # type: ignore[type-var]
-        async for block in blocks:
-            yield block

@@ -10,13 +10,14 @@ import asyncio
 import logging
 import math
 from collections import OrderedDict
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
 from typing import NamedTuple
 
 from dfs_core.client import KeyEntry
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.thumbnail_process import DecoderFailed, ThumbnailProcess
+from dfs_core.gateway.request import S3Response
 from dfs_core.util.pictures import reads_heic
 
 CACHE_BYTES = 64 * 2**20
@@ -75,10 +76,10 @@ class Thumbnails:
         self,
         entry: KeyEntry,
         side: int,
-        read: Callable[[], AsyncGenerator[memoryview]],
+        read: Callable[[], Awaitable[S3Response]],
         check_wanted: Callable[[], None],
     ) -> bytes:
-        """Return the JPEG for a version whose content `read` yields, or b"" if it cannot have one.
+        """Return the JPEG for a version whose content `read` returns, or b"" if it cannot have one.
 
         `check_wanted` is called after the wait for a decoder. Its errors and those of `read` are not remembered.
         """
@@ -89,7 +90,7 @@ class Thumbnails:
             return result.jpeg
         async with self._turns:
             check_wanted()
-            result = self._cache.get(key) or await self._make(entry, side, read())
+            result = self._cache.get(key) or await self._make(entry, side, read)
             self._cache.put(key, result)
             return result.jpeg
 
@@ -97,9 +98,9 @@ class Thumbnails:
         for process in list(self._idle):
             self._retire(process)
 
-    async def _make(self, entry: KeyEntry, side: int, blocks: AsyncGenerator[memoryview]) -> _Result:
+    async def _make(self, entry: KeyEntry, side: int, read: Callable[[], Awaitable[S3Response]]) -> _Result:
         try:
-            async with aclosing(blocks), self._process() as process:
+            async with self._process() as process, aclosing((await read()).blocks()) as blocks:
                 return _Result(await process.thumbnail(blocks, entry.size, side))
         except DecoderFailed as error:
             log.warning("%r has no thumbnail: %s", entry.key, error)
