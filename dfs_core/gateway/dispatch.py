@@ -14,7 +14,7 @@ from dfs_core.client import Client
 from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE, as_private, asks_for_grants, with_acl
 from dfs_core.gateway.authorization import Authorizer
 from dfs_core.gateway.bucket_stubs import BucketStubs
-from dfs_core.gateway.buckets import READABLE, Buckets
+from dfs_core.gateway.buckets import NULL, READABLE, Buckets
 from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.key_mapping import SIGNER, TOP_LEVEL, object_key
 from dfs_core.gateway.lifecycle import Lifecycle
@@ -134,7 +134,7 @@ class S3Dispatcher:
         if kind == BUCKET and (method == "HEAD" or subresource not in _FROM_CACHE):
             self.buckets.invalidate(request.bucket)  # the bucket itself is the subject, so its state must be current
         scope = scope_of(request)
-        scope.may_read = partial(self._may_read, request)
+        scope.is_taken_away = partial(self._is_taken_away, request)
         set_scope(scope)
         if subresource != "acl" and asks_for_grants(request.headers) and await self._ignores_acl_headers(request):
             request = dataclasses.replace(request, headers=as_private(request.headers))
@@ -150,17 +150,27 @@ class S3Dispatcher:
         set_scope(scope_of(request))
         return await self._authorizer.authorize(request, request.subresource)
 
-    async def _may_read(self, request: S3Request, key: str) -> bool:
-        """Return whether the sender of `request` may read the dfs key `key`."""
-        bucket = key.partition("/")[0]
-        reading = dataclasses.replace(request, method="GET", bucket=bucket, key=object_key(key), query={})
-        try:
-            allowed = await asyncio.create_task(self.authorize(reading))  # a task, so that the caller keeps its scope
-        except S3Error as error:
-            if error.status not in (403, 404):
-                raise
+    async def _is_taken_away(self, request: S3Request, old_key: str, latest_key: str) -> bool:
+        """Return whether the sender of `request` may read a moved file under its old name, but not under its latest."""
+        if await self._may_read(request, latest_key.partition("/")[0], object_key(latest_key)):
             return False
-        return allowed.public_kinds is None or "READ" in allowed.public_kinds
+        if request.key and request.method != "DELETE":  # the old version's own tags or ACL may allow this request
+            return True
+        return await self._may_read(request, request.bucket, object_key(old_key))
+
+    async def _may_read(self, request: S3Request, bucket: str, key: str) -> bool:
+        """Return whether the sender of `request` may read an object or its versions."""
+        for query in ({}, {"versionId": NULL}):
+            reading = dataclasses.replace(request, method="GET", bucket=bucket, key=key, query=query)
+            try:
+                allowed = await asyncio.create_task(self.authorize(reading))  # the caller's task keeps its scope
+            except S3Error as error:
+                if error.status not in (403, 404):
+                    raise
+                continue
+            if allowed.public_kinds is None or "READ" in allowed.public_kinds:
+                return True
+        return False
 
     def visible_buckets(self, request: S3Request) -> Callable[[str], Awaitable[bool]]:
         """Return the test for the buckets that ListBuckets shows. Raises S3Error if the access key may not list any."""

@@ -22,7 +22,7 @@ class Scope:
 
     The keys in `writes` may be read and written. The keys in `reads`, and all keys under the prefix `lists`, may only
     be read. `uploads` is the bucket whose multipart uploads may be read, and also written if `writes_uploads` is set.
-    `may_read` tells whether the requester may read another key; see `without_taken_away`.
+    `is_taken_away` tells whether a move between two keys has taken a file out of the requester's reach.
     """
 
     def __init__(
@@ -37,7 +37,7 @@ class Scope:
         self._reads, self._writes = set(map(to_nfc, reads)), set(map(to_nfc, writes))
         self._lists = None if lists is None else to_nfc(lists)
         self._uploads, self._writes_uploads = to_nfc(uploads), writes_uploads
-        self.may_read: Callable[[str], Awaitable[bool]] | None = None
+        self.is_taken_away: Callable[[str, str], Awaitable[bool]] | None = None
 
     def add(self, keys: Iterable[str]) -> None:
         """Add writable keys to the scope. The caller must have authorized each of them."""
@@ -72,15 +72,15 @@ def extend_scope(keys: Iterable[str]) -> None:
 
 
 async def without_taken_away(entries: Sequence[KeyEntry]) -> list[KeyEntry]:
-    """Drop the rows of files that were moved to a key which the requester may not read.
+    """Drop the rows of files that were moved out of the requester's reach.
 
     `entries` is a history with `latest_keys`. The delete marker of such a move is dropped too, as deleting it would
     bring the file back. Work without a requester, such as that of lifecycle rules, gets all rows.
     """
-    may_read = _current_scope.get(_EMPTY_SCOPE).may_read
-    latest_keys = {entry.renamed_to for entry in entries if entry.renamed_to}
-    denied = {key for key in latest_keys if may_read and not await may_read(key)}
-    return [entry for entry in entries if entry.renamed_to not in denied]
+    is_taken_away = _current_scope.get(_EMPTY_SCOPE).is_taken_away
+    moves = {(entry.key, entry.renamed_to) for entry in entries if entry.renamed_to}
+    hidden = {move for move in moves if is_taken_away and await is_taken_away(*move)}
+    return [entry for entry in entries if (entry.key, entry.renamed_to) not in hidden]
 
 
 def scope_of(request: S3Request) -> Scope:

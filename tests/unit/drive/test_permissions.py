@@ -1,5 +1,6 @@
 """For every kind of access key and policy, the drive allows what the S3 gateway allows, and nothing more."""
 
+from functools import partial
 from itertools import product
 from urllib.parse import quote
 
@@ -25,6 +26,7 @@ UPLOAD_STEPS = (  # in the drive, and in S3
     ("cancel", "DELETE", "uploadId=1"),
 )
 NO_PARTS = b"<CompleteMultipartUpload/>"
+VERSIONING = b"<VersioningConfiguration><Status>%s</Status></VersioningConfiguration>"
 TAGGED = {"x-amz-tagging": "secret=yes"}
 
 
@@ -205,8 +207,7 @@ async def test_s3_has_no_versions_of_a_file_that_moved_out_of_reach(world, s3_an
     shared = f"{box}/first"
 
     async def set_versioning(status):
-        document = f"<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>"
-        assert (await s3_answer(owner, "PUT", f"{box}?versioning", document.encode())).status == 200
+        assert (await s3_answer(owner, "PUT", f"{box}?versioning", VERSIONING % status.encode())).status == 200
 
     await set_versioning("Enabled")
     version = f"{shared}?versionId={(await world.client.store(shared, b'secret')).version}"
@@ -225,3 +226,19 @@ async def test_s3_has_no_versions_of_a_file_that_moved_out_of_reach(world, s3_an
         assert (await s3_answer(member, "PUT", f"{box}/copy", b"", {"x-amz-copy-source": target})).status == 404
     assert (await s3_answer(owner, "GET", version)).body == b"secret"
     assert (await s3_answer(member, "DELETE", box)).status == 204
+
+
+@pytest.mark.parametrize("denied", ["s3:GetObject", "s3:GetObject*"])
+async def test_a_move_between_names_with_the_same_rights_hides_no_version(world, s3_answer, box, denied):
+    send = partial(s3_answer, await world.client.create_access(box))
+    await send("PUT", f"{box}?versioning", VERSIONING % b"Enabled")
+    rule = {"Effect": "Deny", "Principal": "*", "Action": denied, "Resource": f"arn:aws:s3:::{box}/*"}
+    assert (await send("PUT", f"{box}?policy", policy(rule))).status == 204
+    version = (await world.client.store(f"{box}/a", b"1")).version
+    listed = b"<VersionId>%d<" % version
+    before = (await send("GET", f"{box}/a?versionId={version}")).status
+    await world.client.move(f"{box}/a", f"{box}/archive/a")
+    assert (await send("GET", f"{box}/a?versionId={version}")).status == before
+    assert listed in (await send("GET", f"{box}?versions")).body
+    await send("DELETE", f"{box}/a?versionId={version}")
+    assert listed not in (await send("GET", f"{box}?versions")).body
