@@ -185,7 +185,9 @@ class Authorizer:
         bucket, key, version_id = target
         tags: Mapping[str, str] = {}
         versions: frozenset[int] = frozenset()
-        if any(policy.tests_key(request.user, action, EXISTING_TAG) for action in actions):
+        if request.object_tags is not None:
+            tags = request.object_tags
+        elif any(policy.tests_key(request.user, action, EXISTING_TAG) for action in actions):
             try:
                 entry = await self._find(await self._buckets.get(bucket), key, version_id)
             except S3Error:

@@ -157,7 +157,8 @@ class S3Request:
     """A parsed and authenticated S3 request.
 
     `key` is empty in a request for a bucket, and `bucket` is empty too in ListBuckets. `headers` have lower-case names.
-    `url` is the URL as the client sees it, without the query.
+    `url` is the URL as the client sees it, without the query. If `object_tags` is set, a policy tests these instead of
+    the tags of the object that the request names.
 
     Authorization sets these fields:
 
@@ -181,6 +182,7 @@ class S3Request:
     allowed_versions: frozenset[int] = frozenset()
     delete_check: Callable[[str, str], bool] | None = None
     url: str = ""
+    object_tags: Mapping[str, str] | None = None
 
     @property
     def user(self) -> str:

@@ -107,18 +107,21 @@ class History:
             if not (before := page.before):
                 return
 
-    async def _page(self, path: str, before: int, limit: int) -> VersionPage:
-        read = partial(self._client.page_history, path, before, limit, hashes=True, follow=True, latest_keys=True)
+    async def _page(self, path: str, before: int, limit: int, *, follow: bool = True) -> VersionPage:
+        read = partial(self._client.page_history, path, before, limit, hashes=True, follow=follow, latest_keys=True)
         return await with_failover(read)
 
-    async def _require_name(self, key: str) -> None:
+    async def _require_name(self, key: str) -> S3Request:
         await self._permissions.require("DELETE", key)
-        await self._permissions.require("GET", key)
+        return await self._permissions.require("GET", key)
 
     async def _require(self, row: KeyEntry, method: str = "GET", headers: Mapping[str, str] | None = None) -> S3Request:
         if row.renamed_to:
             await self._permissions.require("GET", row.renamed_to)
-        await self._require_name(row.key)
+        reading = await self._require_name(row.key)
+        if reading.allowed_versions:  # a policy has tested the current version's tags, and a deleted file has none
+            for with_tags in (await self._page(row.key, row.version + 1, 1, follow=False)).entries:
+                await self._permissions.require_with_tags(reading, with_tags)
         request = await self._permissions.require(method, row.key, headers, query={"versionId": str(row.version)})
         try:
             request.check_version(row.version)

@@ -5,6 +5,7 @@ Public access does not count, and nothing here can address a bucket itself, whos
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from urllib.parse import quote
@@ -18,6 +19,7 @@ from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import can_be_bucket, dfs_key, dfs_prefix, object_key
 from dfs_core.gateway.request import Access, Peer, S3Request, access_denied
 from dfs_core.gateway.server import NO_BODY
+from dfs_core.gateway.tags import tags_of
 
 _WILDCARD = re.compile(r"[*?$]")
 
@@ -46,6 +48,10 @@ class Permissions:
     async def require_reading(self, entry: KeyEntry) -> None:
         """Raise S3Error unless the key may read `entry`, which is the current version of its file."""
         (await self.require("GET", entry.key)).check_version(entry.version)
+
+    async def require_with_tags(self, request: S3Request, entry: KeyEntry) -> None:
+        """Raise S3Error unless a result of `require` is also allowed for an object with the tags of `entry`."""
+        await self._authorize(dataclasses.replace(request, access=self.access, object_tags=tags_of(entry.attributes)))
 
     async def require_copy(self, entry: KeyEntry, target: str, headers: Mapping[str, str] | None = None) -> None:
         """Raise S3Error unless the key may copy the current version `entry` to `target`."""

@@ -122,7 +122,8 @@ async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, 
         assert (await dav.status("GET", f"{box}/{folder}", query="zip") == 200) == (lists and reads), folder
         assert ((await zip_of(dav, f"{box}/{folder}", b'["a"]')).status == 200) == reads, folder
         await client.remove(path)
-        has_history = deletes and await s3(key, "GET", path)  # a deleted file has no tags
+        has_history = reads and deletes
+        assert (await dav.status("GET", path, query=f"version={version}") == 200) == has_history, folder
         deleted = (await dav("GET", box, query="trash&name=a")).json["entries"]
         assert (path in [each["path"] for each in deleted]) == (lists and has_history), folder
         for selection, may_name in ((None, lists), (b'["a"]', True)):
