@@ -55,19 +55,19 @@ def change_unnoticed(file) -> None:
 
 
 async def test_equal_files_are_counted_and_only_different_ones_are_asked_about(world, page, link, tmp_path):
-    files = [local_file(tmp_path / name, name.encode()) for name in ("a.txt", "twin/a.txt", "b.txt")]
+    files = [local_file(tmp_path / name, name.encode()) for name in ("a.txt", "twin/a.txt", "b.txt", ".DS_Store")]
     await page.choose(*files)
-    await page.shows("3 files uploaded")
+    await page.shows("4 files uploaded")
     await page.choose(*reversed(files))
-    await page.shows("3 files already here")
+    await page.shows("4 files already here")
     files[2].write_bytes(b"other")
     os.utime(files[2], (1, 1))
     await page.choose(*files)
     await page.shows("A different “b.txt” is already here")
     await page.click("Keep both")
     await page.shows("1 file uploaded")
-    await page.shows("2 files already here")
-    assert sorted((await contents(world)).values()) == [b"a.txt", b"b.txt", b"other", b"twin/a.txt"]
+    await page.shows("3 files already here")
+    assert sorted((await contents(world)).values()) == [b".DS_Store", b"a.txt", b"b.txt", b"other", b"twin/a.txt"]
 
 
 async def test_uploads_outlast_an_absent_drive_and_lost_answers(world, page, link, tmp_path):

@@ -76,13 +76,14 @@ async def _list(request: DriveRequest) -> web.StreamResponse:
     if (folder := await request.files.folder(request.path)) is None:
         raise DriveError(404)
     may_write, may_delete = [await request.permissions.may(each, f"{folder.path}/new") for each in ("PUT", "DELETE")]
+    shows_hidden = "hidden" in request.http.query
 
     async def document() -> AsyncIterator[str]:
         head = {"may_write": may_write, "may_delete": may_delete, "thumbnails": request.thumbnails.extensions}
         yield json.dumps({**head, "entries": []}).removesuffix("]}")
         separator = ""
         async for page in request.files.children(folder.path):
-            if rows := [_row(item) for item in page if is_shown(item.path)]:
+            if rows := [_row(item) for item in page if shows_hidden or is_shown(item.path)]:
                 yield separator + json.dumps(rows)[1:-1]
                 separator = ","
         yield "]}"

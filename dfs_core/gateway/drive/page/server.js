@@ -64,10 +64,11 @@ export const signInWithToken = (token) =>
 
 export const signOut = () => send("POST", "/?logout");
 
-/** Return the entries of a folder, and what the login may do there. */
-export async function list(folder) {
+/** Return the entries of a folder, and what the login may do there. `hidden` adds files such as .DS_Store. */
+export async function list(folder, { hidden = false } = {}) {
   const whoCreates = parentOf(folder) ? "" : " Only the person who runs dfs can create a folder at the top.";
-  const listing = await json(urlOf(folder, "list"), { 404: `This folder does not exist, or it is not shared with you.${whoCreates}` });
+  const url = urlOf(folder, hidden ? "list&hidden" : "list");
+  const listing = await json(url, { 404: `This folder does not exist, or it is not shared with you.${whoCreates}` });
   const entries = listing.entries.map(({ name, folder: holdsFiles, size, modified_ms: time, etag }) =>
     (holdsFiles ? { path: `${folder}${name}/`, label: name } : { path: folder + name, label: name, size, time, etag }));
   for (const entry of entries) entry.hasThumbnail = listing.thumbnails.includes(extensionOf(entry.path));

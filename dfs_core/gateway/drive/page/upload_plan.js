@@ -68,7 +68,7 @@ async function entriesAround(top, jobs) {
   const existing = new ByPath();
   const folders = [top];
   for (const folder of folders) {
-    const listing = await server.list(folder).catch((error) => {
+    const listing = await server.list(folder, { hidden: true }).catch((error) => {
       if (error.status === 404) return { entries: [] };
       throw error;
     });
