@@ -1,5 +1,7 @@
 """No listing, status, history or trash of the drive reveals the private files of another access key."""
 
+import asyncio
+
 import pytest
 import pytest_asyncio
 
@@ -71,6 +73,19 @@ async def test_a_cached_thumbnail_is_refused_to_another_key_after_a_purge_and_af
     assert await statuses(two, purged) == {404}
     await world.client.revoke_access(two.key.name)
     await eventually(is_signed_out)
+
+
+@pytest.mark.integration
+@pytest.mark.real_time
+async def test_ten_thousand_foreign_matches_change_no_search(world, people, box):
+    one, two = people
+    await one("PUT", f"{box}/shared/photo", b"")
+    before = (await one("GET", "", query="search=photo")).json
+    await world.client.gather()
+    for thousand in range(10):
+        await asyncio.gather(*(world.client.store(f"{box}/home/two/photo {thousand}-{at}", b"") for at in range(1000)))
+    assert (await two("GET", "", query="search=photo")).json["more"]
+    assert (await one("GET", "", query="search=photo")).json == before
 
 
 async def test_the_id_of_a_private_upload_is_of_no_use_to_another_key(people, box):
