@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.progress.job_progress import Job
 from dfs_core.client.progress.jobs import RunningJob
 from dfs_tui.files.undo import Step
@@ -65,6 +66,9 @@ class OwnJob:
         if job.syncs:  # the totals of a sync are only of what is left
             return
         job.continue_from(before.job.done or {}, earlier.bytes_done)
+        for key in self.history.own_versions:  # a dashboard that was killed has recorded only these
+            if not is_folder_key(key):
+                job.carry(key)
         if job.direction == "retrieve":  # the dashboard may not have listed the whole folder yet
             job.set_total(max(job.size, earlier.size), max(job.files, earlier.files))
 

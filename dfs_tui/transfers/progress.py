@@ -206,6 +206,8 @@ class UploadTracker:
             self.failures.pop(key, None)
             self.moved(self.files[key].size_bytes)
             self._count(key)
+        elif not is_folder_key(key):
+            self._job.carry(key)
 
     def _note_outcome(self, key: str) -> None:
         self._history.in_flight.pop(key, None)

@@ -60,6 +60,7 @@ SMALL_CONCURRENCY = 32  # small files are limited by disk and consensus latency,
 SMALL_BYTES = 1 << 20
 FAILURES_LOGGED_MAX = 20  # the most failed files to log per transfer
 SETTLE_S = 60.0  # for the outcome of the files that are in flight when an upload is interrupted
+QUIT_SETTLE_S = 10.0  # the same when the dashboard quits; the next one asks for the rest
 STOP_S = 2.0  # for cancelled jobs to record their outcome
 
 
@@ -106,6 +107,9 @@ class OwnTransfers:
             if not task.cancelling():  # a second cancellation would interrupt `_settle`
                 task.cancel()
         if tasks:
+            await asyncio.wait(tasks, timeout=QUIT_SETTLE_S)
+            for task in tasks:
+                task.cancel()
             await asyncio.wait(tasks, timeout=STOP_S)
         for own in self.jobs.values():
             if own.record is not None:
@@ -343,10 +347,21 @@ class OwnTransfers:
             listed = self.bridge.keys.entries
             tracker.over = {key: listed[key].version for key in own.keys if key in listed}
             own.history.versions = dict.fromkeys(tracker.over, NOT_OWN)
+            if not self.bridge.keys.loading:
+                own.history.existing = dict(tracker.over)
         else:
+            self._push_recorded_undo(before)
+            tracker.over = dict(own.history.existing or {})
             own.job.set_total(before.state.size, before.state.files)
             tracker.plan_again = partial(self._plan_again, own, tracker)
         return tracker
+
+    def _push_recorded_undo(self, own: OwnJob) -> None:
+        """Make undoable what an earlier dashboard has stored, so that the undo of the continued job covers all."""
+        stored = own.history.own_versions
+        if own.earlier and stored and own.history.existing is not None:
+            own.undo = upload_step(own.earlier.name, stored, own.history.existing)
+            self.bridge.steps.push(own.undo)
 
     async def _upload(self, own: OwnJob, tracker: UploadTracker) -> str | None:
         """Run the attempts of an upload, and return the error that has ended it early, if any."""

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from dfs_core.client.progress.job_progress import RUNNING, Job, amount_text
+from dfs_core.client.progress.job_progress import RUNNING, amount_text
 from dfs_core.util.format import escaped
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.transfers.job_records import JobRecords
+from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
@@ -42,7 +43,7 @@ class UnfinishedJobs(Controller):
         if not found:
             return
         what = fmt.plural(len(found), "unfinished transfer")
-        lines = [f"T{fmt.printable(describe(each.state))[1:]}" for each in found[:LISTED_MAX]]
+        lines = [f"T{fmt.printable(describe(each))[1:]}" for each in found[:LISTED_MAX]]
         lines += [f"and {fmt.count(len(found) - LISTED_MAX)} more"] * (len(found) > LISTED_MAX)
         rows = [each.row for each in found]
         self.confirm(
@@ -56,17 +57,20 @@ class UnfinishedJobs(Controller):
     def last_lines(self) -> list[str]:
         """Return a line for each unfinished job, to print at the exit."""
         jobs = [job for own in self._by_cluster.values() for job in own.jobs.values() if not job.is_temporary]
-        lines = [f"dfs-tui: {escaped(describe(job.state))}" for job in jobs]
+        lines = [f"dfs-tui: {escaped(describe(job))}" for job in jobs]
         if any(job.record is not None and job.work is not None for job in jobs):
             lines.append(f"dfs-tui: the next start offers to continue {'it' if len(jobs) == 1 else 'them'}")
         return lines
 
 
-def describe(job: Job) -> str:
+def describe(own: OwnJob) -> str:
     """Return one sentence about an unfinished job."""
+    job = own.state
     what = "sync" if job.syncs else "upload" if job.direction == "store" else "download"
     # The record of a dashboard that was killed has only the state at the start.
     amount = f" at {amount_text(job)}" if job.state not in RUNNING and job.size >= 0 else ""
+    if amount and own.history.in_flight:
+        amount += " or more"
     first = next((f"{one.name}: {one.why}" for one in job.problems if not one.skipped), "")
     if job.files_failed > 1:
         first = f"{fmt.plural(job.files_failed, 'file')} failed, such as {first}"

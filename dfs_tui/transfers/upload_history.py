@@ -30,6 +30,11 @@ class UploadHistory(msgspec.Struct):
     begun_version: int | None = None  # None if no node has named it; the clocks decide then
     versions: dict[str, int] = {}  # by key: the version that the job has stored, or NOT_OWN
     in_flight: dict[str, bytes] = {}  # by key: the id of an upload whose outcome is not known
+    existing: dict[str, int] | None = None  # by key: the version at the start; None if the files were not listed
+
+    @property
+    def own_versions(self) -> dict[str, int]:
+        return {key: version for key, version in self.versions.items() if version != NOT_OWN}
 
     async def begin(self, client: Client) -> None:
         """Note the cluster's newest version number."""

@@ -57,6 +57,13 @@ class RunningJob:
         self._moved = self.bytes_complete = sum(done.values())
         self.bytes_done = self._bytes_before = max(bytes_done, self._moved)
 
+    def carry(self, key: str) -> None:
+        """Count a file that an earlier attempt has stored without counting it. Its bytes count when it is reached."""
+        if self.done is not None and key not in self.done:
+            self.done[key] = 0
+            self.carried.add(key)
+            self.files_done += 1
+
     def _uncarry(self, key: str) -> None:
         if self.done is not None and key in self.carried:
             self.carried.remove(key)

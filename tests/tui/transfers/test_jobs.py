@@ -10,7 +10,7 @@ import pytest
 
 from dfs_core.client import Client, IfExists
 from dfs_core.client.folders import retrieve
-from dfs_core.encoding.control_messages import RetrieveFile, StoreFiles
+from dfs_core.encoding.control_messages import RetrieveFile, SettleStore, StoreFiles
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.shared_value_types import TransferState
@@ -20,6 +20,7 @@ from dfs_tui.transfers.job_records import JobRecords
 from dfs_tui.transfers.render import transfer_lines
 from dfs_tui.transfers.scan import scan
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
+from dfs_tui.transfers.unfinished_jobs import describe
 from dfs_tui.transfers.upload_plan import Conflict, plan
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.support.damaged_files import unlistable
@@ -336,7 +337,7 @@ async def test_an_unreadable_directory_fails_the_job_until_it_is_stored_and_all_
     assert await world.names() == []
 
 
-async def test_a_continued_upload_keeps_its_counts_and_says_what_an_undo_covers(world, tmp_path):
+async def test_a_continued_upload_keeps_its_counts_and_its_undo_covers_the_earlier_dashboard(world, tmp_path):
     request = await upload_of(world, tmp_path / "card", "1", "2", "3")
     (tmp_path / "card/3").unlink()
     first = started(world, tmp_path)
@@ -349,8 +350,22 @@ async def test_a_continued_upload_keeps_its_counts_and_says_what_an_undo_covers(
     (tmp_path / "renamed").rename(tmp_path / "card")
     (tmp_path / "card/3").write_text("3")
     assert await continued(second)
-    second.steps.is_last_action = False
-    assert second.steps.unexpected_undo().description == f"upload of 1 file of {world.key('card/')}"
+    await second.steps.undo()
+    assert await world.names() == []
+
+
+async def test_files_whose_outcome_came_too_late_for_the_quit_count_in_the_next_dashboard(world, tmp_path, monkeypatch):
+    first = started(world, tmp_path)
+    await in_flight(world, first, await upload_of(world, tmp_path / "card", "1", "2"), monkeypatch)
+    world.hold(SettleStore)
+    await first.own_transfers.close()
+    world.calm()
+    second = started(world, tmp_path)
+    (own,) = second.own_transfers.jobs.values()
+    assert describe(own).endswith("stopped at 0 of 2 files or more")
+    shutil.rmtree(tmp_path / "card")  # so that the job ends before it compares its files
+    await continued(second)
+    assert row_of(second).files_done == 2
 
 
 async def test_a_continued_download_begins_with_its_totals_and_its_progress(world, tmp_path):
