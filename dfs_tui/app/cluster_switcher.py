@@ -292,7 +292,7 @@ class Clusters(Controller):
         return [*here.started_here, *(f"{name} of another cluster" for name in before)]
 
     def _finish_first(self, stop_nodes: bool) -> None:
-        self.quit_message = "Quitting when the transfers are done; q quits now and cancels them ..."
+        self.quit_message = "Quitting when the transfers are done; q quits now ..."
         self.app.draw()
         self.run(self._finish(self._losses(), stop_nodes=stop_nodes), "finish", "leave")
 

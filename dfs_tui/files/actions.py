@@ -351,6 +351,8 @@ class KeyActions(Controller):
             text.append("What you did after it is not undone.")
         if deleted := step.new_files:
             text.append(f"Undoing it deletes {fmt.plural(len(deleted), 'file')} from the cluster.")
+        if replaced := step.replaced_files:
+            text.append(f"It brings back the earlier content of {fmt.plural(len(replaced), 'file')}.")
         self.confirm("Undo this change?", text, Answer("Undo", undo), danger=bool(deleted))
 
     def do_redo(self) -> None:

@@ -86,6 +86,11 @@ class Step(NamedTuple):
         created = (group for group in self.changes if all(change.now and not change.over for change in group.values()))
         return [key for group in created for key in group if not is_folder_key(key)]
 
+    @property
+    def replaced_files(self) -> list[str]:
+        changes = (item for group in self.changes for item in group.items())
+        return [key for key, change in changes if change.now and change.over and not is_folder_key(key)]
+
 
 class Reversal:
     """Reverts the changes of one `Step`. It records its own changes in `changes`, so that they can be reverted in

@@ -436,8 +436,10 @@ class TransferActions(Controller):
         return [transfer for transfer in self._selected() if not transfer.ended]
 
     def do_cancel(self) -> None:
-        if self._apply_to_own(self._selected_unfinished(), "nothing is cancelled", self.bridge.own_transfers.cancel):
+        running = self._selected_unfinished()
+        if self._apply_to_own(running, "nothing is cancelled", self.bridge.own_transfers.cancel):
             self.app.lists.unmark()
+            self._announce_wait("Cancelling", running)
 
     def do_hold(self) -> None:
         running = self._selected_unfinished()
@@ -447,6 +449,14 @@ class TransferActions(Controller):
             "nothing is paused",
             lambda name: self.bridge.own_transfers.toggle_pause(name) is not None,
         )
+        self._announce_wait("Pausing", moving)
+
+    def _announce_wait(self, verb: str, transfers: Sequence[Transfer]) -> None:
+        """Explain why the rows of `transfers` do not change at once."""
+        rows = {transfer.id for transfer in transfers}
+        waiting = (own for own in self.bridge.own_transfers.running if own.is_cancelled or own.gate.paused)
+        if any(own.row in rows and own.history.in_flight for own in waiting):
+            self.show_message(f"{verb} as soon as the files in flight are counted ...")
 
     def do_sooner(self) -> None:
         self.show_message("Transfers run in the order of their start. To let this one go first, pause the others.")
@@ -492,6 +502,14 @@ class TransferActions(Controller):
         self.app.lists.filter_by(filters[(position + step) % len(filters)])
 
     def do_clear(self) -> None:
+        unfinished = [own for own in self.bridge.own_transfers.jobs.values() if own.task is None]
+        if not unfinished:
+            self._clear()
+            return
+        text = f"This forgets {fmt.plural(len(unfinished), 'unfinished transfer')}, which R could continue."
+        self.confirm("Clear the list?", [text], Answer("Clear", self._clear))
+
+    def _clear(self) -> None:
         self.bridge.own_transfers.forget([*self.bridge.own_transfers.jobs])
         self.bridge.receive(FinishedCleared())
         self.app.pump()

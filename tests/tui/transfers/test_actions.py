@@ -68,7 +68,9 @@ async def test_a_transfer_that_is_under_way_is_selected_and_can_be_cancelled_and
     assert "big.raw" not in drive.cluster.keys
     await drive.press("x")
     assert "No running transfer" in drive.message
-    await drive.press("R")
+    await drive.act("Clear")
+    assert "forgets 1 unfinished transfer" in drive.text
+    await drive.press("enter", "escape", "R")
     await drive.until(lambda: drive.text.count("✓ stored") == 2, seconds=0.5)
     assert "big.raw" in drive.cluster.keys
     await drive.act("Clear")
