@@ -32,8 +32,11 @@ class FileChanges:
         self._check = check
         self._files, self._client, self._permissions = files, files.client, files.permissions
 
-    async def delete(self, item: Item, *, is_conditional: bool = False) -> None:
-        """Delete a file or folder. With `is_conditional`, raises VersionChanged if the file has a newer version."""
+    async def delete(self, item: Item, *, is_conditional: bool = False, may_end_save: bool = True) -> None:
+        """Delete a file or folder. With `is_conditional`, raises VersionChanged if the file has a newer version.
+
+        With `may_end_save`, an editor's backup joins the history of its document instead of the deleted files.
+        """
         await self._permissions.require("DELETE", item.key)
         if item.entry is None:
             async for _ in self._deletable(item.path):
@@ -43,8 +46,8 @@ class FileChanges:
             if item.entry is None:
                 with _in_steps("deleted"):
                     async for entries in self._deletable(item.path):
-                        await self._delete_page(entries)
-            elif await merge_backup(self._files, item.entry):
+                        await self._delete_page(entries, may_end_save=may_end_save)
+            elif may_end_save and await merge_backup(self._files, item.entry):
                 return
             elif is_conditional:
                 await Remover(self._client).remove(item.path, item.entry.version)
@@ -89,8 +92,8 @@ class FileChanges:
             raise DriveError(412)
         await (self.delete(replaced) if replaced and not is_atomic else self._check())
 
-    async def _delete_page(self, entries: list[KeyEntry]) -> None:
-        if len(entries) <= _SAVE_FOLDER_KEYS_MAX:
+    async def _delete_page(self, entries: list[KeyEntry], *, may_end_save: bool) -> None:
+        if may_end_save and len(entries) <= _SAVE_FOLDER_KEYS_MAX:
             entries = [each for each in entries if not await merge_backup(self._files, each)]
         await self._execute(await plan_removal(self._client, [entry.key for entry in entries]))
 

@@ -64,9 +64,12 @@ async def delete(request: DriveRequest, failed_uploads: FailedUploads) -> web.St
             failed_uploads.refuse_clean_up(request.http)
 
     headers = {}
-    if PAGE_HEADER in request.headers and not item.entry:  # for Undo, which leaves earlier deletions alone
+    is_from_page = PAGE_HEADER in request.headers
+    if is_from_page and not item.entry:  # for Undo, which leaves earlier deletions alone
         headers["x-dfs-after"] = str((await request.files.client.page_removal(item.key)).up_to)
-    await FileChanges(request.files, check).delete(item, is_conditional=request.tests_etag)
+    await FileChanges(request.files, check).delete(
+        item, is_conditional=request.tests_etag, may_end_save=not is_from_page
+    )
     request.locks.forget(item.path)
     return reply(204, headers=headers)
 

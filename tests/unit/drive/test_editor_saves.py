@@ -85,3 +85,11 @@ async def test_an_edit_during_the_merge_of_a_backup_stays_current(world, dav, bo
     assert await dav.status("DELETE", f"{box}/doc~") == 204
     assert (await dav("PROPFIND", box, depth="1")).paths == [f"/{box}/doc", f"/{box}/first"]
     assert await world.client.retrieve(f"{box}/doc") == b"newer"
+
+
+@pytest.mark.parametrize("deleted", ["old/first", "old/"])
+async def test_what_the_page_deletes_is_never_taken_for_a_backup(dav, box, deleted):
+    await save(dav, box, ["MKCOL old", "MOVE first old/first", "PUT first NEW"], 1)
+    await dav("DELETE", f"{box}/{deleted}", x_dfs_page="1")
+    await dav("POST", box, query="undelete")
+    assert (await dav("GET", f"{box}/old/first")).body == b"first"
