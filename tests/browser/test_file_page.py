@@ -215,7 +215,7 @@ async def test_an_upload_replaces_a_file_only_if_the_user_has_agreed(world, page
     await page.load(login_link(page.url, key))
     await page.drop(tmp_path / "trip")
     await page.click("Skip")
-    await page.shows("2 files uploaded")
+    await page.shows("2 items uploaded")
     assert await contents(world) == expected
     await page.click("Close", "trip")
     await page.lists("day", "empty", "night")
@@ -353,6 +353,13 @@ async def test_a_search_shows_paths_and_its_results_can_be_used(world, page, key
     await page.shows("2 bytes used in your folders")
     await page.press("Escape")
     await page.lists("a", "b")
+
+    await page.click("All files")
+    await page.lists(world.folder)
+    await page.click("Filter by name")
+    await page.write("list.txt")
+    await page.click("Search subfolders", f"Actions for {world.key('b/Ärzte/list.txt')}")
+    await page.shows("Rename")
 
 
 async def test_a_folder_or_a_selection_is_one_archive_and_a_lost_chunk_fails_it(world, page, key, tmp_path):

@@ -52,6 +52,19 @@ async def test_a_picture_without_a_thumbnail_keeps_its_name_and_its_preview(worl
     await page.shows("This browser cannot show this file.")
 
 
+async def test_a_preview_says_that_it_loads_and_takes_the_keys_of_its_buttons(world, page, key):
+    note = "getComputedStyle(document.querySelector('.stage') ?? document.body, '::before').content"
+    await world.put("a.jpg", data=photo())
+    await page.browser.call("Fetch.enable", patterns=[{"urlPattern": "*picture=1600*"}])
+    await page.load(login_link(page.url, key))
+    await page.click("a.jpg")
+    await page.expect(note, '"Loading…"')
+    await page.browser.call("Fetch.disable")
+    await page.expect(note, "none")
+    await page.press("Delete")
+    await page.shows("Delete “a.jpg”?")
+
+
 async def test_the_keyboard_works_among_many_tiles_of_which_few_are_requested(world, page, key):
     await asyncio.gather(*(world.put(f"{number}.jpg", data=photo(size=(8, 6))) for number in range(200)))
     await page.resize(DESKTOP)

@@ -75,11 +75,11 @@ async def _session(request: DriveRequest) -> web.StreamResponse:
 async def _list(request: DriveRequest) -> web.StreamResponse:
     if (folder := await request.files.folder(request.path)) is None:
         raise DriveError(404)
-    may_write, may_delete = [await request.permissions.may(each, f"{folder.path}/new") for each in ("PUT", "DELETE")]
+    rights = await _rights(request, {folder.path})
     shows_hidden = "hidden" in request.http.query
 
     async def document() -> AsyncIterator[str]:
-        head = {"may_write": may_write, "may_delete": may_delete, "thumbnails": request.thumbnails.extensions}
+        head = {**rights, "thumbnails": request.thumbnails.extensions}
         yield json.dumps({**head, "entries": []}).removesuffix("]}")
         separator = ""
         async for page in request.files.children(folder.path):
@@ -89,6 +89,14 @@ async def _list(request: DriveRequest) -> web.StreamResponse:
         yield "]}"
 
     return await send_texts(request.http, 200, JSON, document())
+
+
+async def _rights(request: DriveRequest, folders: set[str]) -> dict[str, bool]:
+    """Return which changes the page should offer: those that the key may make in one of `folders`."""
+    return {
+        right: any([await request.permissions.may(method, f"{folder}/new") for folder in folders])
+        for right, method in (("may_write", "PUT"), ("may_delete", "DELETE"))
+    }
 
 
 def _row(item: Item) -> dict[str, object]:
@@ -123,7 +131,8 @@ async def _version(request: DriveRequest) -> web.StreamResponse:
 
 async def _search(request: DriveRequest) -> web.StreamResponse:
     items, more = await search(request, Words(request.http.query["search"]))
-    return _json({"entries": [_row(item) | {"path": item.path} for item in items], "more": more})
+    rights = await _rights(request, {parent_of(item.path) for item in items})
+    return _json({**rights, "entries": [_row(item) | {"path": item.path} for item in items], "more": more})
 
 
 async def _space(request: DriveRequest) -> web.StreamResponse:

@@ -16,14 +16,15 @@ async function versions(file, mayRestore) {
 
 export function commandsFor(entries, view) {
   const single = entries.length === 1 && entries[0];
-  const mayChange = !view.deleted && view.mayDelete;
+  const { mayWrite, mayDelete } = entries[0]?.rights ?? view; // the results of a search lie in other folders
+  const mayChange = !view.deleted && mayDelete;
   return [
     view.deleted && { label: "Restore", icon: "restore", key: "r", run: () => changes.restore(entries) },
     (!view.deleted || isOneFile(entries)) && { label: "Download", icon: "download", key: "d", run: () => download(entries, view.folder) },
-    single && mayChange && view.mayWrite && { label: "Rename", icon: "rename", key: "F2", run: () => changes.rename(single) },
+    single && mayChange && mayWrite && { label: "Rename", icon: "rename", key: "F2", run: () => changes.rename(single) },
     mayChange && { label: "Move", icon: "move", key: "m", run: () => changes.move(entries) },
-    isOneFile(entries) && (view.deleted || view.mayDelete) && {
-      label: "Versions", icon: "versions", key: "v", run: () => versions(single, view.deleted || view.mayWrite),
+    isOneFile(entries) && (view.deleted || mayDelete) && {
+      label: "Versions", icon: "versions", key: "v", run: () => versions(single, view.deleted || mayWrite),
     },
     mayChange && { label: "Delete", icon: "trash", key: "Delete", style: "danger", run: () => changes.remove(entries) },
   ].filter(Boolean);

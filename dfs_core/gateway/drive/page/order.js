@@ -10,7 +10,7 @@ try {
   // Some privacy settings forbid the storage.
 }
 
-const folded = (text) => text.normalize("NFD").replace(/\p{M}/gu, "").toLowerCase();
+const folded = (text) => text.normalize("NFD").replace(/\p{M}/gu, "").toUpperCase(); // which makes ß equal to ss
 
 /** Return the entries that have all words of `text` in their label, whatever the case and the accents. */
 export function filtered(entries, text) {

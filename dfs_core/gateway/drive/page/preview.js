@@ -66,6 +66,10 @@ export function openPreview(files, index, { detail, commands, onShow }) {
   dialog.onkeydown = (event) => {
     const by = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
     if (by && !event.altKey && !event.metaKey && !event.target.matches("video, audio")) step(by);
+    const command = commands(files[index]).find(({ key }) => key?.toLowerCase() === event.key.toLowerCase());
+    if (!command || event.repeat || event.altKey || event.ctrlKey || event.metaKey) return;
+    event.preventDefault();
+    command.run();
   };
   watchSwipes(stage, step);
   visualViewport.addEventListener("resize", showOriginalIfZoomed);
@@ -122,13 +126,19 @@ function contentOf(file) {
 // A GIF would lose its motion. Only the listing of a folder tells `hasThumbnail`, so other files are simply tried.
 const isScaled = (file) => file.hasThumbnail !== false && extensionOf(file.path) !== "gif";
 
-const originalOf = (file, onerror) => make("img", { src: contentUrl(file), alt: titleOf(file.path), onerror });
+function imageOf(file, attributes) {
+  const image = make("img", { alt: titleOf(file.path), "aria-busy": "true", ...attributes });
+  image.addEventListener("load", () => image.removeAttribute("aria-busy"));
+  return image;
+}
+
+const originalOf = (file, onerror) => imageOf(file, { src: contentUrl(file), onerror });
 
 /** Return the picture at the size of a screen. If the drive cannot scale it, the browser may still show the original. */
 function pictureOf(file, onerror) {
   if (!isScaled(file)) return originalOf(file, onerror);
   const showOriginal = ({ target }) => target.isConnected && target.replaceWith(originalOf(file, onerror));
-  return make("img", { src: previewUrl(file), alt: titleOf(file.path), "data-scaled": "", onerror: showOriginal });
+  return imageOf(file, { src: previewUrl(file), "data-scaled": "", onerror: showOriginal });
 }
 
 /** Replace a scaled picture with its original, once that has arrived, and only if the browser can show it. */

@@ -78,8 +78,9 @@ export async function list(folder, { hidden = false } = {}) {
 /** Return the first entries in a folder and its subfolders whose names match `text`, and whether there are `more`. */
 export async function search(folder, text, signal) {
   const found = await send("GET", urlOf(folder, `search=${encodeURIComponent(text)}`), { signal, read: "json" });
+  const rights = { mayWrite: found.may_write, mayDelete: found.may_delete };
   const entries = found.entries.map(({ path, folder: holdsFiles, size, modified_ms: time, etag }) =>
-    (holdsFiles ? { path: `${path}/` } : { path, size, time, etag }));
+    (holdsFiles ? { path: `${path}/`, rights } : { path, size, time, etag, rights }));
   return { entries: entries.filter(({ path }) => isAddressable(path)), more: found.more };
 }
 

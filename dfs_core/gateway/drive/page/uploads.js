@@ -76,15 +76,16 @@ function draw() {
   }
   const { failed, sending, waiting, done, skipped } = inState;
   const count = queue.jobs.length - skipped.length;
+  const noun = queue.jobs.every((job) => job.file) ? "file" : "item"; // an empty folder is a job too
   const isBusy = sending.length > 0;
-  const failures = failed.length ? `${counted(failed.length, "file")} not uploaded` : "";
+  const failures = failed.length ? `${counted(failed.length, noun)} not uploaded` : "";
   const doneOf = `${done.length.toLocaleString()} of ${count.toLocaleString()} done`;
   const equal = skipped.length ? `${counted(skipped.length, "file")} already here` : "";
-  const outcome = count ? `${counted(done.length, "file")} uploaded` : "Nothing to upload";
+  const outcome = count ? `${counted(done.length, noun)} uploaded` : "Nothing to upload";
   const obstacle = sending.find((job) => job.obstacle)?.obstacle;
   panel.hidden = !queue.jobs.length;
   panel.className = isBusy ? "" : failed.length ? "failed" : "done";
-  setText(byId("upload-state"), isBusy ? `Uploading ${counted(count, "file")}` : failures || outcome);
+  setText(byId("upload-state"), isBusy ? `Uploading ${counted(count, noun)}` : failures || outcome);
   // A reason that all failures share is given once.
   const reason = !isBusy && failed.every((job) => job.error.message === failed[0].error.message) && failed[0]?.error.message;
   const pace = timeLeft(sent, total) || `${sizeText(sent)} of ${sizeText(total)}`;
