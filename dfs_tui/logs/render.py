@@ -169,12 +169,12 @@ def kind_empty(view_model: ViewModel) -> list[Cell]:
     if view_model.log.kind == "incident" and not view_model.timeline.incidents:
         steps = cell("When one does, each step is listed here: suspected, down, repairing, healthy again.", "dim")
         return why_empty(view_model, "Incidents") or [cell("No node has gone offline."), (), steps]
+    if view_model.log.lines:
+        return [cell("No line matches.", ""), (), cell("esc clears the filter, ! changes the level", "dim")]
     return log_empty(view_model)
 
 
 def log_empty(view_model: ViewModel) -> list[Cell]:
-    """Return the placeholder text for when the log is empty or no line matches its filters."""
-    if view_model.log.lines:
-        return [cell("No line matches.", ""), (), cell("esc clears the filter, ! changes the level", "dim")]
+    """Return the placeholder text for an unfiltered list without events."""
     absent = why_empty(view_model, "Lines")
     return absent or [cell("Nothing has happened yet: node and dashboard events appear here.", "dim")]
