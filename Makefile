@@ -27,7 +27,7 @@ CORE := $(addprefix tests/, \
 	$(addprefix unit/server/, test_file_transfers.py test_key_operations.py test_node.py))
 ONLY_PYTHON := -m 'not integration and not model'
 
-.PHONY: help build packages test-packages run test scenarios integration models search quick check newest lowest lint docs moving emergencies systemd simulate recoveries vaults months dashboards space ablation mutants thrash bench screenshots wheel clean
+.PHONY: help build packages test-packages run test scenarios integration models search quick check newest lowest lint docs moving emergencies systemd simulate recoveries vaults months dashboards space ablation mutants thrash thrash-long bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
@@ -58,6 +58,8 @@ help:
 	@echo "make dashboards   compare the dashboard with the command line on real nodes, SEEDS=20 times (a minute each)"
 	@echo "make space        add and delete data on small disks, and check the space account, SEEDS=20 times (two minutes each)"
 	@echo "make thrash       kill, pause, disconnect and fill up five real nodes for SECONDS=300"
+	@echo "make thrash-long  upgrade, damage and restore ten real nodes and a vault that are in use for MINUTES=60;"
+	@echo "                  they hold GB=12 of the files in SOURCES='/usr /opt'"
 	@echo "make ablation     disable each safeguard in turn, and find a simulation seed that fails without it"
 	@echo "make mutants      check that the tests catch small changes to the source; ONLY=dfs_core/store runs a subset"
 	@echo "make build        install dfs-core and dfs-tui into .venv, and build a wheel in dist/"
@@ -206,6 +208,12 @@ space: $(INSTALLED_DEV)
 SECONDS ?= 300
 thrash: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.thrash $(SECONDS) $(SEED)
+
+MINUTES ?= 60
+GB ?= 12
+SOURCES ?= /usr /opt
+thrash-long: $(INSTALLED_DEV)
+	$(BIN)/python -m tests.thrash.long --minutes $(MINUTES) --gigabytes $(GB) $(if $(DIR),--directory $(DIR)) $(SOURCES)
 
 ablation: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.ablations --search

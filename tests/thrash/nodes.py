@@ -149,6 +149,23 @@ class ThrashNode:
     def log(self) -> Path:
         return self.directory / "node.log"
 
+    @property
+    def ready_file(self) -> Path:
+        """The file for the node's standard output."""
+        return self.directory / "ready.json"
+
+    def log_tail(self) -> str:
+        return self.log.read_text(errors="replace")[-2000:]
+
+    async def until_ready(self, within_s: float) -> None:
+        """Wait for the started process. Raises AssertionError if it exits, and TimeoutError if it takes too long."""
+        process = self.process
+        async with asyncio.timeout(within_s):
+            while not (text := self.ready_file.read_bytes()).endswith(b"\n"):
+                assert process.poll() is None, f"{self.name} exited unexpectedly: {self.log_tail()}"
+                await asyncio.sleep(0.05)
+        self.control = json.loads(text)["control"]
+
 
 class ThrashCluster:
     """A cluster of real node processes. Call `create` first; `close` releases all processes, mounts and ports."""
@@ -213,7 +230,6 @@ class ThrashCluster:
         """
         skew_s = self._random.choice((0.0, self._random.uniform(-MAX_SKEW_S, MAX_SKEW_S)))
         self.skewed += bool(skew_s)
-        ready = node.directory / "ready.json"
         command = [sys.executable, "-m", "tests.thrash.skewed", str(skew_s), str(self._commit_delay_s), "node"]
         command += ["--data-dir", str(node.data_dir), "--advertise", f"127.0.0.1:{node.proxy_port}"]
         for other in self.nodes:
@@ -221,7 +237,7 @@ class ThrashCluster:
                 command += ["--bootstrap", f"127.0.0.1:{other.proxy_port}"]
         # The uploads of the third node send all copies directly, as nodes on one machine normally do.
         chains = {} if node in self.nodes[2:3] else {"DFS_TEST_CHAINS": "1"}
-        with ready.open("wb") as stdout, node.log.open("ab") as stderr, forked():
+        with node.ready_file.open("wb") as stdout, node.log.open("ab") as stderr, forked():
             node.process = await asyncio.to_thread(
                 subprocess.Popen,
                 command,
@@ -232,12 +248,7 @@ class ThrashCluster:
                 start_new_session=True,
             )
         node.paused = False
-        process = node.process
-        async with asyncio.timeout(READY_WITHIN_S):
-            while not (text := ready.read_bytes()).endswith(b"\n"):
-                assert process.poll() is None, f"{node.name} exited unexpectedly: {self.log_tail(node)}"
-                await asyncio.sleep(0.05)
-        node.control = json.loads(text)["control"]
+        await node.until_ready(READY_WITHIN_S)
 
     async def kill(self, node: ThrashNode) -> None:
         """Send SIGKILL to the node and wait until its process has exited."""
@@ -278,10 +289,7 @@ class ThrashCluster:
         """Raise AssertionError if a node has exited unexpectedly."""
         for node in self.nodes:
             code = node.process.poll() if node.process else None
-            assert code is None, f"{node.name} exited unexpectedly with {code}: {self.log_tail(node)}"
-
-    def log_tail(self, node: ThrashNode) -> str:
-        return node.log.read_text(errors="replace")[-2000:]
+            assert code is None, f"{node.name} exited unexpectedly with {code}: {node.log_tail()}"
 
     async def until_all_linked(self) -> None:
         """Wait until every running node reaches all other running nodes and knows a leader."""

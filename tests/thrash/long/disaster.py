@@ -1,0 +1,56 @@
+"""The restore from the vault, with the commands that docs/emergencies.md prints."""
+
+import shutil
+
+from tests.support.emergencies import PROCEDURES
+from tests.support.keyboard import answering_yes
+from tests.thrash.long.backups import Backups
+from tests.thrash.long.cluster import Cluster, join, until_healthy
+from tests.thrash.long.machine import Machine
+from tests.thrash.long.report import PATIENCE_S, say, until
+
+_PROCEDURE = PROCEDURES["Every full node is lost"]
+
+
+async def until_receipt_is_current(machine: Machine) -> None:
+    """Wait for a receipt that is newer than every file. The cluster must get it without being asked."""
+    async with machine.connect() as client:
+        newest_ms = max([entry.stored_ms async for entry in client.keys("")])
+
+    async def is_current() -> bool:
+        vaults = (await machine.status()).vaults
+        return vaults.restorable and bool(vaults.receipts) and not vaults.newer and vaults.until_ms >= newest_ms
+
+    await until("the vault's receipt is current", is_current)
+    say(await machine.dfs("status"))
+
+
+async def restore(cluster: Cluster) -> None:
+    new = cluster.spare[0]
+    shutil.copy(cluster.sheet, new.directory / "sheet.txt")
+    (block,) = _PROCEDURE.blocks
+    for command in block:
+        await _type(new, command, VAULT=cluster.vault.address)
+    await new.start()  # with the Debian package, the command does this
+
+    async def reaches_vault() -> bool:
+        return any(peer.role == "vault" and peer.liveness == "up" for peer in (await new.status()).peers)
+
+    await until("the new node reaches the vault", reaches_vault)
+
+
+async def rebuild(cluster: Cluster, backups: Backups) -> None:
+    """Take the steps after a restore that apply to a cluster without operators, which was not stolen."""
+    new, *others = cluster.spare
+    for machine in others:
+        await join(machine, new)
+    await backups.store_papers(new)
+    await _type(new, next(command for command in _PROCEDURE.inline if "lift" in command))
+    await until_healthy(new, 3 * PATIENCE_S)
+    say(await new.dfs("health"))
+
+
+async def _type(machine: Machine, command: str, **variables: str) -> None:
+    with answering_yes() as keyboard:
+        done = await machine.attempt("/bin/sh", "-uc", command, keyboard=keyboard, **variables)
+    say(f"{machine.name}$ {command}\n{done.stderr}{machine.output_of(done)}")

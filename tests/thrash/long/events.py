@@ -1,0 +1,52 @@
+"""What happens to a machine: an upgrade, a crash, and the loss of a disk."""
+
+import asyncio
+import json
+import shutil
+import signal
+
+import dfs_core
+from tests.released.program import LAST_RELEASE, ROOT
+from tests.thrash.long.cluster import add_disk, until_healthy
+from tests.thrash.long.machine import Machine
+from tests.thrash.long.report import repeated, say, until
+
+
+async def upgrade(machine: Machine) -> None:
+    before = (await machine.status()).version
+    machine.install(ROOT)
+    await machine.restart(signal.SIGTERM)
+    after = (await machine.status()).version
+    assert (before, after) == (LAST_RELEASE, dfs_core.__version__)
+    say(f"{machine.name} is upgraded from {before} to {after}")
+
+
+async def crash(machine: Machine, down_s: float) -> None:
+    say(f"killing {machine.name}")
+    await machine.restart(signal.SIGKILL, down_s)
+    say(f"{machine.name} is back")
+
+
+async def lose_a_disk(machine: Machine) -> None:
+    """Take a disk away from the running node, which leaves an empty mount point. Replace it as docs/space.md says."""
+    disk = machine.disks / "a"
+
+    async def listed() -> dict[str, object]:
+        done = await machine.attempt("dfs-core", "disk", "list", "--json")
+        return next(each for each in map(json.loads, done.stdout.splitlines()) if each["path"] == str(disk))
+
+    async def is_lost() -> bool:
+        return (await listed())["state"] in ("missing", "failed")
+
+    before = await listed()
+    assert before["chunks"] > 0, before
+    say(f"pulling a disk of {machine.name} with {before['chunks']:,} chunks and {before['bytes']:,} bytes")
+    pulled = disk.rename(machine.disks / "pulled")
+    disk.mkdir()
+    await asyncio.to_thread(shutil.rmtree, pulled)
+    await until("the node misses its disk", is_lost)
+    await repeated(lambda: machine.dfs("disk", "remove", disk))
+    await add_disk(machine, "c")
+    await until_healthy(machine)
+    assert not list(disk.iterdir()), "the node has written into the empty mount point"
+    say("the disk is replaced, and the cluster is HEALTHY")

@@ -1,0 +1,163 @@
+"""The working life of the cluster: all workloads run at once, while things happen to the machines.
+
+The first half has the fill and the upgrade, and lasts longer if they need it. In the second half most processes keep
+running, so that a leak can show. Pauses are in minutes of a run of one hour, and shrink with a shorter one.
+"""
+
+import asyncio
+import contextlib
+import itertools
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+
+from tests.thrash.long import events
+from tests.thrash.long.backups import REAL_FILES, Backups
+from tests.thrash.long.cluster import Cluster, until_healthy
+from tests.thrash.long.damage import Damage, scrub
+from tests.thrash.long.dashboard import Dashboard
+from tests.thrash.long.ledger import Ledger
+from tests.thrash.long.machine import Machine
+from tests.thrash.long.report import PATIENCE_S, Failures, say
+from tests.thrash.long.resources import Resources
+from tests.thrash.long.restic import Restic
+from tests.thrash.long.synced_folder import SyncedFolder
+from tests.thrash.long.webdav import WebDav
+
+
+@dataclass(frozen=True)
+class Plan:
+    seconds: float
+    size_bytes: float
+    sources: list[Path]
+
+
+class Life:
+    def __init__(self, plan: Plan, cluster: Cluster, ledger: Ledger, failures: Failures) -> None:
+        self._plan = plan
+        self._minute_s = plan.seconds / 60
+        self._cluster = cluster
+        self._ledger = ledger
+        self._recorded = failures.recorded
+        self._rng = Random(1)
+        self._over = asyncio.Event()
+        self._damage = Damage(ledger, cluster.desk, self._rng)
+        self._dashboard = Dashboard(cluster.desk)
+        self.backups = Backups(ledger, cluster.backing_up, self._rng)
+        self.restic = Restic(cluster, self._rng)
+
+    async def run(self) -> None:
+        drive = WebDav(self._ledger, self._cluster, self._rng)
+        folder = SyncedFolder(self._ledger, self._cluster.syncing, drive, self._rng)
+        for workload in (drive, folder, self.restic):
+            await workload.set_up()
+        with contextlib.closing(self._dashboard):
+            await asyncio.gather(
+                self._repeat("WebDAV", drive.round, pause=1),
+                self._repeat("the synced folder", folder.round, pause=1.5),
+                self._repeat("backups", self.backups.round, pause=2),
+                self._repeat("restic", self.restic.round, pause=4),
+                self._repeat("the dashboard", lambda: self._dashboard.round(self._minute_s / 2), pause=0.01),
+                self._both_halves(),
+            )
+
+    async def _repeat(self, name: str, round_: Callable[[], Awaitable[None]], pause: float) -> None:
+        rounds = 0
+        while not self._over.is_set():
+            with self._recorded(name):
+                await round_()
+                rounds += 1
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._over.wait(), pause * self._minute_s)
+        say(f"{name}: {rounds} rounds")
+
+    async def _pause(self, minutes: float) -> None:
+        await asyncio.sleep(minutes * self._minute_s)
+
+    async def _both_halves(self) -> None:
+        say("the first half begins")
+        await asyncio.gather(self._fill(), self._upgrade_between_crashes(), self._pause(30))
+        say("the second half begins")
+        await asyncio.gather(self._wear_out(), self._watch_resources())
+        self._over.set()
+
+    # -- the first half
+
+    async def _fill(self) -> None:
+        stored = 0
+        for source, machine in zip(self._plan.sources, itertools.cycle(reversed(self._cluster.full))):
+            with self._recorded(f"storing {source}"):
+                await self.backups.store_real_files(machine, source)
+            stored = self._ledger.distinct_bytes(REAL_FILES)
+            say(f"{source} is stored through {machine.name}; the distinct real files have {stored:,} bytes")
+            if stored >= self._plan.size_bytes:
+                break
+        with self._recorded("the size"):
+            assert stored >= self._plan.size_bytes, "the sources are too small"
+
+    async def _upgrade_between_crashes(self) -> None:
+        cluster = self._cluster
+        await self._pause(2)
+        with self._recorded("scrub before the upgrade"):
+            await scrub(cluster.with_disks[0])
+        await self._crash(cluster.unreliable[0])
+        await self._pause(4)
+        give_up_at = time.monotonic() + 2 * PATIENCE_S
+        for machine in cluster.members:
+            with self._recorded(f"health before the upgrade of {machine.name}"):
+                await until_healthy(cluster.desk, max(60, give_up_at - time.monotonic()))
+            with self._recorded(f"the upgrade of {machine.name}"):
+                await events.upgrade(machine)
+        with self._recorded("finding the leader"):
+            await self._crash(await cluster.leader())
+        for machine in (cluster.gateway, cluster.syncing[0], cluster.vault):
+            await self._crash(machine)
+
+    async def _crash(self, machine: Machine) -> None:
+        with self._recorded(f"the crash of {machine.name}"):
+            await events.crash(machine, down_s=self._minute_s / 2)
+
+    # -- the second half
+
+    async def _wear_out(self) -> None:
+        cluster = self._cluster
+        with self._recorded("health before the loss of a disk"):
+            await until_healthy(cluster.desk)
+        with self._recorded("the loss of a disk"):
+            await events.lose_a_disk(cluster.with_disks[1])
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._damage_and_crash(cluster.unreliable))
+            for machine in reversed(cluster.members):  # the vault's scrub takes longest
+                if machine not in cluster.unreliable:
+                    group.create_task(self._damage_chunks(machine))
+                    await self._pause(1.5)
+        say(f"{len(self._damage.addresses)} chunks were damaged")
+
+    async def _damage_and_crash(self, machines: list[Machine]) -> None:
+        for machine in machines:
+            await self._damage_chunks(machine)
+        for machine in 2 * machines:
+            await self._pause(2)
+            await self._crash(machine)
+
+    async def _damage_chunks(self, machine: Machine) -> None:
+        with self._recorded(f"damage on {machine.name}"):
+            await self._damage.inflict_and_scrub(machine)
+
+    async def _watch_resources(self) -> None:
+        resources = Resources()
+        with self._recorded("memory and open files"):
+            for _ in range(60):
+                await asyncio.gather(asyncio.to_thread(resources.sample, self._pids()), self._pause(0.5))
+            resources.check()
+
+    def _pids(self) -> dict[str, int]:
+        pids = {"the dashboard": self._dashboard.terminal.child.pid}
+        for machine in self._cluster.members:
+            if machine.process:
+                pids[machine.name] = machine.process.pid
+            if machine.sync_service:
+                pids[f"the sync service of {machine.name}"] = machine.sync_service.pid
+        return pids

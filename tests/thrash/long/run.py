@@ -1,0 +1,76 @@
+"""The steps of the long run, and the checks between them."""
+
+import signal
+from pathlib import Path
+
+from tests.thrash.long import disaster
+from tests.thrash.long.cluster import Cluster, until_healthy
+from tests.thrash.long.ledger import Ledger
+from tests.thrash.long.life import Life, Plan
+from tests.thrash.long.machine import Machine
+from tests.thrash.long.report import Failures, say
+
+
+class LongRun:
+    """A run in the directory `root`. If an earlier one was interrupted there, its finished steps are skipped."""
+
+    def __init__(self, root: Path, plan: Plan) -> None:
+        self._root = root
+        self._failures = Failures(root / "failures.txt")
+        self._recorded = self._failures.recorded
+        self._cluster = Cluster(root)
+        self._ledger = Ledger(root / "acknowledged.jsonl")
+        self._life = Life(plan, self._cluster, self._ledger, self._failures)
+
+    async def run(self) -> list[str]:
+        """Return the failed checks."""
+        try:
+            with self._recorded("the run has ended early"):
+                await self._cluster.start_existing()
+                await self._take_steps()
+        finally:
+            for machine in self._cluster.machines:
+                with self._recorded(f"stopping {machine.name}"):
+                    await machine.stop(signal.SIGTERM)
+        for log in [*self._root.glob("*/*.log"), *self._root.glob("*/dfs-error-*")]:  # the latter are the dashboard's
+            with self._recorded(str(log)):
+                assert b"Traceback" not in log.read_bytes(), "it has a traceback"
+        return self._failures.all()
+
+    async def _take_steps(self) -> None:
+        cluster = self._cluster
+        steps = {
+            "create": cluster.create,
+            "live": self._life.run,
+            "check": self._check_old_cluster,
+            "destroy": self._destroy_full_nodes,
+            "restore": lambda: disaster.restore(cluster),
+            "check-again": lambda: self._check_files(cluster.spare[0]),
+            "rebuild": lambda: disaster.rebuild(cluster, self._life.backups),
+        }
+        for name, step in steps.items():
+            mark = self._root / f"{name}.done"
+            if not mark.exists():
+                say(f"step: {name}")
+                await step()
+                mark.touch()
+
+    async def _check_old_cluster(self) -> None:
+        with self._recorded("health at the end"):  # first, because reading repairs what it finds
+            await until_healthy(self._cluster.desk)
+        await self._check_files(self._cluster.desk)
+
+    async def _check_files(self, machine: Machine) -> None:
+        with self._recorded(f"the files, read through {machine.name}"):
+            async with machine.connect() as client:
+                say(f"right: {await self._ledger.verify(client)}")
+        with self._recorded("restic's repository"):
+            say(f"right: {await self._life.restic.verify()}")
+
+    async def _destroy_full_nodes(self) -> None:
+        await disaster.until_receipt_is_current(self._cluster.desk)
+        for machine in self._cluster.full:
+            with self._recorded(f"killing {machine.name}"):
+                await machine.stop(signal.SIGKILL)
+        for machine in self._cluster.full:
+            machine.erase()
