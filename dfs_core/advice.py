@@ -49,7 +49,7 @@ MOUNT_NODE_DISK = Advice(
 # a node is unreachable, or too few voters are reachable
 START = Advice("start {it}, or check the network between the machines")
 REPLACE = Advice("if you cannot bring {it} back, add another node: '{add}'", add=INVITE)
-AWAIT_LEADER = Advice("wait a moment, then try again: a leader is being elected")
+AWAIT_LEADER = Advice("wait a moment, then try again: a leader is being elected, or the nodes are overloaded")
 # Do not reword: this is part of `errors.MAYBE_STALE`, which clients of other releases look for in errors.
 SEE_HEALTH = Advice("'dfs-core health' shows why; try again, or use another full node")
 FORCE_NOW = Advice("stop {node} and run 'dfs-core recovery force-quorum' there")
