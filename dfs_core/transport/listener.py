@@ -96,22 +96,22 @@ class Acceptor:
                 continue
             self.take(accepted, self._greet)
 
-    def take(self, accepted: socket.socket, greet: Greet) -> None:
+    def take(self, accepted: socket.socket, greet: Greet, via: NodeId | None = None) -> None:
         """Serve an accepted connection in a new task, or drop it if LINKS_MAX connections are already open."""
+        address = address_of(accepted, via)
         if len(self._serving) >= LINKS_MAX:
             _log.warning(
                 "%s: connection dropped: %d connections are already open, which is the limit",
-                address_of(accepted),
+                address,
                 LINKS_MAX,
             )
             accepted.close()
             return
-        task = asyncio.get_running_loop().create_task(self._serve(accepted, greet))
+        task = asyncio.get_running_loop().create_task(self._serve(accepted, greet, address))
         self._serving.add(task)
         task.add_done_callback(self._serving.discard)
 
-    async def _serve(self, accepted: socket.socket, greet: Greet) -> None:
-        address = address_of(accepted)
+    async def _serve(self, accepted: socket.socket, greet: Greet, address: str) -> None:
         try:
             link = await greet(accepted)
         except PeerUnreachable as error:
@@ -203,8 +203,10 @@ def bind_unix(path: Path, *, shared: bool = False) -> socket.socket:
     return bound
 
 
-def address_of(connection: socket.socket) -> str:
-    """Return the remote address of a connection for log messages: "host:port", or "control socket"."""
+def address_of(connection: socket.socket, via: NodeId | None = None) -> str:
+    """Return the remote address of a connection for log messages: "host:port", "control socket", or its relay."""
+    if via is not None:
+        return f"relay {via.short}"
     if connection.family == socket.AF_UNIX:
         return "control socket"
     try:
@@ -260,14 +262,14 @@ class Listener:
 
     def take_relayed(self, connection: socket.socket, via: NodeId) -> None:
         """Accept a connection that is tunnelled through the member `via`, as if it had arrived on the port."""
-        self._acceptor.take(connection, lambda accepted: self._greet(accepted, via))
+        self._acceptor.take(connection, lambda accepted: self._greet(accepted, via), via)
 
     async def _greet(self, accepted: socket.socket, via: NodeId | None = None) -> Link | None:
         callbacks = self._callbacks
         if callbacks.lanes is not None and await callbacks.lanes.serve_if_lane(accepted):
             return None
         loop = asyncio.get_running_loop()
-        address = address_of(accepted) if via is None else f"relay {via.short}"
+        address = address_of(accepted, via)
         wire = Wire()
         try:
             if via is None:

@@ -15,8 +15,16 @@ from dfs_core.errors import NotAllowed, PeerUnreachable, RemoteProtocolError, St
 from dfs_core.limits import MESSAGE_BYTES_MAX
 from dfs_core.transport.link import connect_local
 from dfs_core.transport.link_state_machine import Timing
-from dfs_core.transport.listener import Acceptor, ControlListener, LinkCallbacks, TlsNetwork, address_of, bind_tcp
-from dfs_core.transport.tls import client_context, joiner_context
+from dfs_core.transport.listener import (
+    Acceptor,
+    ControlListener,
+    LinkCallbacks,
+    Listener,
+    TlsNetwork,
+    address_of,
+    bind_tcp,
+)
+from dfs_core.transport.tls import client_context, joiner_context, server_context
 from tests.support.virtual_time import advance_until, settle
 
 from .nodes import (
@@ -241,6 +249,20 @@ async def test_all_addresses_of_a_name_or_of_this_machine_are_used_with_one_port
 async def test_an_address_of_another_machine_cannot_be_bound():
     with pytest.raises(OSError, match=r".+"):
         await bind_tcp("192.0.2.1", 0)
+
+
+async def test_the_log_names_the_relay_of_a_dropped_connection(caplog):
+    async def context():
+        return server_context(BEN, CERTIFICATES)
+
+    callbacks = LinkCallbacks(MEMBERS.get, lambda: hello_of(BEN), Answers(), None)
+    listener = Listener(callbacks, lambda link: None, context=context, timing=QUICK)
+    silent, relayed = socket.socketpair()
+    with silent:
+        listener.take_relayed(relayed, CAT.node_id)
+        await advance_until(lambda: "dropped" in caplog.text)
+    await listener.close()
+    assert f"relay {CAT.node_id.short}: dropped" in caplog.text
 
 
 def test_a_closed_connection_has_no_address():
