@@ -7,7 +7,6 @@ running, so that a leak can show. Pauses are in minutes of a run of one hour, an
 import asyncio
 import contextlib
 import itertools
-import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -104,10 +103,9 @@ class Life:
             await scrub(cluster.with_disks[0])
         await self._crash(cluster.unreliable[0])
         await self._pause(4)
-        give_up_at = time.monotonic() + 2 * PATIENCE_S
         for machine in cluster.members:
             with self._recorded(f"health before the upgrade of {machine.name}"):
-                await until_healthy(cluster.desk, max(60, give_up_at - time.monotonic()))
+                await until_healthy(cluster.desk, 2 * PATIENCE_S)  # during the fill, the leader's count can lag
             with self._recorded(f"the upgrade of {machine.name}"):
                 await events.upgrade(machine)
         with self._recorded("finding the leader"):
