@@ -132,6 +132,7 @@ class Introducer:
         self._context, self._members, self._peers = context, context.members, context.peers
         self._keyring, self._bootstrap = keyring, tuple(bootstrap)
         self._tls_contexts: dict[int, tuple[NodeId, ssl.SSLContext]] = {}  # by epoch; a vault may be offline for weeks
+        self._found_at: dict[str, NodeId] = {}  # who has responded at each address during the current search
 
     async def run(self) -> None:
         """Try to reach disconnected vaults until cancelled. Sleep first, because most connect by themselves."""
@@ -152,13 +153,15 @@ class Introducer:
         """Offer the member list at every address where a disconnected vault may be. Return how many accepted it."""
         vaults = self.unlinked_vaults()
         if not vaults or not self._keyring.authority[1]:
+            self._found_at.clear()
             return 0
         members = {member.node: member for member in self._members.layout.members}
         # Each vault's latest known addresses, and those that it had when it joined.
         addresses = [each for node in vaults for each in (*self._peers.addresses(node), *members[node].addresses)]
-        accepted = await asyncio.gather(
-            *(self._introduce(address, vaults) for address in dict.fromkeys((*addresses, *self._bootstrap)))
-        )
+        # A bootstrap address is usually that of the inviter, which logs a warning for each attempt.
+        connected = self._peers.alive() | {self._context.node}
+        addresses += [each for each in self._bootstrap if self._found_at.get(each) not in connected]
+        accepted = await asyncio.gather(*(self._introduce(address, vaults) for address in dict.fromkeys(addresses)))
         return sum(accepted)
 
     async def _introduce(self, address: str, vaults: Sequence[NodeId]) -> bool:
@@ -169,6 +172,7 @@ class Introducer:
 
         def role(node: NodeId) -> str | None:
             reached.add(node)
+            self._found_at[address] = node
             return "nobody" if node in vaults else None
 
         # A vault knows only the authority from when it was last online, which may be any number of rotations ago.

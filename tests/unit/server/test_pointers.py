@@ -171,3 +171,16 @@ async def test_a_vault_is_introduced_at_its_current_address_until_it_has_a_newer
         await cluster.vault.context.peers.close()
         await advance_until(lambda: introducer.unlinked_vaults() == [vault])
         assert await introducer.step() == 0, "it is tried again later"
+
+
+async def test_the_search_for_an_offline_vault_does_not_flood_the_log_of_the_inviter(own_world, caplog):
+    vault = await own_world.join("vault")
+    recovery = (await own_world.join("full")).full.recovery
+    await own_world.end(vault)
+    await advance_until(lambda: recovery.keyring.authority[1] and recovery.introducer.unlinked_vaults())
+    await recovery.introducer.step()
+    await settle()
+    caplog.clear()
+    await recovery.introducer.step()
+    await settle()
+    assert "dropped" not in caplog.text
