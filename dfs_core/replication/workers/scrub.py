@@ -46,7 +46,7 @@ _log = logging.getLogger(__name__)
 DOCUMENT = "scrub"
 PAGE = 8  # chunks that are checked one by one in one step
 PACKED_BYTES = 4 * MIB  # bytes of packed chunks that are checked in one step
-LISTED = 256  # chunks per listing request
+LISTED = 256  # the most chunks per listing request
 SAVE_S = 120.0  # how often the position is saved; this much work is repeated after a crash
 POLL_S = 60.0  # how often to check, without I/O, whether the period was changed
 LATE = 1.25  # a pass is overdue after this many periods
@@ -121,6 +121,7 @@ class Scrub:
         self._since = self._saved_at = context.clock.now()
         self._partition, self._checksum = 0, EMPTY_SUM  # the current partition and its checksum so far
         self._total = 0
+        self._list_limit = LISTED
         self._visited = _AddressSet()  # packed chunks of this pass; after a restart, the listing reads them again
         self._operations_before: int | None = None  # of the inventory; None if the pass began before a restart
         self._wake = asyncio.Event()
@@ -242,10 +243,12 @@ class Scrub:
 
     async def _check_listed(self, scrub_pass: ScrubPass) -> bool:
         """Check the next few chunks in address order that were not read yet. Return False if there are no more."""
-        page = await self._store.list(Address(scrub_pass.after) if scrub_pass.after else None, LISTED)
+        page = await self._store.list(Address(scrub_pass.after) if scrub_pass.after else None, self._list_limit)
         unread = [at for at, (address, _) in enumerate(page) if address not in self._visited]
         if len(unread) > PAGE:
             page = page[: unread[PAGE]]
+        # What a step does not use is listed again, which on several disks costs a call for each partition.
+        self._list_limit = min(LISTED, 2 * len(page)) if page else LISTED
         for at in unread[:PAGE]:
             await self._check(scrub_pass, *page[at])
         if scrub_pass is self._pass:

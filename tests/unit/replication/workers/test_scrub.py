@@ -107,6 +107,21 @@ async def test_a_scrub_runs_in_one_stretch_so_that_it_ends_once_in_a_period(benc
     assert await bench.work() == len(CHUNKS)
 
 
+async def test_a_scrub_lists_each_chunk_only_a_few_times(bench):
+    listed = []
+    list_chunks = bench.store.list
+
+    async def listing(after, limit):
+        page = await list_chunks(after, limit)
+        listed.extend(page)
+        return page
+
+    bench.store.list = listing
+    await bench.scrub.start_now()
+    assert await bench.work() == len(CHUNKS)
+    assert len(listed) <= 3 * len(CHUNKS)
+
+
 async def test_a_node_that_never_runs_for_long_scrubs_too(bench):
     for _ in range(6):
         bench.restart()
