@@ -286,7 +286,7 @@ class Outbox:
         self.messages_bytes = 0
 
     def add_urgent(self, frame: bytes) -> None:
-        """Add a PING or CREDIT, which is sent before everything else."""
+        """Add a HELLO, PING or CREDIT. They are sent in order, before everything else."""
         self._urgent.append(frame)
 
     def add_pong(self, frame: bytes) -> None:
@@ -297,7 +297,7 @@ class Outbox:
         self._pong = frame
 
     def add_message(self, frame: bytes) -> None:
-        """Add a message, RESET, HELLO or GOODBYE. They are sent in order, before data."""
+        """Add a message, RESET or GOODBYE. They are sent in order, before data."""
         self._messages.append(frame)
         self.messages_bytes += len(frame)
 
@@ -520,7 +520,7 @@ class Connection:
         self.exchanges = Exchanges(dialled=dialled)
         self._now = now
         if dialled:
-            self._outbox.add_message(encode_frame(Kind.HELLO, encode_hello(hello)))
+            self._outbox.add_urgent(encode_frame(Kind.HELLO, encode_hello(hello)))
 
     # -- bytes in
 
@@ -778,7 +778,7 @@ class Connection:
         self.hello, self._terms, self._codec = theirs, terms, self._codecs[terms.codec]
         self.deadlines.on_hello()
         if not self._dialled:
-            self._outbox.add_message(encode_frame(Kind.HELLO, encode_hello(self.ours)))
+            self._outbox.add_urgent(encode_frame(Kind.HELLO, encode_hello(self.ours)))
         self._events.append(HelloReceived(theirs, terms))
 
     def _on_message(self, header: Header, payload: memoryview) -> None:

@@ -22,6 +22,7 @@ from dfs_core.errors import LocalProtocolError, RemoteProtocolError
 from dfs_core.limits import FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, STREAM_CREDIT_BYTES
 from dfs_core.transport.hello import encode_hello
 from dfs_core.transport.link_state_machine import (
+    Connection,
     ExchangeOver,
     GoodbyeReceived,
     HelloReceived,
@@ -394,6 +395,13 @@ def test_a_ping_is_answered_and_measures_the_round_trip():
     pair.carry()
     assert pair.dialler.deadlines.trips.last_s == 0.25
     assert pair.dialler.deadlines.received_at == 1.5
+
+
+def test_a_ping_does_not_overtake_the_answer_to_a_late_hello():
+    listener = Connection(hello(), dialled=False, codecs=CODECS, now=0.0)
+    give(listener, encode_frame(Kind.HELLO, encode_hello(hello())), now=4.0)
+    listener.tick(5.5)
+    assert [frame.kind for frame in FrameDecoder().receive(said(listener))] == [Kind.HELLO, Kind.PING]
 
 
 def test_the_time_of_a_frame_begins_with_its_first_byte():
