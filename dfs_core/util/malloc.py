@@ -31,7 +31,7 @@ def use_one_heap() -> None:
 
 @contextmanager
 def trim_memory_when_idle() -> Iterator[None]:
-    """While the block runs, return free heap memory to the system whenever the process goes from busy to idle."""
+    """While the block runs, return free heap memory to the system whenever the process has worked and is not busy."""
     returning = asyncio.create_task(_return_memory(), name="return-memory")
     try:
         yield
@@ -40,12 +40,17 @@ def trim_memory_when_idle() -> Iterator[None]:
 
 
 async def _return_memory() -> None:
-    used_s, busy = time.process_time(), False
+    """Work adds up, because a slow scrub or transfer leaves as much free memory behind as a fast one."""
+    work_s = _BUSY * _IDLE_S
+    used_s = time.process_time()
+    returned_at_s = used_s
     while True:
         await asyncio.sleep(_IDLE_S)
-        before, used_s = used_s, time.process_time()
-        was_busy, busy = busy, used_s - before > _BUSY * _IDLE_S
-        if was_busy and not busy:
+        before_s = used_s
+        used_s = time.process_time()
+        is_busy = used_s - before_s > work_s
+        if not is_busy and used_s - returned_at_s > work_s:
+            returned_at_s = used_s
             await asyncio.to_thread(_return_free_memory)
 
 

@@ -302,8 +302,10 @@ def run() -> int:
     The background service runs this command. You can also start it from another service manager.
     """
     from dfs_core.client.sync_service.daemon import SyncDaemon, log_to_stderr
+    from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
     from dfs_core.util.service_manager import notify_ready
 
+    use_one_heap()
     log = log_to_stderr()
     state_dir = default_config_dir()
     # Other processes may send this signal as soon as they see the pid, before its handler is installed.
@@ -320,7 +322,8 @@ def run() -> int:
             loop.add_signal_handler(WAKE_SIGNAL, daemon.reload)
             loop.add_signal_handler(signal.SIGTERM, task.cancel)
             notify_ready()
-            await daemon.run()
+            with trim_memory_when_idle():
+                await daemon.run()
 
         with suppress(asyncio.CancelledError):
             run_async(run_daemon(), fast=True)
