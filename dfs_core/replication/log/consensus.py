@@ -624,7 +624,8 @@ class Consensus:
             if self._raft.leader is not None:
                 self._electable_since = now
             self._raft.tick(now)
-            if self.leads and self._last_entry_term == self.term:
+            if self.leads:
+                self._start_log_time(now)
                 with suppress(NotLeader):  # a leadership transfer is in progress
                     self._advance_log_time(
                         now, min(max(TICK_S, (now - self._busy_at) / IDLE_DIVISOR), TICK_INTERVAL_S_MAX)
@@ -638,7 +639,6 @@ class Consensus:
                     self._reset_read_batcher()
                     self._proposals.leader_changed()
                     if ready.leadership.role is Role.LEADER:
-                        self._last_entry_at, self._last_entry_term = now, 0
                         self.removal_index = self._raft.last_index  # earlier entries may remove members
                 if ready.snapshot_wanted is not None:
                     self._snapshots.want(ready.snapshot_wanted)
@@ -826,14 +826,20 @@ class Consensus:
             except Refused:  # the previous configuration change is not committed yet: retry soon
                 raise NotLeader(self._node.digest.hex()) from None
         now = self._busy_at = self._clock.now()
-        if self._last_entry_term != self.term:
-            self._last_entry_at, self._last_entry_term = now, self.term
+        self._start_log_time(now)
         self._advance_log_time(now, TICK_S)
         index = self._raft.propose(encode_batch(int((now - self._last_entry_at) * 1000), commands), now)
         self._last_entry_at = now
         self.removal_index = self.removal_index if demotion is None else index
         self._wake.set()
         return Proposed(self.term, index)
+
+    def _start_log_time(self, now: float) -> None:
+        """Count log time from `now` if this node has just been elected. The time without a leader does not count."""
+        if self._last_entry_term != self.term:
+            self._last_entry_term = self.term
+            self._last_entry_at = now
+            self._busy_at = now  # the previous leader may have appended a command just now
 
     def _advance_log_time(self, now: float, pause_s: float) -> None:
         """Keep the log's clock running in an idle cluster, by appending one Tick entry for each elapsed minute.

@@ -79,6 +79,19 @@ async def test_log_time_also_counts_a_long_pause_in_which_nothing_was_written(tm
         assert seat.catalog.cluster().log_ms - before == 3_600_000
 
 
+async def test_log_time_advances_under_a_new_leader_that_gets_no_command(seats):
+    """Otherwise the snapshot that brings the last changes to the vaults would never be due."""
+    await seats[0].consensus.propose(commit(1, "before"))
+    lost = await leader_of(seats)
+    rest = [seat for seat in seats if seat is not lost]
+    lost.peers.cut = {seat.peers.me for seat in rest}
+    leader = await leader_of(rest)
+    await advance(1)
+    before = leader.catalog.cluster().log_ms
+    await advance(61)
+    assert leader.catalog.cluster().log_ms - before == 60_000
+
+
 async def test_a_read_sees_what_another_node_has_acknowledged(seats):
     for number in range(1, 13):
         writer, reader = seats[number % 3], seats[(number + 1) % 3]
