@@ -41,8 +41,8 @@ class Commands(Controller):
     def do_palette(self) -> None:
         self.begin(palette=True)
 
-    def begin(self, *, palette: bool = False) -> None:
-        """Open the command line, or the palette if `palette` is true."""
+    def begin(self, line: str = "", *, palette: bool = False) -> None:
+        """Open the command line, or the palette if `palette` is true. `line` is the initial text of the input field."""
         from dfs_tui.app.command_prompt import PromptDialog  # dialogs are imported when one is opened
 
         dialog = PromptDialog(
@@ -52,6 +52,7 @@ class Commands(Controller):
             past=self.app.preferences.saved_state.commands,
             palette=palette,
             paths=self._paths,
+            line=line,
         )
         bridge = self.bridge
         self.show_dialog(dialog, lambda line: self._after_prompt(line, bridge) if line is not None else None)

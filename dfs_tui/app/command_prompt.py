@@ -35,9 +35,9 @@ Paths = Callable[[str], Awaitable[Sequence[CommandCompletion]]]
 class PromptDialog(Dialog[str]):
     """The dialog for the command line and the palette (a searchable list of all actions).
 
-    Its result is a valid command line, or "!" followed by the id of an action. `past` is the command history, newest
-    last, which the up key goes through. `paths` returns completions for local paths. Reading the disk may be slow, so
-    these are dropped if the user has edited the line in the meantime.
+    Its result is a valid command line, or "!" followed by the id of an action. `line` is the initial text. `past` is
+    the command history, newest last, which the up key goes through. `paths` returns completions for local paths.
+    Reading the disk may be slow, so these are dropped if the user has edited the line in the meantime.
     """
 
     takes_text = True
@@ -56,6 +56,7 @@ class PromptDialog(Dialog[str]):
         past: Sequence[str] = (),
         palette: bool = False,
         paths: Paths | None = None,
+        line: str = "",
     ) -> None:
         super().__init__(glyphs)
         self.heading = title
@@ -68,7 +69,7 @@ class PromptDialog(Dialog[str]):
         self._shown: list[CommandCompletion] = []
         self._offered: str | None = None  # the text that the completions are for
         self._chosen = palette  # enter takes the selected row instead of the typed text
-        self._field = Field(id="prompt", compact=True, select_on_focus=False)
+        self._field = Field(line, id="prompt", compact=True, select_on_focus=False)
         self._table = VirtualTable("prompt-offers", _ACTIONS if palette else _COMMANDS)
         self._below = Lines("prompt-below")
 
