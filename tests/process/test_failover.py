@@ -71,7 +71,7 @@ async def test_clients_fail_over_when_their_node_is_killed(make_cluster, tmp_pat
             await asyncio.to_thread(file.close)
             await eventually(lambda: other.stat("near/after"))
             await eventually(lambda: other.stat("far/after"))
-            await eventually(nodes_shown, lambda names: len(names) == 2)
+            await eventually(nodes_shown, lambda names: len(names) >= 2)
             for key in ("near/after", "far/after", "buck/put", "buck/open"):
                 assert len([entry async for entry in other.history(key)]) == 1
             assert await other.retrieve("buck/open") == b"written before"

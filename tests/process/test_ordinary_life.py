@@ -164,7 +164,8 @@ async def browse(browser: Browser, home: Home) -> None:
 async def test_a_home_directory_is_backed_up_synced_and_restored(new_home):
     laptop = new_home("laptop")
     desktop = new_home("desktop")
-    (laptop.path / ".dfsignore").write_text(blocks(GUIDE, ".dfsignore"))
+    # After some minutes, the browser changes its GPU caches through a memory mapping, a limit that the guide names.
+    (laptop.path / ".dfsignore").write_text(blocks(GUIDE, ".dfsignore") + f"\n/{PROFILE}/Default/*Cache\n")
 
     # The browser is open each night. It is paused, because the comparisons need files that stand still.
     laptop.run(HABITS + MONDAY)
