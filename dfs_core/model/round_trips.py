@@ -33,6 +33,11 @@ class RoundTrips:
         """The shortest recent round trip, which reflects distance rather than load. 0.0 if none was measured."""
         return min(self._last, default=0.0)
 
+    @property
+    def needs_more(self) -> bool:
+        """Whether the peer seems distant after so few round trips that it may only have been busy."""
+        return self.shortest_s >= FAR_S and len(self._last) < HALF_LIFE
+
     def record(self, seconds: float) -> None:
         """Record a ping whose round trip took `seconds`."""
         if self.last_s is None:

@@ -350,6 +350,7 @@ class Outbox:
 _SILENCE = 1.125  # of silence before a ping
 _RTT_EVERY = 2.125  # between two measurements of the round trip on a busy link, at most
 _RTT_EARLY = 1.75  # after this long, the measurement is sent along with the next one-way message
+_RTT_AGAIN = 0.05  # between two measurements on a new link whose distance is in doubt
 _PINGS_REMEMBERED = 16  # unanswered pings; on a congested network, a PONG may arrive several pings later
 _SUSPENDED_S = 1.0  # a deadline check that is later than this means that the process was suspended
 
@@ -474,6 +475,8 @@ class Deadlines:
         return self.received_at + self._suspended_s + self._timing.silent_s * timeout_factor(self.trips.slow_s)
 
     def _next_ping(self, ping_s: float) -> float:
+        if self.trips.needs_more and not self._unanswered:
+            return max(self.received_at, self._pinged_at + _RTT_AGAIN * ping_s)
         return min(max(self.received_at, self._pinged_at) + _SILENCE * ping_s, self._pinged_at + _RTT_EVERY * ping_s)
 
     def _extend_deadlines(self, suspended_s: float) -> None:

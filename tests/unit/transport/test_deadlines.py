@@ -121,3 +121,24 @@ def test_deadlines_are_extended_by_the_time_this_machine_slept():
     due = deadlines.next()
     assert due == 101.0
     assert "HELLO" in deadlines.missed(due)
+
+
+def answer_pings(deadlines: Deadlines, round_trips_s: list[float]) -> list[float]:
+    """Answer each ping after the next of these times, and return when the pings were sent."""
+    sent = []
+    for round_trip_s in round_trips_s:
+        now = deadlines.next()
+        sent.append(now)
+        token = deadlines.ping(now)
+        heard(deadlines, now + round_trip_s)
+        deadlines.on_pong(token, now + round_trip_s)
+    return sent
+
+
+@pytest.mark.parametrize("round_trips_s", [[0.013, 0.042, 0.016, 0.001], [0.04] * 10], ids=["busy", "distant"])
+def test_a_new_link_soon_knows_whether_its_peer_is_busy_or_distant(round_trips_s):
+    deadlines = greeted()
+    sent = answer_pings(deadlines, round_trips_s)
+    assert sent[-1] - sent[0] < PING_INTERVAL_S
+    assert deadlines.trips.shortest_s == pytest.approx(min(round_trips_s))
+    assert deadlines.next() > sent[-1] + PING_INTERVAL_S
