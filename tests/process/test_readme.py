@@ -119,7 +119,7 @@ def test_the_other_commands_are_make_targets_or_are_run_on_machines_with_systemd
     assert {command.partition(" #")[0].strip() for command in rest} - on_machines == {"make run", "make test"}
 
 
-async def test_the_examples_of_the_python_api_run(cluster, home, tmp_path, monkeypatch):
+async def test_the_examples_of_the_python_api_run(cluster, home, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("DFS_HOME", str(home))
     Path("photos").mkdir()
@@ -140,7 +140,8 @@ async def test_the_examples_of_the_python_api_run(cluster, home, tmp_path, monke
             if "client.watch()" not in example:
                 await running
                 continue
-            await asyncio.wait([running], timeout=2.0)  # it watches until it is cancelled
-            assert not running.done(), running
+            while not running.done() and "watched.txt" not in capsys.readouterr().out:
+                await client.store("watched.txt", b"changed")
+            assert not running.done(), running  # it watches until it is cancelled
             running.cancel()
     assert Path("back.jpg").read_bytes() == Path("copy/holiday.jpg").read_bytes() == Path("holiday.jpg").read_bytes()
