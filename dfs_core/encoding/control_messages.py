@@ -827,11 +827,15 @@ class CancelTransfer(ClientRequest, frozen=True, tag="cancel_transfer"):
 
 
 class Invited(Message, frozen=True, tag="invited"):
-    """A new invitation. Anyone who has its `line` can join the cluster until it is used or expires."""
+    """A new invitation. Anyone who has its `line` can join the cluster until it is used or expires.
+
+    `warnings` name the files that the new node would make less safe.
+    """
 
     line: str
     role: str
     expires_s: float
+    warnings: list[str] = []
 
 
 class Invite(Message, frozen=True, tag="invite"):

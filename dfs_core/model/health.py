@@ -54,6 +54,7 @@ from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.model.placement import holders, ranked
 from dfs_core.model.receipt import Receipt
+from dfs_core.model.single_copies import single_copy_findings
 from dfs_core.model.storage_state import WHY_SLOW, Storage
 from dfs_core.model.surplus_copies import GracePeriod
 
@@ -399,7 +400,7 @@ def cluster_health(
         _lost_file_chunks(totals),
         _unreachable_chunks(totals),
         _under_replicated_chunks(totals),
-        _single_copy_folders(totals),
+        _single_copies(totals, layout),
         _nodes_without_space(without_space, crowded, chunk_bytes),
         _vaults_without_space(layout, without_space),
         _too_few_nodes(totals, layout, absent.missed, add_command),
@@ -551,14 +552,8 @@ def _under_replicated_chunks(totals: Totals) -> _Verdict:
     return _Verdict(state, reasons)
 
 
-def _single_copy_folders(totals: Totals) -> _Verdict:
-    folders = [path for path, copies in totals.folder_copies.items() if copies == 1]
-    if not folders:
-        return _NOTHING_FOUND
-    names = ", ".join(folders[:_NAMES_MAX])
-    if len(folders) > _NAMES_MAX:
-        names += " and others"
-    return _Verdict(HEALTHY, [finding(f"these folders are set to 1 copy, so a disk failure loses files: {names}")])
+def _single_copies(totals: Totals, layout: Layout) -> _Verdict:
+    return _Verdict(HEALTHY, list(single_copy_findings(layout, totals.folder_copies)))
 
 
 def _nodes_without_space(without_space: Collection[NodeId], crowded: Collection[NodeId], chunk_bytes: int) -> _Verdict:

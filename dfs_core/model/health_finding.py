@@ -27,8 +27,8 @@ class HealthFinding(msgspec.Struct, frozen=True):
     `kind` is "unreachable" if the advice is to start nodes or to check the network, "storage_failed" if a node's disk
     has failed, "disk_lost" if one of its several disks has, "copies" for a count of chunks that lack copies, "counting"
     if those counts are incomplete, "earlier" for the reasons of an outdated report, "few_nodes" if the setting `copies`
-    needs more nodes, and otherwise empty. `nodes` are the short ids of the absent or failed nodes that it is
-    about.
+    needs more nodes, "single_copies" if it is 1 with several nodes, and otherwise empty. `nodes` are the short ids of
+    the absent or failed nodes that it is about.
     """
 
     problem: str

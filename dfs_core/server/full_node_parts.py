@@ -206,14 +206,14 @@ def build_full_parts(
     )
     aborted_uploads = gc.aborted_uploads
     later_admission: Forward[VersionAdmission] = Forward("the admission of versions")
-    writer, reader = _build_file_access(
-        replica, chunks, settings, levels, environment.windows, aborted_uploads, later_admission
-    )
-    lookup = Lookup(context.consensus, reader)
     describer = KeyDescriber(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
     )
     apply_listener = ApplyListener(context, describer, settings.update)
+    writer, reader = _build_file_access(
+        replica, chunks, settings, levels, environment.windows, aborted_uploads, later_admission, apply_listener
+    )
+    lookup = Lookup(context.consensus, reader)
     recovery = RecoveryService(
         context,
         data_dir=local.data_dir.path,
@@ -328,6 +328,7 @@ def _build_file_access(
     windows: WindowSizes,
     aborted_uploads: AbortedUploads,
     admission: Forward[VersionAdmission],
+    apply_listener: ApplyListener,
 ) -> tuple[FileWriter, FileReader]:
     context, keyring = replica.context, replica.keyring
     reader = FileReader(
@@ -348,6 +349,7 @@ def _build_file_access(
         leftovers=aborted_uploads,
         compression=Compression(lambda: settings.compress, levels, reader),
         admit=lambda requests: admission.get().admit(requests),
+        members_applied=apply_listener.members_applied,
     )
     return writer, reader
 

@@ -272,7 +272,10 @@ async def test_a_single_node_grows_as_it_is_advised(own_world):
     await until_output(own_world, "the sheet is in a safe place", "doctor")
     (invite,) = await until_advice(own_world, advice.ADD_TWO, "doctor")
     async with loses_no_copies(own_world):
+        await until_output(own_world, "1 copy, which will be spread over 2 nodes", *shlex.split(invite)[1:])
+        assert "1 copy" not in await run_command(own_world, "dfs-core invite --role operator")
         await join_and_start(own_world, await run_command(own_world, invite))
+        await until_output(own_world, "1 copy, which is spread over 2 nodes")
         (more,) = await until_advice(own_world, advice.MORE_COPIES, "doctor", copies=2)
         await run_command(own_world, more)
         await advance_until(lambda: set(copies(own_world).values()) == {2})
@@ -603,6 +606,18 @@ async def test_a_node_that_leaves_is_replaced_first(own_world):
         (invite,) = await until_advice(own_world, advice.ADD)
         await join_and_start(own_world, await run_command(own_world, invite))
         await until_output(own_world, "HEALTHY")
+
+
+@pytest.mark.parametrize(("step", "folder"), [(advice.ADD_OR_FEWER, ""), (advice.ADD_OR_FEWER_IN, "Photos")])
+async def test_a_drain_without_a_replacement_is_advised_to_keep_fewer_copies(own_world, step, folder):
+    other = await own_world.join("full")
+    await run_command(own_world, f"dfs-core settings copies {1 if folder else 2}")
+    await own_world.client.store("Photos/a", FILES["file 1"])
+    await run_command(own_world, "dfs-core copies Photos 2 --yes" if folder else "dfs-core status")
+    await until_output(own_world, "HEALTHY")
+    (fewer,) = await until_advice(own_world, step, "drain", other.node_id.short, "--no-wait", copies=1)
+    await run_command(own_world, fewer.replace("FOLDER", folder))
+    assert "can be removed" in await run_command(own_world, f"dfs-core drain {other.node_id.short}")
 
 
 @covers(advice.UNDO_DRAIN)

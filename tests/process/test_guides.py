@@ -123,6 +123,30 @@ def test_a_dead_machine_and_a_working_one_are_replaced(linux, site):
     assert porch.reads("Pictures/one.jpg"), "the newest machine has its own copy"
 
 
+def test_one_machine_grows_to_three_and_shrinks_to_one(linux, site):
+    nas, *others = map(site.machine, ("nas", "desk", "attic"))
+    (init, service, _, one_copy), _ = blocks_under("setting-up.md", "One laptop and one NAS")
+    follow(nas, [init, service, one_copy])
+    files = [f"Pictures/{number}.jpg" for number in range(6)]
+    for key in files:
+        nas.store(key)
+
+    three_copies, invite, join, health = blocks_under("resizing.md", "From one machine to three")
+    follow(nas, three_copies)
+    for machine in others:
+        follow(machine, join, invitation_in(follow(nas, invite)))
+    await_connected(nas, *others)
+    follow(nas, health)
+    assert nas.status()["copies"] == 3
+
+    one_copy, remove, health = blocks_under("resizing.md", "From three machines to one")
+    follow(nas, one_copy)
+    for machine in others:
+        follow(nas, remove, OLD=machine.status()["name"])
+    follow(nas, health)
+    assert all(map(nas.reads, files))
+
+
 def test_a_laptop_and_a_nas_get_a_vault_and_a_witness(linux, site):
     """Takes long, because it runs the blocks of four guides on three nodes."""
     nas, laptop, vault, witness = map(site.machine, ("nas", "laptop", "vault", "witness"))

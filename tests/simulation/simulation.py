@@ -49,6 +49,7 @@ from tests.simulation.clients import (
     read_range,
 )
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode, run_seed
+from tests.simulation.departures import Departure
 from tests.simulation.faults import FaultInjector
 from tests.simulation.read_errors import pass_read_errors
 from tests.simulation.storage_failures import StorageFailures, fast_storage_clock
@@ -230,6 +231,7 @@ class Simulation:
         self.faults = FaultInjector(self.cluster, Random(f"luck {seed}"))
         self.storage_failures = StorageFailures(self.cluster, Random(f"storage {seed}"))
         self._read_errors = Random(f"read errors {seed}") if seed % 2 else None
+        self._departure = Departure(self.cluster, Random(f"departure {seed}"))
         self.history = History()
         contents = [self.random.randbytes(100_000)]
         self.clients = [
@@ -259,10 +261,13 @@ class Simulation:
         if await self.storage_failures.check_one():
             await self.cluster.until(self._is_healed, "the cluster has healed after failed storage", HEALED_WITHIN_S)
         await self._lose_all_full_nodes()
-        if self._read_errors is not None:
+        if self._read_errors is None:
+            await self._departure.run()
+        else:
             with in_simulation(self._read_errors):
                 await pass_read_errors(self.cluster, self._read_errors)
                 await self._until_healed()
+                await self._departure.run()
         stats = {
             "nodes": len(self.cluster.nodes),
             "stored": len(self.history.with_status(DONE)),
@@ -273,6 +278,7 @@ class Simulation:
             "storage_failures": self.storage_failures.count,
             **self.faults.stats,
             **self._encodings,
+            **self._departure.stats,
         }
         await self.cluster.close()
         gc.collect()  # asyncio reports an unretrieved exception only when its future is freed

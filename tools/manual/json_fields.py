@@ -391,6 +391,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "line": "the invitation; keep it secret until it is used",
         "role": "the role of the new member",
         "expires_s": "seconds for which the invitation is valid",
+        "warnings": "sentences that name the files which the new node would make less safe, because they have one copy",
     },
     LayoutFound: {
         "most_copies": (

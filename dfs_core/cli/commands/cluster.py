@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 import msgspec
 
-from dfs_core.advice import ADD, ARROW, KEEP_SHEET, with_advice
+from dfs_core.advice import ADD, ADD_OR_FEWER, ADD_OR_FEWER_IN, ARROW, KEEP_SHEET, with_advice
 from dfs_core.cli.command_hints import retyped, with_commands
 from dfs_core.cli.commands.maintenance import format_repair
 from dfs_core.cli.key_lookup import file_entry, is_folder
@@ -460,7 +460,10 @@ async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool)
         return
     if undo:
         out(f"{label_of(chosen)} stores chunks again")
-    elif no_wait:
+        return
+    if no_wait:
+        if problem := _why_not_removable(await client.layout()):
+            say(problem)
         out(with_sudo(f"{label_of(chosen)} is draining; 'dfs-core layout' shows the progress"))
     else:
         await _watch_drain(client, chosen.node)
@@ -487,13 +490,14 @@ async def _watch_drain(client: Client, node: str) -> None:
         if now - empty_since >= REPORT_DELAY_S:
             return
         if left:
-            status.show(progress.line(left, now) + (_why_not_removable(layout) or progress.stuck))
+            problem = _why_not_removable(layout)
+            status.show(progress.line(left, now) + (f"; {problem}" if problem else progress.stuck))
         await asyncio.sleep(POLL_S)
         status.remove()
 
 
 def _why_not_removable(found: LayoutFound) -> str:
-    """Return a warning for the progress line if too few nodes remain to take over a draining node's copies.
+    """Return a warning if too few nodes remain to take over a draining node's copies.
 
     Returns "" if there are enough.
     """
@@ -501,8 +505,10 @@ def _why_not_removable(found: LayoutFound) -> str:
     if others >= drain_needs(found):
         return ""
     left = counted(others, "other node")
-    reason = f"; these cannot be moved: the target is {drain_needs(found)} copies, but only {left} can store chunks"
-    return with_advice(reason, ADD())
+    reason = f"the chunks cannot be moved: the target is {drain_needs(found)} copies, but only {left} can store chunks"
+    if not others or any(each.state == "out" for each in found.nodes):  # that node may return
+        return with_advice(reason, ADD())
+    return with_advice(reason, (ADD_OR_FEWER if found.copies > others else ADD_OR_FEWER_IN)(copies=others))
 
 
 class _Sample(NamedTuple):
@@ -619,6 +625,8 @@ def invite(
             invited = await client.invite(role, expires, not no_address, can or "")
             if number == 0 and not no_address:  # only now, because the node may refuse to invite
                 await _report_who_can_join(client)
+            for warning in invited.warnings if number == 0 else ():
+                say(f"warning: {warning}")
             if as_json:
                 out_json(invited)
             else:

@@ -34,7 +34,6 @@ from dfs_core.advice import (
     LET_VOTE,
     LOWER_DISK_CAPACITY,
     MAKE_VAULT_SPACE,
-    MORE_COPIES,
     MOUNT_DISK,
     MOUNT_WRITABLE,
     OPEN_PORT,
@@ -68,6 +67,7 @@ from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.model.disk_report import DISK_LOST
 from dfs_core.model.fullness import is_full
 from dfs_core.model.health_finding import findings_of
+from dfs_core.model.single_copies import SINGLE_COPIES
 from dfs_core.node_record import DEFAULT_SERVICE
 from dfs_core.paths import local_cluster_of, meant_node, operator_dir
 from dfs_core.rejection_mark import why_rejected
@@ -197,7 +197,7 @@ def _check_operator() -> list[Finding]:
 
 def _check_node(status: NodeStatus) -> Iterator[Finding]:
     yield Finding("node", "ok", f"{status.name}, {status.role}, running for {format_duration(status.up_s)}")
-    found = [each for each in findings_of(status) if each.kind != DISK_LOST]  # `_check_disks` names those
+    found = [each for each in findings_of(status) if each.kind not in (DISK_LOST, SINGLE_COPIES)]  # named apart
     causes, steps = [each.problem for each in found], [each.advice for each in found if each.advice]
     if status.under_chunks and status.role == "full":
         steps.append(SEE_HEALTH_ITEMS())
@@ -342,16 +342,16 @@ def _add_voter_advice(status: NodeStatus) -> str:
 def _check_copies(status: NodeStatus, members: list[MemberExamined]) -> Iterator[Finding]:
     """Yield a note if the target is a single copy, or more copies than there are nodes to hold them.
 
-    `health` does not report this while the cluster has no files.
+    `health` does not report the latter while the cluster has no files.
     """
+    for each in findings_of(status):
+        if each.kind == SINGLE_COPIES:
+            yield Finding("copies", "note", each.problem, each.advice)
     intermittent = {member.node for member in members if member.away_s}
     storing = [peer for peer in status.peers if peer.capacity > 0 and peer.node not in intermittent]
     if len(storing) < 2 or any(peer.member_state != "joined" or peer.liveness == "down" for peer in storing):
         return
-    if status.wanted_copies == 1:
-        text = "each file is on one node only" + (", unless its folder has more" if status.most_copies > 1 else "")
-        yield Finding("copies", "note", text, MORE_COPIES(copies=min(len(storing), 3)))
-    elif len(storing) < status.wanted_copies and status.health == "HEALTHY":
+    if len(storing) < status.wanted_copies and status.health == "HEALTHY":
         text = f"the target is {status.wanted_copies} copies of each chunk, but only {len(storing)} nodes store chunks"
         yield Finding("copies", "note", text, ADD_OR_FEWER(copies=len(storing)))
 

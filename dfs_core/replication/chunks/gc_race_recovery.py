@@ -1,4 +1,4 @@
-"""Recount and restore the copies of an upload's chunks after it lost a race with garbage collection."""
+"""Recount and restore the copies of an upload's chunks, after garbage collection or a leaving node has taken some."""
 
 from __future__ import annotations
 
@@ -26,23 +26,44 @@ async def recount_copies(
     """Make sure that each chunk in `addresses` has `needed` copies again, so that a rejected commit can be retried.
 
     The catalog rejects a commit if garbage collection marked one of its chunks for deletion during the upload. This
-    counts the copies on all reachable nodes, and replicates each chunk that has too few from any node that still has
-    it. Returns the log index as of which the count is valid. `addresses` must be distinct. `copies` is their target
-    number of copies, or 0 for the cluster's setting. Without `verify`, existing copies are not read.
+    counts the copies on all reachable nodes on which chunks are placed, and replicates each chunk that has too few from
+    any node that still has it. Returns the log index as of which the count is valid. `addresses` must be distinct.
+    `copies` is their target number of copies, or 0 for the cluster's setting. Without `verify`, existing copies are not
+    read.
 
     Does not wait for memory in `window`, because the calling upload may hold all of it, and exceeds it by at most one
     chunk instead. Raises ChunksCondemned if a chunk has no copy left, so that the file must be uploaded again, and
     NotEnoughCopies if a chunk cannot get `needed` copies.
     """
     as_of = chunks.fence.newest
+    await find_holders(addresses, needed, as_of, chunks=chunks, window=window, copies=copies, verify=verify)
+    return as_of
+
+
+async def find_holders(
+    addresses: Sequence[Address],
+    needed: int,
+    as_of: int,
+    *,
+    chunks: ChunkManager,
+    window: Budget,
+    copies: int,
+    verify: bool,
+) -> dict[Address, set[NodeId]]:
+    """Do the work of `recount_copies` as of the log index `as_of`, and return the holders of each chunk."""
+    found: dict[Address, set[NodeId]] = {}
     step = _VERIFY_CHUNKS if verify else ASK_CHUNKS_MAX
     for start in range(0, len(addresses), step):
         part = addresses[start : start + step]
-        known = await chunks.held_by(part, chunks.reachable(), as_of, verify=verify)
+        staying = chunks.reachable().intersection(member.node for member in chunks.layout().storing())
+        known = await chunks.held_by(part, staying, as_of, verify=verify)
         for address in part:
-            if sum(address in held for held in known.values()) < needed:
-                await _restore_quorum(address, known, needed, as_of, chunks=chunks, window=window, copies=copies)
-    return as_of
+            found[address] = {node for node, held in known.items() if address in held}
+            if len(found[address]) < needed:
+                found[address] = await _restore_quorum(
+                    address, known, needed, as_of, chunks=chunks, window=window, copies=copies
+                )
+    return found
 
 
 async def _restore_quorum(
@@ -54,7 +75,7 @@ async def _restore_quorum(
     chunks: ChunkManager,
     window: Budget,
     copies: int,
-) -> None:
+) -> set[NodeId]:
     try:
         data = await chunks.fetcher.fetch(address)
     except (ChunkNotFound, ChunkCorrupt, PeerError):
@@ -64,6 +85,6 @@ async def _restore_quorum(
     chunk = OutgoingChunk(address, memoryview(data), asyncio.get_running_loop().create_future())
     try:
         await chunks.replicate([chunk], known, needed, as_of, copies=copies)
-        await chunk.durable
+        return (await chunk.durable).holders
     finally:
         window.release(len(data))

@@ -28,6 +28,7 @@ from dfs_core.limits import BATCH_BYTES_MAX, INLINE_BYTES_MAX, MIB, SMALL_FILES_
 from dfs_core.model.chunking import chunk_count, chunk_length
 from dfs_core.model.ids import Address
 from dfs_core.model.manifest import ChunkRef, Head
+from dfs_core.replication.chunks.counted_copies import CountedCopies
 from dfs_core.replication.chunks.transfer_limits import lazy_buffer
 from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats
 from dfs_core.replication.files.chunk_encoding import ON_LOOP_BYTES_MAX, PLAIN, Encoding, sealed_size
@@ -73,7 +74,8 @@ async def write_batch(writer: FileWriter, files: Sequence[NewFile]) -> list[File
     All files must have the same `min_copies`. All chunks get the highest target number of copies among the files'
     folders. Repeating the call with the same version ids stores nothing twice.
 
-    Errors that affect the whole batch are raised instead of returned: NotEnoughCopies, NoMajority and OutcomeUnknown.
+    Errors that affect the whole batch are raised instead of returned: NotEnoughCopies, NoMajority, OutcomeUnknown, and
+    those of `CountedCopies.committing`.
     """
     admitted = await writer.admit([file.request for file in files])
     files = [file._replace(request=request) for file, request in zip(files, admitted, strict=True)]
@@ -86,7 +88,7 @@ async def write_batch(writer: FileWriter, files: Sequence[NewFile]) -> list[File
     batch = ChunkBatch(writer, file_batch.sealed_bytes, needed, partial(writer.window.release, size), copies=copies)
     try:
         await file_batch.choose_encodings(batch, needed, copies)
-        results = await file_batch.store(batch)
+        results = await file_batch.store(batch, CountedCopies(writer, needed, copies))
         if errors := [result for result in results if isinstance(result, DfsError)]:
             writer.leftovers.failed(batch.sizes(), errors[0])
         return results
@@ -107,6 +109,7 @@ class _FileBatch:
     """
 
     _batch: ChunkBatch
+    _counted: CountedCopies
 
     def __init__(self, writer: FileWriter, files: Sequence[NewFile]) -> None:
         """Compute the chunk sizes of all files.
@@ -158,9 +161,9 @@ class _FileBatch:
         for encoder in self._encoders.values():
             encoder.release()
 
-    async def store(self, batch: ChunkBatch) -> list[FileStored | DfsError]:
+    async def store(self, batch: ChunkBatch, counted: CountedCopies) -> list[FileStored | DfsError]:
         """Encrypt, send and commit all files using the empty `batch`, and return the result or the error for each."""
-        self._batch = batch
+        self._batch, self._counted = batch, counted
         count = sum(map(len, self._lengths))
         self._writer.chunks.prepare(count)
         if self.sealed_bytes <= ON_LOOP_BYTES_MAX and not self._encodings and len(self._files) <= SEAL_ON_LOOP_MAX:
@@ -178,7 +181,9 @@ class _FileBatch:
             for commit, error in zip(made, errors, strict=True)
             if error is None
         ]
-        outcomes = await self._writer.consensus.propose_all(commits)
+        counted.add(self._batch.counted_placements())
+        async with counted.committing():
+            outcomes = await self._writer.consensus.propose_all(commits)
         for file, one in zip(self._files, sealed, strict=True):
             if not one.refs:
                 file.progress(one.head.size, (), one.head.size)
@@ -230,9 +235,9 @@ class _FileBatch:
         try:
             if outcome.reason in CONDEMNED_REASONS:
                 stats.copies = self._batch.needed  # the other copies may have been deleted
-                outcome = await self._writer.commit_references(
-                    commit, partial(self._batch.resend, sealed_file.addresses)
-                )
+                resend = partial(self._batch.resend, sealed_file.addresses, self._counted)
+                async with self._counted.committing():
+                    outcome = await self._writer.commit_references(commit, resend)
             if sealed_file.request.committed is not None and not outcome.reason:
                 await sealed_file.request.committed(outcome.version)
         except DfsError as error:

@@ -16,8 +16,8 @@ from dfs_core.errors import DfsError
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.manifest import ChunkRef
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager, ChunkPlacement, OutgoingChunk
-from dfs_core.replication.chunks.gc_race_recovery import recount_copies
-from dfs_core.replication.chunks.transfer_limits import Budget, BufferPool
+from dfs_core.replication.chunks.counted_copies import CountedCopies
+from dfs_core.replication.chunks.transfer_limits import BufferPool
 from dfs_core.replication.files.chunk_encoding import PLAIN, Encoding, Sealer, encode_chunk, sealed_size
 
 # A progress callback. Each call reports what is new since the last one: the bytes that reached their write quorum, the
@@ -30,7 +30,6 @@ class ChunkWriter(Sealer, Protocol):
 
     chunks: ChunkManager
     buffers: BufferPool
-    window: Budget
 
     def finish_in_background(self, task: asyncio.Task[None]) -> None: ...
 
@@ -178,26 +177,24 @@ class ChunkBatch:
         for error in (await self.wait_settled()).values():
             raise error
 
-    async def resend(self, addresses: Collection[Address]) -> int:
+    async def resend(self, addresses: Collection[Address], counted: CountedCopies) -> int:
         """Send these chunks again, because garbage collection marked some of them for deletion before the commit.
 
-        Waits until they have reached their write quorum again, and returns the log index as of which the copies were
-        confirmed. Raises NotEnoughCopies if a chunk cannot reach its quorum, and ChunksCondemned if a reused chunk has
-        no copy left.
+        Waits until they have reached their write quorum again, adds them to `counted`, and returns the log index as of
+        which the copies were confirmed. Raises NotEnoughCopies if a chunk cannot reach its quorum, and ChunksCondemned
+        if a reused chunk has no copy left.
         """
-        writer, confirmed = self._writer, []
+        confirmed = []
         if reused := [address for address in addresses if address not in self._data]:
-            confirmed.append(
-                await recount_copies(
-                    reused, self.needed, chunks=writer.chunks, window=writer.window, copies=self._copies
-                )
-            )
+            confirmed.append(await counted.recount(reused))
         # In the order of the buffer, because `_replicate` sends the buffer as it is if these are all its chunks.
         own = [address for address in self._data if address in addresses]
         for address in own:
             self._placements[address] = asyncio.get_running_loop().create_future()
         self._start_sending(own, newest=True)
-        return min(confirmed + [(await self._placements[address]).as_of for address in own])
+        placements = [await self._placements[address] for address in own]
+        counted.add(placements)
+        return min(confirmed + [placed.as_of for placed in placements])
 
     def release(self) -> None:
         """Free the buffer as soon as all sends have ended. `resend` must not be called afterwards."""

@@ -13,7 +13,7 @@ A very small file has no chunks: its content is stored inline, in the head of it
 
 Invariant: the log never references a chunk before the chunk has reached its write quorum. An upload that ends early
 leaves only unreferenced chunks, which are deleted later, and the references from its `Refer` commands, which `Abandon`
-drops.
+drops. The quorum must also be on nodes that stay in the cluster (`counted_copies.py`).
 
 The amount of data in flight is bounded. A holder that would slow uploads down falls behind (`lagging_holders.py`).
 """
@@ -68,7 +68,7 @@ from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, VersionId, split_addresses
 from dfs_core.model.manifest import Attributes, ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
-from dfs_core.replication.chunks.gc_race_recovery import recount_copies
+from dfs_core.replication.chunks.counted_copies import CountedCopies
 from dfs_core.replication.chunks.transfer_limits import Budget, BudgetShare, BufferPool, WindowSizes
 from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats
 from dfs_core.replication.files.chunk_encoding import PLAIN, sealed_size
@@ -218,6 +218,7 @@ class Upload:
         self._referred = False
         self.size = 0
         self.stats = SendStats()
+        self.counted = CountedCopies(writer, self._needed, copies)
 
     def content_hash(self) -> bytes:
         return self._hash.digest()
@@ -366,6 +367,8 @@ class Upload:
         await asyncio.gather(*(batch.wait_durable() for batch in batches))
         for batch in batches:
             self.stats.add(len(batch.refs), batch.counted_placements())
+            self.counted.add(batch.counted_placements())
+        await self.counted.restore_quorum()  # a long upload should not find out at its end that it has lost a chunk
         refs = [ref for batch in batches for ref in batch.refs]
         return await asyncio.to_thread(self._writer.seal_page, refs, number, self._request, self._epoch)
 
@@ -387,9 +390,7 @@ class Upload:
         refs = (needed for batch in batches for ref in batch.refs for needed in ref.needed)
         addresses = list(dict.fromkeys(Address(ref.address) for ref in refs))
         self.stats.copies = min(self.stats.copies, self._needed)  # the other copies may have been deleted
-        return await recount_copies(
-            addresses, self._needed, chunks=self._writer.chunks, window=self._writer.window, copies=self._copies
-        )
+        return await self.counted.recount(addresses)
 
     async def abort(self, error: BaseException) -> None:
         """Stop sending after the upload failed with `error`.
@@ -439,6 +440,7 @@ class FileWriter:
         windows: WindowSizes | None = None,
         compression: Compression | None = None,
         admit: Admit | None = None,
+        members_applied: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         """Create the writer of a full node.
 
@@ -447,8 +449,9 @@ class FileWriter:
         - `chunk_bytes()` returns the configured chunk size for new files.
         - Without `compression`, all chunks are stored uncompressed.
         - `admit` decides the attributes, modes and locks of new versions.
+        - `members_applied()` returns once the layout of `chunks` reflects every log entry that this node has applied.
         """
-        self._admit = admit
+        self._admit, self.members_applied = admit, members_applied
         self.leftovers, self.compression = leftovers, compression
         self._context, self._secrets, self._durable_copies = context, secrets, durable_copies
         self.consensus, self.chunks, self.chunk_bytes = context.consensus, chunks, chunk_bytes
@@ -470,7 +473,8 @@ class FileWriter:
         - NotEnoughCopies if a chunk cannot reach its write quorum.
         - NoMajority if no majority of the voters is reachable.
         - OutcomeUnknown if the commit was proposed but may or may not have been applied.
-        - Refused if the catalog rejects the commit for another reason.
+        - Refused if the catalog rejects the commit for another reason. With the reason HOLDER_LEFT, the version was
+          committed, but a holder has left at the same moment and its copies cannot be replaced.
         """
         chunk_bytes = self.chunk_size_for(request.size)
         with self.read_buffers.borrow(
@@ -547,7 +551,11 @@ class FileWriter:
             await request.confirm(head.content_hash)
         as_of = upload.as_of if upload else self.chunks.fence.newest
         command = self.make_commit(request, epoch, head, pages, page_count, as_of)
-        outcome = await (self.commit_references(command, upload.recount_last_page) if upload else self.propose(command))
+        if upload is None:
+            outcome = await self.propose(command)
+        else:
+            async with upload.counted.committing():
+                outcome = await self.commit_references(command, upload.recount_last_page)
         if request.committed is not None:
             await request.committed(outcome.version)
         return self.make_result(request, head, outcome, upload.stats if upload else SendStats())

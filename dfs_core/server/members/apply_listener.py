@@ -87,6 +87,11 @@ class ApplyListener:
             if cluster is not None:
                 self._settings(cluster.settings)
 
+    async def members_applied(self) -> None:
+        """Return once the member list reflects every entry applied before the call. Usually that is at once."""
+        if self._reload or self._reloading.locked():
+            await self.reload()
+
     async def missed(self, since: int) -> AsyncGenerator[KeyChangedEvent, None]:
         """Yield an event for each stored version with a number above `since`, in log order."""
         while found := await asyncio.to_thread(self._catalog.stored_after, since, _MISSED_PAGE_ROWS):

@@ -7,12 +7,14 @@ from collections.abc import Awaitable, Callable
 
 from dfs_core.advice import ADD, DRAIN, FORCE_REMOVE, RETRY_SOON, START, explained
 from dfs_core.encoding.admin_messages import ItemsListed
+from dfs_core.encoding.commands import SetMember
 from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
 from dfs_core.encoding.peer_messages import AskLogPlace
 from dfs_core.errors import LOSES_MAJORITY, InvalidInput, NotAllowed, NotLeader, PeerError, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PERMISSIONS
 from dfs_core.model.member import Member, split_host_port
+from dfs_core.model.single_copies import findings_before_join
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_admission import WITNESS, Admission
 from dfs_core.replication.log.node_context import FullContext
@@ -21,6 +23,7 @@ from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.addresses import own_addresses
 from dfs_core.transport.exchange import Exchange
+from dfs_core.util.format import escaped
 
 NAMED_MAX = 5
 
@@ -36,7 +39,7 @@ class RemovalCheck:
     ) -> None:
         """`only_on(node, limit)` lists versions that would be lost without that node; see `AuditService.only_on`."""
         self._me, self._members, self._catalog = context.node, context.members, context.catalog
-        self._consensus, self._peers = context.consensus, context.peers
+        self._consensus, self._peers, self._token = context.consensus, context.peers, context.token
         self._names, self._only_on = names, only_on
 
     def resolve(self, name: str) -> NodeId:
@@ -105,6 +108,22 @@ class RemovalCheck:
                 ),
             )
 
+    async def prepare(self, node: NodeId, force: bool) -> None:
+        """Check a removal like `check`, and make sure that no upload invalidates the result before it is carried out.
+
+        Where one copy is a write quorum, an upload could put it on `node` after the check. The node is therefore set
+        to draining, which ends that (`counted_copies.py`), and checked again.
+        """
+        await self.check(node, force)
+        layout = self._members.layout
+        if force or all(member.node != node for member in layout.storing()):
+            return
+        folders = await asyncio.to_thread(self._catalog.folder_copies)
+        if all(layout.durable_copies(copies) > 1 for copies in (0, *folders.values())):
+            return
+        await self._consensus.propose(SetMember(self._token(16), node.digest, state="draining"))
+        await self.check(node, force)
+
     def _ways_to_keep_files(self, node: NodeId) -> tuple[str, ...]:
         """Return advice for a user who wants to remove `node`, which has the only known copies of some files.
 
@@ -142,7 +161,7 @@ class ClusterApi:
         self, context: FullContext, *, admission: Admission, removal: RemovalCheck, levels: FeatureLevels
     ) -> None:
         self._consensus, self._events, self._members = context.consensus, context.events, context.members
-        self._admission, self._removal, self._levels = admission, removal, levels
+        self._catalog, self._admission, self._removal, self._levels = context.catalog, admission, removal, levels
 
     @answers(Invite)
     async def _invite(self, exchange: Exchange, request: Invite) -> None:
@@ -165,13 +184,19 @@ class ClusterApi:
         )
         whom = {"operator": "an operator", WITNESS: "a witness"}.get(request.role, f"a {request.role} node")
         self._events.record("info", f"an invitation for {whom} was created")
-        await exchange.respond(Invited(invitation, request.role, request.expires_s))
+        warnings = await asyncio.to_thread(self._warnings) if request.role in ("full", "vault") else []
+        await exchange.respond(Invited(invitation, request.role, request.expires_s, warnings))
+
+    def _warnings(self) -> list[str]:
+        """Return the warnings about a new node that stores chunks. Does blocking I/O."""
+        folders = {escaped(path): copies for path, copies in self._catalog.copies_in_use().items() if path}
+        return [each.text for each in findings_before_join(self._catalog.layout(), folders)]
 
     @answers(RemoveMember)
     async def _remove_member(self, exchange: Exchange, request: RemoveMember) -> None:
         await self._consensus.catch_up()
         node = self._removal.resolve(request.node)
-        await self._removal.check(node, request.force)
+        await self._removal.prepare(node, request.force)
         text = self._events.name_nodes(f"node {node.short} was removed from the cluster")  # the name is gone afterwards
         await self._admission.remove(node)
         self._events.record("warning", text)

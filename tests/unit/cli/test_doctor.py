@@ -64,9 +64,6 @@ async def test_small_clusters_get_advice_on_copies_and_voters(at, world):
     assert "invite --role witness" in await advice("votes", *two)
     assert "layout set cccccccccccc --witness" in await advice("votes", *two, vault)
     assert await advice("votes", *two, replace(vault, voter=True)) == ""
-    for most, text in ((1, "each file is on one node only"), (2, "on one node only, unless its folder has more")):
-        world.answers[GetStatus] = replace(status, health="HEALTHY", peers=two, wanted_copies=1, most_copies=most)
-        assert any(str(value).endswith(text) for value in (await examined(at))[1]["copies"].values())
 
 
 async def test_advice_is_printed_below_each_problem(at, world):
