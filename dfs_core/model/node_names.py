@@ -102,13 +102,19 @@ def _is_suffixed(name: str, node: str, label: str) -> bool:
     return before == name and len(suffix) >= ID_SUFFIX_HEX and node.startswith(suffix)
 
 
+def sharing_name(text: str, members: Iterable[tuple[str, str]]) -> list[str]:
+    """Return the labels of the `members` (hex id and label) that share the name `text`."""
+    typed = folded(text)
+    return [label for node, label in members if _is_suffixed(typed, node, folded(label))]
+
+
 def no_match_error(text: str, members: Iterable[tuple[str, str]]) -> str:
     """Return the error message for a `text` that identifies no member: the name is ambiguous or unknown.
 
     `members` contains the hex id and the label of every member.
     """
     members, typed = list(members), folded(text)
-    if same := [label for node, label in members if _is_suffixed(typed, node, folded(label))]:
+    if same := sharing_name(text, members):
         return f"several machines are called {text!r}: {', '.join(same)}"
     if len(typed) < ID_PREFIX_MIN and any(node.startswith(typed) for node, _ in members):
         return f"no node is called {text!r}, and a node id prefix needs at least {ID_PREFIX_MIN} digits"

@@ -1049,3 +1049,12 @@ async def test_an_interrupted_move_is_given_up_or_finished_and_its_files_keep_th
         _seen.add(advice.KEEP_COPIES)
         await run_command(own_world, keep[0].split("'")[1])
     assert (await own_world.client.copies("new/a")).folders[0].copies == 3
+
+
+async def test_removing_one_of_two_nodes_with_one_name_suggests_no_removal_of_a_key(own_world):
+    await own_world.join()
+    shared = (await own_world.client.status()).name.rpartition("-")[0]
+    code, output = await own_world.run("remove", shared)
+    assert code != 0
+    assert "several machines are called" in output
+    assert "dfs-core rm" not in output

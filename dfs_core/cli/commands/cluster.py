@@ -717,7 +717,7 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
     """
 
     from dfs_core.model.ids import NodeId
-    from dfs_core.model.node_names import clean_name, no_match_error
+    from dfs_core.model.node_names import clean_name, no_match_error, sharing_name
 
     as_key = {"remove a key": retyped(node, command="rm", drop=["--force", "--yes"])}
     if clean_name(node) != node and not set(node.lower()) <= set("0123456789abcdef"):
@@ -729,7 +729,10 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
         everyone: list[NamedNode] = [*peers, *operators]
         matching = nodes_named(everyone, node)
         if not matching and len(node) != 2 * NodeId.size:  # report this before asking for a confirmation
-            why = no_match_error(node, ((one.node, label_of(one)) for one in everyone))
+            labels = [(one.node, label_of(one)) for one in everyone]
+            why = no_match_error(node, labels)
+            if sharing_name(node, labels):
+                raise InvalidInput(why)
             more = f"; the operators are {', '.join(map(label_of, operators))}" if operators else ""
             raise with_commands(InvalidInput(f"{why}{more}"), as_key)
         chosen = only_one(matching, node) if any(peer in matching for peer in peers) else None

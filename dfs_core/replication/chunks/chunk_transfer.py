@@ -379,7 +379,7 @@ class ChunkManager:
         }
         for member in layout.storing():
             if member.node not in quorum.holding and str(member.node) not in failures:
-                failures[str(member.node)] = self._context.why_unusable(member.node)
+                failures[str(member.node)] = self._context.why_unusable(member.node) or "it has only just connected"
         return NotEnoughCopies(quorum.needed, len(quorum.holding), failures)
 
     async def close(self) -> None:
