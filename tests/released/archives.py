@@ -25,6 +25,7 @@ ARCHIVES = {  # state → archive, and the release that wrote it
     "compressed": "compressed",  # 0.10.0
     "upgraded": "compressed",
     "disks": "disks",  # 0.11.0
+    "migrated": "migrated",  # 0.12.0
 }
 WRITTEN: Mapping[str, Any] = json.loads((HERE / "format-1.json").read_text())  # state → key → versions, oldest first
 

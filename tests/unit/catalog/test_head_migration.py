@@ -12,7 +12,9 @@ from dfs_core.catalog.untrusted_snapshot import check_untrusted
 from dfs_core.encoding.commands import RaiseLevel
 from dfs_core.errors import StoreFull
 from dfs_core.model.layout import LEVEL_HEAD_ROWID
+from dfs_core.server import catalog_migration
 from tests.support.crash_disk import on_disk, power_cuts, recorded_sqlite
+from tests.support.lost_cluster import LostCluster
 from tests.support.virtual_time import advance, advance_until
 from tests.world import own_world  # noqa: F401
 
@@ -113,3 +115,38 @@ async def test_a_node_migrates_by_itself_once_it_has_many_versions(monkeypatch, 
     assert not has_rowid(path), "a small cluster can still be downgraded"
     monkeypatch.setattr(query, "HEAD_ROWID_VERSIONS_MIN", 3)
     await advance_until(lambda: has_rowid(path))
+
+
+def heads_by_table(path):
+    with closing(open_catalog(path)) as connection:
+        tables = connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table' AND name GLOB '*head'")
+        return {name: connection.execute(f"SELECT count(*) FROM {name}").fetchone()[0] for (name,) in [*tables]}
+
+
+@pytest.mark.parametrize("stage", ["before", "during", "after"])
+async def test_a_vault_restores_a_snapshot_of_any_stage_and_the_new_node_finishes(tmp_path, monkeypatch, stage):
+    async with LostCluster(tmp_path) as cluster:
+        files = {"file": cluster.data} | {key: key.encode() * 100 for key in "abc"}
+        for key in "abc":
+            await cluster.full.store(key, files[key])
+        path = cluster.full.full.replica.catalog_path
+        with monkeypatch.context() as patched:
+            if stage == "during":
+                patched.setattr(head_migration, "STEP_BYTES", 1)
+                patched.setattr(catalog_migration, "STEP_PAUSE_S", 3600.0)
+            if stage != "before":
+                patched.setattr(query, "HEAD_ROWID_VERSIONS_MIN", 3)
+                await advance_until(
+                    lambda: has_rowid(path) if stage == "after" else heads_by_table(path).get("new_head")
+                )
+            files["later"] = b"stored at this stage"
+            await cluster.full.store("later", files["later"])
+            await cluster.take_snapshot()
+        assert heads_by_table(path) == ({"old_head": 3, "new_head": 2} if stage == "during" else {"head": 5})
+        assert has_rowid(path) == (stage == "after")
+
+        await cluster.come_back()
+        assert {key: await cluster.full.retrieve(key) for key in files} == files
+        monkeypatch.setattr(query, "HEAD_ROWID_VERSIONS_MIN", 3)
+        await advance_until(lambda: has_rowid(cluster.full.full.replica.catalog_path))
+        assert {key: await cluster.full.retrieve(key) for key in files} == files
