@@ -30,6 +30,12 @@ def with_commands(error: Error, commands: Mapping[str, str]) -> Error:
     return error
 
 
+def advise_numbered_download(error: Exception, *arguments: str, options: Sequence[str] = ()) -> None:
+    """Add the `get` command that works without a majority, because it replaces no file, to the error of a download."""
+    command = retyped(*arguments, command="get", add=(*options, "--if-exists", "number"))
+    with_commands(error, {"download without a majority, and save changed files as NAME-2": command})
+
+
 def is_marked_remote(text: str) -> bool:
     """Return whether `text` begins with 'dfs:' or 's3://', and so cannot mean a local path."""
     return text.startswith(_REMOTE_MARKS)

@@ -655,7 +655,7 @@ async def test_a_node_with_the_only_copies_is_drained_before_it_is_removed(own_w
     needed = {address for address in before if references[address.digest]}
     assert needed
     assert set(own_world.chunks[own_world.node.node_id].chunks) >= needed
-    await run_command(own_world, shlex.join(("dfs-core", *remove)))
+    assert "its disk stay readable" in await run_command(own_world, shlex.join(("dfs-core", *remove)))
     await own_world.end(witness)
 
 

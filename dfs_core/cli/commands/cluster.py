@@ -759,6 +759,8 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
             return 0
         await with_wait_notice(client, client.remove_member(member, force, on_progress=say))
         out(f"removed {label}; {aftermath}")
+        if any(peer.node == member and peer.role == "full" for peer in peers):
+            say("the files on its disk stay readable, even after 'dfs-core rotate': erase it before you give it away")
         return 0
 
     return with_client(where, run)

@@ -159,8 +159,9 @@ async def rotate(client: Client, as_json: bool) -> None:
     """Rotate the cluster secret. Files stored from now on cannot be read with the older secrets.
 
     This starts a new secret epoch. Do it after removing a full node, or if someone else may have a disk or a recovery
-    sheet. Older files stay readable. Existing recovery sheets cannot decrypt new files, so print a new one. An offline
-    vault still accepts an older sheet until it reconnects and learns of the rotation.
+    sheet. Nothing is encrypted again, so the files stored so far stay readable on an old disk, and with an old sheet.
+    Existing recovery sheets cannot decrypt new files, so print a new one. An offline vault still accepts an older sheet
+    until it reconnects and learns of the rotation.
     """
     rotated = await with_wait_notice(client, client.rotate_secret())
     if as_json:
@@ -170,6 +171,7 @@ async def rotate(client: Client, as_json: bool) -> None:
     named = await names_of(client) if rotated.waiting else short_id
     for node in rotated.waiting:
         say(f"{named(node)} will get the secret when it is back online")
+    say("the files stored so far stay readable on the old disk of a full node: erase or destroy such a disk")
     say("existing recovery sheets cannot decrypt new files: print a new one with 'dfs-core recovery show'")
 
 

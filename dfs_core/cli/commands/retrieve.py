@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.cli.command_hints import plain_key, retyped, with_commands
+from dfs_core.cli.command_hints import advise_numbered_download, plain_key, retyped, with_commands
 from dfs_core.cli.missing_key_hints import refuse_folders, warn_if_expired
 from dfs_core.cli.options import (
     KEY,
@@ -38,7 +38,7 @@ from dfs_core.client.filename_key_mapping import file_name
 from dfs_core.client.progress.job_progress import job_name
 from dfs_core.client.progress.jobs import RunningJob
 from dfs_core.client.texts.timespec import empty_at_time_error
-from dfs_core.errors import FileThere, InvalidInput, KeyNotFound
+from dfs_core.errors import FileThere, InvalidInput, KeyNotFound, NoMajority
 from dfs_core.util.format import counted, escaped, format_size
 
 if TYPE_CHECKING:
@@ -141,7 +141,11 @@ def retrieve(
             codes = {await one(client, job, download) for download in downloads} - {OK}
         return codes.pop() if len(codes) == 1 else PARTIAL if codes else OK
 
-    return with_client(where, run)
+    try:
+        return with_client(where, run)
+    except NoMajority as error:  # only replacing a file needs one
+        advise_numbered_download(error, *names)
+        raise
 
 
 @click.command()

@@ -14,6 +14,7 @@ from typing import NoReturn
 
 import click
 
+from dfs_core.cli.command_hints import advise_numbered_download
 from dfs_core.cli.copy_arguments import refuse_marked_folder, refuse_remote_directory
 from dfs_core.cli.options import (
     KEY,
@@ -41,7 +42,7 @@ from dfs_core.client.folders.sync_jobs import job_of_sync
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.texts.change_preview_text import SYNC_ACTION_WORDS
-from dfs_core.errors import Unconfirmed
+from dfs_core.errors import NoMajority, Unconfirmed
 from dfs_core.util.format import counted, escaped, format_size
 
 _REPEAT_PROBLEM_S = 3600.0  # with --watch, the same problem is reported at most this often
@@ -130,6 +131,10 @@ def sync(
             report.print_summary()
             return exit_code_of(error)
         return with_client(where, partial(run, options=options._replace(confirmed=error.count)), long_running=watch)
+    except NoMajority as error:
+        if down:
+            advise_numbered_download(error, key, options=("-r", "-o", str(folder)))
+        raise
 
 
 async def _once(sync: Synchroniser, report: SyncReport) -> int:

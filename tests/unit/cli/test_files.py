@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import os
+import shlex
 import stat
 import subprocess
 import sys
@@ -90,3 +91,27 @@ async def test_store_says_if_more_copies_follow(own_world):
     (note := own_world.place / "note").write_text("small")
     shown = (await own_world.run("store", str(note)))[1]
     assert "in the catalog of each full node," in shown and " of 4" not in shown
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "get d/a -o here/a",
+        "get d/* here --if-exists replace",
+        "get -r d -o here --if-exists=replace",
+        "sync here d --down",
+    ],
+)
+async def test_a_download_that_needs_a_majority_names_one_that_does_not(at, world, tmp_path, monkeypatch, command):
+    monkeypatch.chdir(tmp_path)
+    await world.client.store("d/a", b"old")
+    assert (await at("sync", "here", "d", "--down")).code == 0
+    await world.client.store("d/a", b"new")
+    with world.without_leader():
+        refused = await at(*command.split())
+        assert refused.code == 7
+        advised = await at(*shlex.split(refused.err.partition("NAME-2: dfs-core ")[2]))
+        assert advised.code == 0, advised.err
+    assert {path.name: path.read_bytes() for path in Path("here").iterdir()} == {"a": b"old", "a-2": b"new"}
+    assert (await at(*command.split())).code == 0
+    assert Path("here/a").read_bytes() == b"new"
