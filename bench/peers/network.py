@@ -6,10 +6,11 @@ import re
 import shutil
 import sys
 import tempfile
+import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -23,16 +24,21 @@ from bench.peers.measuring import MEMORY, WARM_UP, check, read_into_cache, timed
 from bench.peers.switch import Switch
 from bench.peers.systems import System, files_below
 from bench.transfers import Workload, fill, used_s
+from dfs_core.limits import DOWN_AFTER_S
 
 MB = 1_000_000
 UNLIMITED_MBIT = 40_000
 TCP = "TCP"
+THIRD_PORT = 3
 ALARM = re.compile(r"warning|error|leader|election", re.IGNORECASE)
 PEERS: dict[str, StartCluster] = {"weed": clusters.seaweed, "minio": clusters.minio}
 
 
 class Case(NamedTuple):
-    """An upload, and the download that checks it. With `is_crowd`, each folder has its own client process."""
+    """An upload, and the download that checks it. With `is_crowd`, each folder has its own client process.
+
+    `third_mbit` is the speed of the third server's port, if it differs from the others. With 0, that port is unplugged.
+    """
 
     link: str
     mbit: int
@@ -40,6 +46,7 @@ class Case(NamedTuple):
     workload: Workload
     measures_download: bool = False
     is_crowd: bool = False
+    third_mbit: int | None = None
 
 
 CROWD = Workload("mixed files", [10 * MB, *[MB] * 20] * 50, per_folder=21)
@@ -56,8 +63,10 @@ CASES = {
     "1MB-200": Case("200 Mbit/s", 200, "remote", Workload("files of 1 MB", [MB] * 200)),
     "slow": Case("60 Mbit/s, from a node", 60, "local", Workload("a large file", [128 * MB])),
     "crowd": Case("300 Mbit/s, shared by 50 clients", 300, "remote", CROWD, measures_download=True, is_crowd=True),
+    "one-slow": Case("200 Mbit/s, one node at 50", 200, "remote", Workload("a large file", [400 * MB]), third_mbit=50),
+    "one-off": Case("200 Mbit/s, one node off", 200, "remote", Workload("a large file", [400 * MB]), third_mbit=0),
 }
-DEFAULT = [name for name in CASES if name not in ("slow", "crowd")]
+DEFAULT = [name for name in CASES if name not in ("slow", "crowd", "one-slow", "one-off")]
 Figures = Mapping[str, Mapping[str, Sequence[float]]]  # by row and by column
 
 
@@ -86,6 +95,8 @@ def rates(switch: Switch, cluster: Cluster, case: Case, source: Path) -> Iterato
     if case.measures_download:
         steps["download"] = partial(system.download, source, target)
     switch.shape(case.mbit)
+    if case.third_mbit:
+        switch.shape(case.third_mbit, [THIRD_PORT])
     tcp = switch.tcp_bytes_per_s(is_distant=case.client == "distant")
     read_into_cache(source)
     for direction, step in steps.items():
@@ -116,7 +127,11 @@ def one_turn(start: StartCluster, switch: Switch, cases: Sequence[str]) -> Itera
         system.upload(switch.folder / "warm-up")
         earlier = alarms(cluster)
         for name in cases:
-            yield from rates(switch, cluster, CASES[name], switch.folder / name)
+            with ExitStack() as stack:
+                if CASES[name].third_mbit == 0:
+                    stack.enter_context(switch.unplugged(THIRD_PORT))
+                    time.sleep(DOWN_AFTER_S)
+                yield from rates(switch, cluster, CASES[name], switch.folder / name)
         yield MEMORY, system.name, sum(map(peak_mib, system.servers))
         for line in sorted(alarms(cluster) - earlier):
             print(f"{system.name} has logged: {line}", flush=True)

@@ -9,6 +9,8 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 import uvloop
@@ -56,13 +58,22 @@ class Switch(Namespaces):
         place = () if number == CLIENT else ("-n", self._space(number))
         run(program, *place, *words)
 
-    def shape(self, mbit: int) -> None:
-        """Set the speed of all ports."""
+    def shape(self, mbit: int, ports: Sequence[int] = (*SERVERS, CLIENT)) -> None:
+        """Set the speed of these ports."""
         limit = f"root handle 1: tbf rate {mbit}mbit burst 256k limit {_SWITCH_BUFFER}"
-        for number in (*SERVERS, CLIENT):
+        for number in ports:
             self._do(0, f"tc qdisc replace dev h{number} {limit}")
             self._do(number, f"tc qdisc replace dev eth0 {limit}")
             self._do(number, f"tc qdisc replace dev eth0 parent 1:1 {self._queue}")
+
+    @contextmanager
+    def unplugged(self, port: int) -> Iterator[None]:
+        """Disconnect a port during the block."""
+        self._do(0, f"ip link set h{port} down")
+        try:
+            yield
+        finally:
+            self._do(0, f"ip link set h{port} up")
 
     def distant(self, address: str) -> str:
         """Return another "host:port" for `address`, with a round trip of ROUND_TRIP_S. Many kernels lack netem."""

@@ -54,7 +54,7 @@ from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.placement import holders
 from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.chunks.arrivals import Arrivals
-from dfs_core.replication.chunks.chain_holder import KeptChunks, fetch_from_source, split_chunks
+from dfs_core.replication.chunks.chain_holder import KeptChunks, fetch_from_source, split_chunks, with_large_chunks
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.local_copies import reread, which_intact
@@ -232,6 +232,8 @@ class PeerApi:
             if parts is None:
                 found = await self._store.get_many(addresses, request.size_max)
                 parts = await asyncio.to_thread(intact, addresses, found, request.size_max)
+            if request.kept:
+                parts = await with_large_chunks(self._store, addresses, parts, request.size_max)
             data = parts[0] if len(parts) == 1 else b"".join(parts)
             await exchange.respond(ChunksFollow([len(part) for part in parts], len(data)))
             await exchange.send(data, last=True)

@@ -26,7 +26,7 @@ from dfs_core.crypto.identity import node_id_of_certificate
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import FetchChunk, FetchChunks, StoreChunk, StoreChunks
 from dfs_core.errors import DfsError, PeerUnreachable, RemoteProtocolError
-from dfs_core.limits import DIAL_BACKOFF_S_MAX, DIAL_BACKOFF_S_MIN, HELLO_TIMEOUT_S, RECONNECT_WAIT_S
+from dfs_core.limits import CHUNK_BYTES_MIN, DIAL_BACKOFF_S_MAX, DIAL_BACKOFF_S_MIN, HELLO_TIMEOUT_S, RECONNECT_WAIT_S
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.liveness import Liveness, PeerState
 from dfs_core.model.member import Member, split_host_port
@@ -499,10 +499,16 @@ class Mesh:
         the data was sent; sending may take any time as long as it makes progress. The peer may reply early (it has the
         chunk, or its disk is full), and the rest is then not sent. Raises the same errors as `call`.
         """
+        self._expect_load(len(data))
         async with self._lane(node, request) as lane:
             if lane is not None:
                 return await lane.send_request(request, data, timeout_s=timeout_s)
         return await send_bytes(self._live(node), request, data, timeout_s=timeout_s)
+
+    def _expect_load(self, size_bytes: int) -> None:
+        if size_bytes >= CHUNK_BYTES_MIN:  # less fills no queue
+            for link in filter(None, map(self.link, self.alive())):
+                link.connection.deadlines.trips.expect_load()
 
     def queued_bytes(self, node: NodeId) -> int:
         """Return the total size of the messages in the send queue to `node`."""

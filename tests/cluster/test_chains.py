@@ -6,9 +6,11 @@ from random import Random
 
 import pytest
 
-from dfs_core.limits import CHUNK_BYTES_MIN
+from dfs_core.limits import CHUNK_BYTES_MIN, MIB
+from dfs_core.model.ids import Address
 from dfs_core.model.round_trips import HALF_LIFE
-from dfs_core.replication.chunks.chain_holder import KeptChunks
+from dfs_core.replication.chunks.chain_holder import KeptChunks, with_large_chunks
+from dfs_core.store.open import open_store
 from tests.cluster.test_lagging_holders import CONTENT, READS, WRITES, copy_counts, hanging, simulated, store
 from tests.simulation.cluster import SimCluster, SimNode
 
@@ -72,6 +74,60 @@ def test_a_single_chunk_does_not_wait_until_a_hanging_holder_falls_behind(tmp_pa
             assert not cluster.nodes[0].ready.chunk_service.chunks.lagging.is_behind(cluster.nodes[sick].node_id)
 
     simulated(tmp_path, work, always_chains=True)
+
+
+@pytest.mark.parametrize("slow", [1, 2])
+def test_single_chunks_do_not_wait_for_the_slower_holder(tmp_path, slow):
+    async def work(cluster: SimCluster) -> None:
+        cluster.nodes[slow].store.slow_s = 0.08  # too little to count as late or slow
+        for seed in range(12):
+            await store(cluster, "one", Random(seed).randbytes(CHUNK_BYTES_MIN))
+            assert seed == 0 or len(cluster.nodes[3 - slow].store.chunks) == seed + 1
+            await asyncio.sleep(2)
+
+    simulated(tmp_path, work, always_chains=True)
+
+
+@pytest.mark.parametrize(("nodes", "slow_nodes"), [(3, 1), (4, 1), (5, 2)])
+def test_slow_holders_get_their_copies_from_the_others_until_they_are_fast_again(tmp_path, nodes, slow_nodes):
+    async def work(cluster: SimCluster) -> None:
+        first, *others = cluster.nodes
+        slow = others[:slow_nodes]
+        await asyncio.sleep(3)  # the newest members connect to each other
+        for node in slow:
+            node.store.slow_s = 0.4
+        await store(cluster, "earlier", CONTENT[1:])
+        for node in others:
+            await cluster.ask(node, node.ready.chunk_service.worker_pool.set("resync", "resume"))
+        await asyncio.sleep(60)
+        sent_before = times_sent([first], others)
+        stored = await store(cluster, "large")
+        assert stored.sent_bytes < 2.7 * len(CONTENT), "most chunks leave out a slow holder"
+        await cluster.until(lambda: copy_counts(cluster, "large") == {3}, "all copies are forwarded", 20.0)
+        assert times_sent([first], others) - sent_before == ONCE
+
+        for node in slow:
+            node.store.slow_s = 0.0
+        await cluster.pause_worker("resync")
+        for seed in range(20):
+            await store(cluster, "later", Random(seed).randbytes(4 * CHUNK_BYTES_MIN))
+            await asyncio.sleep(2)
+        await store(cluster, "later", CONTENT[2:])
+        await cluster.until(lambda: copy_counts(cluster, "later") == {3}, "the chains have all holders again", 5.0)
+
+    simulated(tmp_path, work, always_chains=True, nodes=nodes)
+
+
+async def test_large_chunks_that_have_left_the_memory_are_read_from_the_disk(tmp_path):
+    chunks = {Address.of(data): data for data in (bytes(10), bytes(MIB), bytes(2 * MIB))}
+    disk = await open_store(tmp_path)
+    try:
+        await disk.put_many(list(chunks.items()))
+        small = [bytes(10), b"", b""]
+        assert await with_large_chunks(disk, list(chunks), small, 3 * MIB + 10) == list(chunks.values())
+        assert await with_large_chunks(disk, list(chunks), small, 3 * MIB) == [bytes(10), bytes(MIB), b""]
+    finally:
+        await disk.close()
 
 
 @pytest.mark.parametrize("silently", [False, True], ids=["crash", "power cut"])

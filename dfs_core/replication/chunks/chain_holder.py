@@ -17,7 +17,7 @@ from dfs_core.errors import DfsError
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.round_trips import FAR_S
 from dfs_core.replication.chunks.chunk_requests import FETCH_TIMEOUT_S
-from dfs_core.store.base import Buffer, intact
+from dfs_core.store.base import Buffer, ChunkStore, intact
 from dfs_core.transport.mesh import Mesh
 
 KEPT_S = 5.0  # chunks that no holder has fetched are dropped after this long without a new one
@@ -45,6 +45,26 @@ async def fetch_from_source(peers: Mesh, request: CopyChunks, addresses: Sequenc
         return None
     parts = await asyncio.to_thread(intact, addresses, split_chunks(data, request.sizes))
     return parts if all(parts) else None
+
+
+async def with_large_chunks(
+    store: ChunkStore, addresses: Sequence[Address], small: Sequence[Buffer], size_max: int
+) -> list[Buffer]:
+    """Return the `small` chunks of a batched read, with the gaps filled from the disk, up to `size_max` bytes."""
+    parts = list(small)
+    room_bytes = size_max - sum(map(len, parts))
+    for number, address in enumerate(addresses):
+        if parts[number]:
+            continue
+        try:
+            data = await store.get(address)
+        except DfsError:  # the uploading node then sends the batch itself
+            break
+        room_bytes -= len(data)
+        if room_bytes < 0:
+            break
+        parts[number] = data
+    return parts
 
 
 class KeptChunks:

@@ -24,7 +24,6 @@ CHAIN_BYTES_MIN = 256 * KIB  # sending less than this twice takes no longer than
 FIRST_STEP_BYTES = 2 * SEALED_BYTES_DEFAULT
 AVOID_S_MIN = 1.0  # a step between two holders is not used for this long after a failure; doubles with each further one
 AVOID_S_MAX = 60.0
-BUSY_S = 5.0  # after this long without a chain, a ping has passed the idle port
 
 
 def step_timeout_s(source_took_s: float) -> float:
@@ -42,19 +41,10 @@ class ChainRoutes:
         self._avoided_until: dict[tuple[NodeId, NodeId], float] = {}
         self._avoided_s: dict[tuple[NodeId, NodeId], float] = {}
         self._first_steps = PeerShares(sys.maxsize, FIRST_STEP_BYTES)
-        self._shortest_s: dict[NodeId, float] = {}  # round trips since the port became busy
-        self._busy_until = 0.0
 
     def is_worthwhile(self, size_bytes: int) -> bool:
         """Return whether a batch of this size should travel in a chain."""
         return self._always or size_bytes >= CHAIN_BYTES_MIN
-
-    def mark_busy(self) -> None:
-        """Record that a chain is in use. The queues that it fills delay pings, which must not count as distance."""
-        now = self._context.clock.now()
-        if now >= self._busy_until:
-            self._shortest_s.clear()
-        self._busy_until = now + BUSY_S
 
     def first_step(self, node: NodeId, size_bytes: int) -> AbstractAsyncContextManager[None]:
         """Return a context in which this many bytes may be sent to `node`, as the start of a chain."""
@@ -64,23 +54,17 @@ class ChainRoutes:
         """Return the latency class of `node`: 0 for this node or a nearby one, plus 1 for each doubling."""
         if node == self._context.node:
             return 0
-        seconds = self._context.peers.distance_s(node)
-        if not seconds:  # the node may come back at another site
-            self._shortest_s.pop(node, None)
-        elif self._context.clock.now() < self._busy_until:
-            seconds = min(seconds, self._shortest_s.get(node, seconds))
-            self._shortest_s[node] = seconds
-        return int(seconds / FAR_S).bit_length()
+        return int(self._context.peers.distance_s(node) / FAR_S).bit_length()
 
     def can_follow(self, node: NodeId) -> bool:
         """Return whether `node` can copy chunks from another holder, and this would relieve this node's port."""
-        return self._is_remote(node) and self._context.peers.supports(node, CopyChunks)
+        return self.is_remote(node) and self._context.peers.supports(node, CopyChunks)
 
     def allows(self, source: NodeId, node: NodeId) -> bool:
         """Return whether `node` may get chunks from `source`. A chain never connects near and distant nodes."""
         return (
             self.can_follow(node)
-            and self._is_remote(source)
+            and self.is_remote(source)
             and self._context.peers.supports(source, FetchChunks)
             and self.distance(source) == self.distance(node)
             and self._context.clock.now() >= self._avoided_until.get((source, node), 0.0)
@@ -97,7 +81,8 @@ class ChainRoutes:
         self._avoided_s[step] = pause_s
         self._avoided_until[step] = now + pause_s
 
-    def _is_remote(self, node: NodeId) -> bool:
+    def is_remote(self, node: NodeId) -> bool:
+        """Return whether data for `node` passes this node's port."""
         if node == self._context.node:
             return False
         return self._always or not self._context.peers.is_on_this_machine(node)

@@ -4,7 +4,7 @@ An upload (`files/chunk_batch.py`) calls `held_by_targets` to find out which chu
 then `replicate` to send the rest. `send_plans` chooses the nodes, a `WriteQuorum` counts the copies of each chunk, and
 the future `OutgoingChunk.durable` resolves when the quorum is reached. A holder that is unreachable or has fallen
 behind (`lagging_holders.py`) is replaced by the next node in the chunk's placement order. Holders that can get a
-chunk from each other take turns (`chain_routes.py`).
+chunk from each other take turns (`chain_routes.py`), and a slow one gets its copies later (`holder_speeds.py`).
 
 A call of the local chunk store does not end when it is cancelled. An upload must not wait for one that it has given up.
 
@@ -23,7 +23,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Any, NamedTuple, TypeVar
@@ -62,6 +62,7 @@ from dfs_core.replication.chunks.chunk_requests import (
     query_held,
 )
 from dfs_core.replication.chunks.gc_fence import FencePatience, GcFence
+from dfs_core.replication.chunks.holder_speeds import HolderSpeeds, has_succeeded
 from dfs_core.replication.chunks.lagging_holders import SAMPLE_S, LaggingHolders, Urgency
 from dfs_core.replication.chunks.local_copies import which_intact
 from dfs_core.replication.chunks.pins import ChunkPins
@@ -137,6 +138,7 @@ class ChunkManager:
         self.routes = ChainRoutes(context, always=always_chains)
         self.distance = self.routes.distance
         self.lagging = LaggingHolders(self.reachable, self.distance)
+        self.speeds = HolderSpeeds(self._nearby, self.routes.is_remote)
         has_room = partial(self.space.has_room, self.node)
         self.fetcher = ChunkFetcher(
             context,
@@ -158,6 +160,13 @@ class ChunkManager:
     def reachable(self) -> frozenset[NodeId]:
         """Return the nodes that may receive and confirm copies. A node whose storage has failed counts as offline."""
         return self._context.usable_nodes()
+
+    def _nearby(self) -> frozenset[NodeId]:
+        return frozenset(node for node in self.reachable() if not self.distance(node))
+
+    def slow_holders(self, size_bytes: int) -> frozenset[NodeId]:
+        """Return the nodes that would hold up a batch of this size. A small batch has no chain to hold up."""
+        return self.speeds.slow_nodes() if self.routes.is_worthwhile(size_bytes) else frozenset()
 
     async def held_by(
         self,
@@ -267,7 +276,7 @@ class ChunkManager:
         others are then unlikely to have any. The shortcut is not taken if a needless transfer would be expensive, that
         is, if one of the nodes has high latency and `size_bytes`, the total size of the chunks, is large.
         """
-        plans = self.send_plans(addresses, needed, copies)
+        plans = self.send_plans(addresses, needed, copies, self.slow_holders(size_bytes))
         targets = {node for order, count in plans.values() for node in order[:count]}
         spare = min(len(order[:count]) for order, count in plans.values()) - needed
         if self.node in targets and (size_bytes <= SKIP_QUERY_BYTES or not any(map(self.distance, targets))):
@@ -287,7 +296,7 @@ class ChunkManager:
             self.peers.prepare(filter(self.distance, nodes))
 
     def send_plans(
-        self, addresses: Iterable[Address], needed: int, copies: int = 0
+        self, addresses: Iterable[Address], needed: int, copies: int = 0, slow: frozenset[NodeId] = frozenset()
     ) -> dict[Address, tuple[list[NodeId], int]]:
         """Return for each chunk the candidate nodes in order of preference, and how many copies this node sends.
 
@@ -295,18 +304,27 @@ class ChunkManager:
 
         On a slow network link, copies beyond the quorum would take bandwidth from the copies that the upload waits for.
         So if such a copy belongs on a high-latency node, this node sends only to the `needed` nearest holders, and one
-        of them forwards the chunk to the rest.
+        of them forwards the chunk to the rest. It does the same for `slow` nodes that the quorum can spare.
         """
         orders = self.candidates_by_chunk(addresses, copies)
         copies = max(needed, self.layout().target_copies(copies))
         distances = {node: self.distance(node) for node in {node for order in orders.values() for node in order}}
-        if not any(distances.values()):
+        if not slow and not any(distances.values()):
             return {address: (order, copies) for address, order in orders.items()}
         plans = {}
         for address, order in orders.items():
-            nearest = sorted(order[:copies], key=distances.__getitem__)
-            far = any(distances[node] for node in nearest[needed:])
-            plans[address] = ([*nearest, *order[copies:]], needed) if far else (order, copies)
+            targets, spares = order[:copies], order[copies:]
+            # A holder that is behind may hang, so a spare node should take its place.
+            deferred = {node for node in targets if node in slow and not (spares and self.lagging.is_behind(node))}
+            best = sorted(
+                targets, key=lambda node: (distances[node], self.speeds.pace(node) if node in deferred else 0)
+            )
+            if any(distances[node] for node in best[needed:]):
+                plans[address] = [*best, *spares], needed
+            elif left_out := deferred.intersection(best[needed:]):
+                plans[address] = [*best, *spares], len(targets) - len(left_out)
+            else:
+                plans[address] = order, copies
         return plans
 
     def candidates(self, address: Address) -> list[NodeId]:
@@ -451,7 +469,12 @@ class _Replication:
         self._layout = chunks.layout()
         self._copies = self._layout.target_copies(copies)
         self._transfers: list[_ChunkTransfer] = []
-        plans = chunks.send_plans((chunk.address for chunk in outgoing), needed, copies)
+        self._size_bytes = sum(len(chunk.data) for chunk in outgoing)
+        self._is_chained = chunks.routes.is_worthwhile(self._size_bytes)
+        self._slow = self._slow_at_start = chunks.slow_holders(self._size_bytes)
+        is_new = not any(known.values())  # a slow holder was not queried, and a probe must not repeat a chunk
+        probed = {node for node in self._slow if is_new and chunks.speeds.claim_probe(node)}
+        plans = chunks.send_plans((chunk.address for chunk in outgoing), needed, copies, self._slow - probed)
         full_nodes = chunks.space.full_nodes() - {chunks.node}  # trying the local chunk store costs nothing
         for chunk in outgoing:
             order, copies = plans[chunk.address]
@@ -462,7 +485,6 @@ class _Replication:
         self._sends: dict[asyncio.Task[None], tuple[NodeId, Sequence[_ChunkTransfer]]] = {}
         self._replaced: set[asyncio.Task[None]] = set()  # the sends to holders that have fallen behind
         self._has_ended = False
-        self._is_chained = chunks.routes.is_worthwhile(sum(len(chunk.data) for chunk in outgoing))
 
     def _pass_over(self, full: Sequence[NodeId], chunk: OutgoingChunk, quorum: WriteQuorum, spare_nodes: int) -> None:
         """Exclude those of the `full` nodes that have no room for `chunk`, unless the write quorum needs them.
@@ -484,12 +506,13 @@ class _Replication:
         reconnect = ReconnectWait(chunks.peers)
         try:
             while True:
+                self._slow = chunks.slow_holders(self._size_bytes)
                 self._replace_lagging_holders()
                 self._send()
                 for each in self._transfers:
                     each.count_copies()
                 below_quorum = [each for each in self._transfers if not each.has_quorum]
-                if self._sends.keys() - self._replaced or self._needs_lagging_holder(below_quorum):
+                if self._awaits_send(below_quorum) or self._needs_lagging_holder(below_quorum):
                     await self._process_responses()
                 elif not below_quorum:
                     break
@@ -509,8 +532,33 @@ class _Replication:
         finally:
             for task in self._sends:
                 left_behind(task)
+        self._watch_remaining_sends()
         for each in self._transfers:
             self._finish(each)
+
+    def _awaits_send(self, below_quorum: Sequence[_ChunkTransfer]) -> bool:
+        """Return whether a send is left for which the chunks should keep their place in the upload's window.
+
+        A holder that has just turned out to be slow may have been sent a whole window. It gets no further chunks, so
+        the upload can go on without waiting for those.
+        """
+        busy = {node for task, (node, _) in self._sends.items() if task not in self._replaced}
+        if below_quorum or any(each.queued for each in self._transfers):
+            return bool(busy)
+        return bool(busy - (self._slow - self._slow_at_start))
+
+    def _watch_remaining_sends(self) -> None:
+        """Report the copies of slow holders as missing only if their sends fail, or repair would send them again."""
+        for task, (node, transfers) in self._sends.items():
+            if task not in self._replaced:
+                task.add_done_callback(partial(self._on_remaining_send_ended, node, transfers))
+
+    def _on_remaining_send_ended(
+        self, node: NodeId, transfers: Sequence[_ChunkTransfer], task: asyncio.Task[None]
+    ) -> None:
+        if not has_succeeded(task):
+            for each in transfers:
+                self._chunks.on_missing(each.address, node)
 
     async def _wait_for_prompt_sends(self) -> None:
         is_behind = self._chunks.lagging.is_behind
@@ -550,7 +598,8 @@ class _Replication:
         if placed.holders:
             forwarded = transfer.forwarder in placed.holders  # it forwards the chunk to every holder except this node
             for node in holders(transfer.address.digest, self._layout, self._requested_copies):
-                if node not in placed.holders and (not forwarded or node == self._chunks.node):
+                is_coming = node in transfer.began or (forwarded and node != self._chunks.node)
+                if node not in placed.holders and not is_coming:
                     self._chunks.on_missing(transfer.address, node)
 
     def _send(self) -> None:
@@ -566,17 +615,23 @@ class _Replication:
             for step in self._take_steps(each, allows):
                 by_step.setdefault(step, []).append(each)
         for step, transfers in by_step.items():
-            if step.keep:
-                self._chunks.routes.mark_busy()
             for part in self._batches_for(step.node, transfers):
                 self._start(step.node, part, self._chunks.patience.request(step.node, partial(self._put, step, part)))
 
-    def _position_in_chain(self, node: NodeId) -> tuple[int, bool, tuple[bool, int]]:
+    def _position_in_chain(self, node: NodeId) -> tuple[int, bool, bool, tuple[bool, int], float]:
         """Return the sort key of a holder. One that cannot follow another comes first, and a slow or busy one last."""
         chunks = self._chunks
-        return chunks.distance(node), chunks.routes.can_follow(node), chunks.lagging.load(node)
+        return (
+            chunks.distance(node),
+            node in self._slow,
+            chunks.routes.can_follow(node),
+            chunks.lagging.load(node),
+            chunks.speeds.pace(node),
+        )
 
     def _allows_step(self, source: NodeId, node: NodeId) -> bool:
+        if source in self._slow and node not in self._slow:
+            return False
         return self._is_chained and self._chunks.routes.allows(source, node)
 
     def _queue_prompt_nodes(self, transfer: _ChunkTransfer) -> None:
@@ -621,6 +676,8 @@ class _Replication:
     def _start(self, node: NodeId, transfers: Sequence[_ChunkTransfer], request: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(request)
         self._sends[task] = node, transfers
+        if self._is_chained:
+            self._chunks.speeds.track(node, task, sum(len(each.data) for each in transfers))
         self._chunks.lagging.track(
             node, task, lambda: Urgency.EXTRA if self._has_ended else max(each.need() for each in transfers)
         )
@@ -666,11 +723,28 @@ class _Replication:
         """
         if step.node == self._chunks.node:
             await self._put_here(transfers)
-        elif step.source is None:
-            await self._send_directly(step, transfers)
-        elif not await self._copy_from(step.source, step, transfers):
-            self._chunks.routes.avoid(step.source, step.node)
-            await self._send_directly(step, transfers)
+            return
+        source = step.source
+        if source is None:
+            async with self._turn(step, transfers):
+                source = self._overtaker(step.node, transfers)
+                if source is None:
+                    await self._send_directly(step, transfers)
+                    return
+        if not await self._copy_from(source, step, transfers):
+            self._chunks.routes.avoid(source, step.node)
+            async with self._turn(step, transfers):
+                await self._send_directly(step, transfers)
+
+    def _turn(self, step: _Step, transfers: Sequence[_ChunkTransfer]) -> AbstractAsyncContextManager[None]:
+        """Return a context in which the chunks may be sent directly."""
+        size_bytes = sum(len(each.data) for each in transfers)
+        return self._chunks.routes.first_step(step.node, size_bytes) if step.keep else nullcontext()
+
+    def _overtaker(self, node: NodeId, transfers: Sequence[_ChunkTransfer]) -> NodeId | None:
+        """Return a possible source that has stored all these chunks while `node` waited for its turn, or None."""
+        sources = (other for other in transfers[0].took_s if self._allows_step(other, node))
+        return next((other for other in sources if all(other in each.took_s for each in transfers)), None)
 
     async def _put_here(self, transfers: Sequence[_ChunkTransfer]) -> None:
         await self._chunks.fence.wait_for(self._as_of)
@@ -684,6 +758,8 @@ class _Replication:
         """Request the node of `step` to copy the chunks from `source`. Returns False if it did not get them there."""
         sizes = [len(transfer.data) for transfer in transfers]
         timeout_s = step_timeout_s(max(transfer.took_s[source] for transfer in transfers))
+        if all(transfer.has_quorum for transfer in transfers):
+            timeout_s = max(timeout_s, FETCH_TIMEOUT_S)  # a direct send would take this port from awaited copies
         request = CopyChunks(
             addresses=b"".join(transfer.address.digest for transfer in transfers),
             sizes=sizes,
@@ -715,9 +791,7 @@ class _Replication:
                 data = await asyncio.to_thread(b"".join, [transfer.data for transfer in transfers])
             sizes = [len(transfer.data) for transfer in transfers]
             request = StoreChunks(addresses, sizes, len(data), self._as_of, step.pass_on, copies, step.keep)
-        turn = self._chunks.routes.first_step(step.node, len(data)) if step.keep else nullcontext()
-        async with turn:
-            await self._chunks.peers.send_bytes(step.node, request, data, timeout_s=SEND_TIMEOUT_S)
+        await self._chunks.peers.send_bytes(step.node, request, data, timeout_s=SEND_TIMEOUT_S)
 
     def _retry_candidates(self, transfer: _ChunkTransfer) -> frozenset[NodeId]:
         """Return the storing nodes to which the chunk could still be sent, including those whose connection failed."""

@@ -21,6 +21,7 @@ from enum import IntEnum
 from typing import Any, NamedTuple
 
 from dfs_core.model.ids import NodeId
+from dfs_core.replication.chunks.holder_speeds import has_succeeded
 
 SAMPLE_S = 0.1  # between two looks at the open requests
 PATIENCE_S = 0.5  # the delay that one holder may cause at once
@@ -105,7 +106,7 @@ class LaggingHolders:
         now = asyncio.get_running_loop().time()
         took_s = now - holder.requests.pop(request).began
         holder.last_s = took_s
-        is_typical = not request.cancelled() and request.exception() is None and not holder.is_behind
+        is_typical = has_succeeded(request) and not holder.is_behind
         if is_typical and (took_s > holder.response_s or now - holder.responded_at > RECENT_S):
             holder.response_s, holder.responded_at = took_s, now
         holder.is_behind &= bool(holder.requests)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.model.round_trips import HALF_LIFE, TIMEOUT_FACTOR_MAX, RoundTrips, timeout_factor
+from dfs_core.model.round_trips import HALF_LIFE, LOADED_PINGS, TIMEOUT_FACTOR_MAX, RoundTrips, timeout_factor
 
 
 def measured(*seconds: float) -> RoundTrips:
@@ -27,6 +27,17 @@ def test_one_late_response_counts_immediately_and_decays_by_half_lives():
     for _ in range(9 * HALF_LIFE):
         late.record(0.02)
     assert late.slow_s < 0.03
+
+
+def test_load_can_shorten_the_distance_but_only_an_idle_link_can_lengthen_it():
+    trips = measured(0.002)
+    for seconds in [0.001, *[0.04] * 3 * HALF_LIFE]:
+        trips.expect_load()
+        trips.record(seconds)
+    assert trips.shortest_s == 0.001
+    for _ in range(LOADED_PINGS + HALF_LIFE):
+        trips.record(0.04)
+    assert trips.shortest_s == 0.04
 
 
 @pytest.mark.parametrize(
