@@ -120,6 +120,10 @@ IMPORT_CHUNKS = Advice(
     "if you have the data directory of a former or rejected node, or the original of one that was copied, run"
     " 'dfs-core recovery import DIR'"
 )
+SAVE_CHUNKS = Advice(
+    "before you remove the failed disk, save them with 'dfs-core recovery import DISK'; if no other disk works, first"
+    " add one with 'dfs-core disk add PATH'"
+)
 RESTORE_LOST = Advice(
     "reconnect any disk that you removed, or store an intact original again ('dfs-core store'); 'dfs-core lost KEY"
     " --version N --from FILE' repairs an older version from a local copy; if you have no copy, 'dfs-core lost"
@@ -171,6 +175,10 @@ HOLD = Advice('set hold = "30d" in {file}, then restart the node')
 REPAIR_STORAGE = Advice("repair its disk or bucket (a running node then returns by itself), or replace the node")
 REPLACE_DISK = Advice("if more damaged copies are found, replace the disk")
 MOUNT_WRITABLE = Advice("Linux makes a disk read-only after errors: check it with fsck, then mount it writable")
+MOVE_NODE = Advice(
+    "if the disk cannot be repaired, copy the data directory to another one, and start the node there: see 'Moving a"
+    " node to another disk' in troubleshooting.md"
+)
 CONNECT_DISK = Advice("check whether its disk is connected")
 WRITABLE = Advice("free up space there, or give your user write access, then try again")
 RUN_AS = Advice("run this command as {user}")

@@ -5,7 +5,7 @@
 2. `audit_partition` compares the expected chunks with the chunk lists of the nodes whose sums differ.
 3. `cluster_health`, which runs on the leader, turns the totals into one of these states:
 
-    LOST       a chunk of a file has no copy, and no offline node could have one
+    LOST       a chunk of a file has no copy, and no offline node or failed disk could have one
     AT RISK    a chunk has at most one reachable copy, or the log has no majority
     DEGRADED   a chunk is under-replicated, a node that stores chunks is offline or failed, a full node or the witness
                lags behind the log, a chunk of a catalog snapshot is lost, or the audit is incomplete or outdated
@@ -40,6 +40,7 @@ from dfs_core.advice import (
     REJOIN,
     REPAIR_STORAGE,
     REPLACE,
+    SAVE_CHUNKS,
     SEE_STATUS,
     START,
     UNDO_DRAIN,
@@ -337,6 +338,7 @@ class Totals(ChunkCounts):
     uncounted_partitions: int = 0
     behind_s: float = 0.0  # how long the most overdue partition has been waiting for its check
     failed: Mapping[NodeId, Storage] = field(default_factory=dict)  # nodes not counted because their storage failed
+    has_failed_disks: bool = False  # they may have copies, which are not counted
     lost_of_snapshots: int = 0  # the lost chunks that belong to catalog snapshots
     stored: bool = False  # a file uses the setting `copies`; small files have no chunks
     # The folders that have files and their own number of copies, in printable form.
@@ -537,6 +539,9 @@ def _lost_file_chunks(totals: Totals) -> _Verdict:
 def _unreachable_chunks(totals: Totals) -> _Verdict:
     if not totals.absent:
         return _NOTHING_FOUND
+    if totals.has_failed_disks or totals.failed:
+        fact = f"{_chunks(totals.absent)} no copy on working storage; failed storage is still read where possible"
+        return _Verdict(AT_RISK, [finding(fact, SAVE_CHUNKS() if totals.has_failed_disks else "", kind=COPIES)])
     fact = f"{_chunks(totals.absent)} no reachable copy; an offline node may have one"
     return _Verdict(AT_RISK, [finding(fact, kind=COPIES)])
 

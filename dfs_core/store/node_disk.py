@@ -12,7 +12,7 @@ import logging
 import os
 import secrets
 import tempfile
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Container, Coroutine, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Protocol, TypeVar, cast
@@ -89,7 +89,7 @@ class NodeDisk:
         self._usage = LastKnown(lambda: self.call(lambda store: store.usage()), NO_USAGE)
         self._retry_in_s, self._recovery_s = 0.0, RECOVERY_S
         self._was_used = False
-        self._partitions_when_lost: frozenset[int] = frozenset()
+        self._partitions_when_lost: Container[int] = range(PARTITION_COUNT)  # any, if it has never been open
         self._salvage_reader: DiskReader | None = None
         self._salvaging = asyncio.Lock()  # a disk that hangs must not use up the threads
 

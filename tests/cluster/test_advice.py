@@ -5,6 +5,7 @@ real, and the commands are run exactly as the advice prints them. Advice that is
 """
 
 import asyncio
+import errno
 import os
 import re
 import shlex
@@ -31,6 +32,7 @@ from dfs_core.cli.commands import queue_uploads
 from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.client.sync_service.state import FolderState
 from dfs_core.disk import mounts
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.admin_messages import ClusterExamined, ExamineCluster, MemberExamined
 from dfs_core.encoding.control_messages import GetStatus, NodeStatus, VaultCover
 from dfs_core.errors import NotEnoughCopies, NotLeader, StoreError, StoreFull
@@ -999,6 +1001,42 @@ async def test_a_disk_is_added_before_the_last_one_goes_and_a_missing_one_is_giv
     assert code == 1 and f"the disk {disk} is missing or has failed, and was not checked" in output
     await run_command(own_world, remove, node=node)
     assert str(disk) not in await run_command(own_world, "dfs-core disk list", node=node)
+
+
+def read_only(*_: object) -> None:
+    with translate_os_errors("disk"):
+        raise OSError(errno.EROFS, os.strerror(errno.EROFS))
+
+
+@covers(advice.SAVE_CHUNKS)
+async def test_a_node_that_starts_with_its_only_disk_read_only_serves_and_saves_its_chunks(own_world):
+    world, disk, data = own_world, own_world.place / "disk", Random(0).randbytes(3 * CHUNK)
+    async with world.stopped():
+        world.on_disk.add("n1")
+    for command in ("settings copies 1", f"disk add {disk} --capacity 50M", f"disk remove {world.node.data_dir}"):
+        await run_command(world, f"dfs-core {command}")
+    await world.node.store("file", data)
+    with patch("dfs_core.store.node_disk.lock_disk_directory", read_only):
+        async with world.stopped():
+            pass
+        await until_advice(world, advice.SAVE_CHUNKS)
+        assert await world.node.retrieve("file") == data
+        await run_command(world, f"dfs-core disk add {world.node.data_dir} --capacity 50M")
+        await until_output(world, r"^health +AT RISK; 3 chunks have no copy on working storage")
+        await run_command(world, f"dfs-core recovery import {disk}")
+        await run_command(world, f"dfs-core disk remove {disk}")
+    await until_output(world, "HEALTHY")
+    assert await world.node.retrieve("file") == data
+
+
+@covers(advice.MOVE_NODE)
+async def test_a_node_whose_data_directory_is_read_only_runs_from_a_copy(own_world):
+    await own_world.node.store("file", b"content")
+    await own_world.stop(own_world.node)
+    with patch("dfs_core.cli.commands.node.enter_data_dir", read_only):
+        await until_advice(own_world, advice.MOVE_NODE, "node")
+    shutil.copytree(own_world.place / "n1", own_world.place / "copy")
+    assert await (await own_world.start("copy")).retrieve("file") == b"content"
 
 
 @covers(advice.MAKE_SPACE)

@@ -176,8 +176,9 @@ def remove(path: Path, as_json: bool, where: NodeSelector) -> int:
         out(f"{shown} {done}; the node's capacity is now {format_size(removed.capacity)}")
     if removed.disk.is_lost:
         say(
-            "its chunks were not moved, so they are fetched from other nodes. If 'dfs-core health' shows that some are"
-            f" lost, 'dfs-core recovery import {printable(shell_word(removed.disk.path))}' reads what it can from it"
+            "its chunks were not moved: any that no other node has are unreadable until 'dfs-core recovery import"
+            f" {printable(shell_word(removed.disk.path))}' has copied them. Keep the disk until 'dfs-core health'"
+            " says HEALTHY"
         )
     return 0
 

@@ -182,8 +182,8 @@ def lost(
             out(_no_lost_files_text(0 if keys else report.lost_chunks))
             if report.absent_chunks:
                 say(
-                    f"{counted(report.absent_chunks, 'chunk')} cannot be read now, but may be on nodes that are offline"
-                    " or rejected: 'dfs-core health' says how to bring them back"
+                    f"{counted(report.absent_chunks, 'chunk')} may be only on failed disks, or on nodes that are"
+                    " offline or rejected: 'dfs-core health' says how to bring them back"
                 )
                 say(IMPORT_CHUNKS())
         if give_up and found:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import sys
@@ -10,6 +11,7 @@ from pathlib import Path
 
 import click
 
+from dfs_core.advice import MOVE_NODE
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option, warn_if_empty
 from dfs_core.cli.terminal import confirmed, out, say
@@ -357,6 +359,8 @@ def run_here(data_dir: Path | None, **overrides: object) -> int:
         return run_node(NodeConfig.load(enter_data_dir(data_dir), overrides))
     except (DfsError, OSError) as error:
         notify_status(str(error))
+        if isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EROFS:
+            error.add_note(MOVE_NODE())
         raise
 
 

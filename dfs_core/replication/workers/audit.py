@@ -131,10 +131,11 @@ class Audit:
         audited: Callable[[Audit], None],
         without_space: Callable[[], Collection[NodeId]] = tuple,
         grace: Callable[[], GracePeriod] = GracePeriod,
+        has_failed_disks: Callable[[], bool] = bool,
     ) -> None:
         """`audited` is called after each step. `without_space()` returns the nodes that have no free space for chunks.
 
-        `grace()` returns the grace period of surplus copies.
+        `grace()` returns the grace period of surplus copies, and `has_failed_disks()` whether any disk has failed.
         """
         self._node, self._consensus, self._catalog = context.node, context.consensus, context.catalog
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
@@ -143,6 +144,7 @@ class Audit:
         self._summaries, self._reports, self._backlog = summaries, reports, backlog
         self._audited, self._without_space = audited, without_space
         self._current_grace, self._grace = grace, grace()
+        self._check_disks, self._has_failed_disks = has_failed_disks, False
         self.stats = WorkerStats()
         self.on_orphans: Callable[[int], None] = lambda _: None  # gets each checked partition that has or had orphans
         self._checking = asyncio.Lock()
@@ -199,6 +201,9 @@ class Audit:
                 await self._pull()
             before, self._grace = self._grace, self._current_grace()
             if before.keepers - self._grace.keepers or before.returned - self._grace.returned:
+                self.recheck_all()
+            if self._has_failed_disks != self._check_disks():
+                self._has_failed_disks = not self._has_failed_disks
                 self.recheck_all()
             worked = await self._check_due()
         await self._backlog.announce(self._counting, self._term, self._layout.revision, self._examine)
@@ -351,8 +356,8 @@ class Audit:
             waiting.difference_update(partitions)
 
     def _all_count(self, counting: Collection[NodeId]) -> bool:
-        """Return whether no other node than those in `counting` can have a copy."""
-        return len(counting) == len(self._layout.possible_holders)
+        """Return whether all copies are counted. A failed disk may only be read-only, and then still has its own."""
+        return len(counting) == len(self._layout.possible_holders) and not self._has_failed_disks
 
     async def _check_summaries(self, due: Sequence[int]) -> dict[int, RepairAdvice]:
         """Compare the checksums of the first few partitions in `due`, and then the lists of some that differ."""
@@ -634,6 +639,7 @@ class Audit:
             # While the log hangs, the catalog lacks the references that the other voters have committed.
             behind_s=max(now - min([now, *self._due.values(), *self._postponed.values()]), self._log_writes.stalled_s),
             failed=self._failed,
+            has_failed_disks=self._has_failed_disks,
             stored="" in self._copies_in_use,
             folder_copies={escaped(path): copies for path, copies in self._copies_in_use.items() if path},
         )

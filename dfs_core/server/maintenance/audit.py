@@ -95,6 +95,7 @@ class AuditService:
             audited=sharer.share,
             without_space=chunk_service.without_space,
             grace=grace,
+            has_failed_disks=chunk_service.has_failed_disks,
         )
         chunk_service.repair_requests.own_backlog = self.audit.repairs_for
 

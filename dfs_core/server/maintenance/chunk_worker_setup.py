@@ -15,6 +15,7 @@ from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
 from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
+from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, DeletionRecordSource, GcFence, VoterRecordSource
 from dfs_core.replication.chunks.inventory_checksums import Inventory
@@ -337,6 +338,11 @@ class ChunkService:
         """Return the reachable nodes that can take no chunks, according to their reports."""
         full = self.chunks.space.full_nodes() & self.chunks.reachable()
         return [each.node for each in self._members.layout.storing() if each.node in full]
+
+    def has_failed_disks(self) -> bool:
+        """Return whether a node that may have copies reports a disk that is present, but has failed."""
+        holders, reports = self._members.layout.possible_holders, self._info.all_reports()
+        return any(disk.state == FAILED for node in holders & reports.keys() for disk in reports[node].disks)
 
     def filled(self) -> list[NodeId]:
         """Return those nodes `without_space` that have a disk, so that freeing space would help."""
