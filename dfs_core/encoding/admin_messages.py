@@ -12,6 +12,7 @@ from dfs_core.encoding.message_base import CLIENTS, FULL, LOCAL, ClientRequest, 
 from dfs_core.encoding.space_messages import Room
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.model.access_rules import BucketScope, KeyPolicy
+from dfs_core.model.count_basis import CountBasis
 from dfs_core.model.health_finding import HealthFinding
 
 # -- folders
@@ -123,6 +124,7 @@ class HealthReport(msgspec.Struct, frozen=True):
     most_copies: int = 0  # the highest number of copies that applies to a file; 0 without files or from an older node
     behind_s: int = 0  # the counts are this much older than the report, because partitions wait for their audit
     findings: list[HealthFinding] = []  # `reasons` as fields; `findings_of` also reads the reports of older nodes
+    basis: CountBasis = CountBasis()  # all partitions have been counted since this applies
 
 
 class HealthItem(msgspec.Struct, frozen=True):

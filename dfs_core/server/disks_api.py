@@ -8,7 +8,6 @@ from pathlib import Path
 from dfs_core.encoding.disk_messages import AddDisk, DiskChanged, DisksListed, ListDisks, RemoveDisk
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import MIB
-from dfs_core.model.ids import PARTITION_COUNT
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.cluster_init import capacity_of_disk
@@ -44,9 +43,7 @@ class DisksApi:
     def _chunks_changed(self) -> None:
         assert self._disks is not None
         self._local.watched_store.forget_sample()
-        self._local.inventory.refresh(range(PARTITION_COUNT))
-        if isinstance(self._local.backend, DeletionHoldStore):
-            self._local.backend.doubt_all()
+        self._local.chunk_store.report_unknown_changes()
         self._notice_lost_disks(self._disks)
 
     def _notice_lost_disks(self, disks: NodeDisks) -> None:

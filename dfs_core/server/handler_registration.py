@@ -178,6 +178,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         surplus_kept_s=full.returns.left_s,
         forbidden=lambda: full.recovery.gc_pause_reason,
     )
+    board = parts.chunk_service.health_board
     return [
         survey,
         AccessApi(
@@ -208,7 +209,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             forbidden=lambda: full.recovery.gc_pause_reason,
         ),
         FolderCopiesApi(
-            context, full.copy_space, levels, parts.chunk_service.chunks, parts.chunk_service.health_board.current
+            context, full.copy_space, levels, parts.chunk_service.chunks, board.current, board.expect_missing_copies
         ),
         ChunkImportApi(context, parts.chunk_service.chunks),
         *(full.reservations, full.gc, full.recovery, full.audit, full.replica),

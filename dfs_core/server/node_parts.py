@@ -155,7 +155,7 @@ async def build_node_parts(
     hold = None
     if isinstance(local.backend, DeletionHoldStore):
         local.backend.index.reserve = reserve
-        hold = VaultHold(context, local.backend, info)
+        hold = VaultHold(context, local.backend, info, local.chunk_store)
         if not are_all_lost(info.added_disks()):  # the vault must start even then, so that it can get other disks
             await hold.record_known_roots({pointer.root: pointer.root_bytes for pointer in pointers.pointers})
 
@@ -216,7 +216,6 @@ async def build_node_parts(
         arrivals=chunk_service.chunks.arrivals,
         consensus=full.consensus if full else None,
         admission=full.admission if full else None,
-        report_damage=chunk_service.damaged_here,
         count_bytes=info.count_bytes,
         windows=environment.windows,
         broadcast_name=peer_events.broadcast_name,
@@ -235,8 +234,7 @@ async def build_node_parts(
             context,
             info=info,
             store=local.watched_store,
-            inventory=local.inventory,
-            backend=local.backend,
+            recount=local.chunk_store.recount,
             on_recovered=chunk_service.hurry,
         ),
         disks=DisksApi(context, local, hold),

@@ -19,7 +19,8 @@ from dfs_core.crypto.identity import Identity
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, InvalidInput, StoreError
 from dfs_core.model.storage_state import StorageWatch
-from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory
+from dfs_core.replication.chunks.inventory_checksums import Inventory
+from dfs_core.replication.chunks.missing_copies import ReportingStore
 from dfs_core.replication.log.member_admission import TimedInvitations
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.rollback_detection import StartCounter
@@ -67,7 +68,7 @@ class LocalState:
     backend: ChunkStore  # the chunk store without its inventory; on a vault it includes the deletion hold
     watched_store: WatchedStore  # the same without the deletion hold
     inventory: Inventory
-    chunk_store: InventoriedStore
+    chunk_store: ReportingStore
     members: MemberList
     info: NodeInfo
 
@@ -97,7 +98,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
     chunks, disks = await _open_chunks(data_dir, config, environment)
     watched_store = WatchedStore(chunks, storage)
     backend = await _held_or_closed(watched_store, data_dir, config, environment)
-    chunk_store = InventoriedStore(backend, inventory)
+    chunk_store = ReportingStore(backend, inventory)
     stack.push_async_callback(chunk_store.close)
 
     members = MemberList(await asyncio.to_thread(load_members, state))

@@ -57,7 +57,7 @@ from dfs_core.replication.chunks.arrivals import Arrivals
 from dfs_core.replication.chunks.chain_holder import KeptChunks, fetch_from_source, split_chunks, with_large_chunks
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.inventory_checksums import Inventory
-from dfs_core.replication.chunks.local_copies import reread, which_intact
+from dfs_core.replication.chunks.local_copies import read_small, reread, which_intact
 from dfs_core.replication.chunks.transfer_limits import BufferPool, PeerShares, WindowSizes
 from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.consensus import Consensus
@@ -65,7 +65,7 @@ from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.repair_requests import RepairRequests, check_revision
 from dfs_core.server.api.dispatch import answers
-from dfs_core.store.base import Buffer, ChunkStore, intact
+from dfs_core.store.base import Buffer, ChunkStore
 from dfs_core.store.snapshot_copies import SnapshotCopies
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.sender_authorization import RECOVERY
@@ -90,7 +90,6 @@ class PeerApi:
         arrivals: Arrivals,
         consensus: Consensus | None,
         admission: Admission | None,
-        report_damage: Callable[[Address, str], Awaitable[None]],
         count_bytes: Callable[[int, int], None],
         windows: WindowSizes,
         broadcast_name: Callable[[bytes], None],
@@ -105,7 +104,7 @@ class PeerApi:
         self._store, self._members, self._consensus, self._admission = store, context.members, consensus, admission
         self._context = context
         self._snapshot_copies = snapshot_copies
-        self._report_damage, self._count_bytes, self._fence = report_damage, count_bytes, fence
+        self._count_bytes, self._fence = count_bytes, fence
         self.window, self._buffers = PeerShares(windows.peers, windows.peer), BufferPool()
         self._failed_window = PeerShares(windows.peers, windows.peer)
         # Separate from `window`, or two holders that copy from each other could wait for each other's memory.
@@ -201,9 +200,6 @@ class PeerApi:
                 data = await self._store.get(address)
             except ChunkNotFound:
                 data = await self._recall(address)
-            except ChunkCorrupt as error:
-                await self._report_damage(address, str(error))
-                raise
             await exchange.respond(ChunkFollows(len(data)))
             await exchange.send(data, last=True)
         self._count_bytes(0, len(data))
@@ -230,8 +226,7 @@ class PeerApi:
         async with self._read_window.reserve(exchange.link.peer, request.size_max):
             parts = self._kept.take(addresses, request.size_max) if request.kept else None
             if parts is None:
-                found = await self._store.get_many(addresses, request.size_max)
-                parts = await asyncio.to_thread(intact, addresses, found, request.size_max)
+                parts = await read_small(self._store, addresses, request.size_max)
             if request.kept:
                 parts = await with_large_chunks(self._store, addresses, parts, request.size_max)
             data = parts[0] if len(parts) == 1 else b"".join(parts)
@@ -251,7 +246,7 @@ class PeerApi:
             _refuse_if_failed(self._context)
         await self._fence.wait_for(request.as_of)
         if request.verify:
-            await exchange.respond(ChunksHeld(bytes(await which_intact(self._store, addresses, self._report_damage))))
+            await exchange.respond(ChunksHeld(bytes(await which_intact(self._store, addresses))))
             return
         # Chunks under a deletion hold must not count as copies. Only a recovery client, which has the recovery sheet,
         # sees them.
@@ -260,7 +255,7 @@ class PeerApi:
 
     @answers(CheckChunk)
     async def _check_chunk(self, exchange: Exchange, request: CheckChunk) -> None:
-        await exchange.respond(await reread(self._store, Address(request.address), self._report_damage))
+        await exchange.respond(await reread(self._store, Address(request.address)))
 
     @answers(Propose)
     async def _propose(self, exchange: Exchange, request: Propose) -> None:
@@ -324,14 +319,13 @@ class CopiesApi:
         inventory: Inventory,
         locks: AddressLocks,
         requests: RepairRequests,
-        report_damage: Callable[[Address, str], Awaitable[None]],
         fence: Callable[[int], Awaitable[None]],
         hurry: Callable[[], Awaitable[None]],
     ) -> None:
         """`fence(as_of)` waits until this node has carried out all deletions up to the log index `as_of`."""
         self._context, self._node, self._members = context, context.node, context.members
         self._store, self._inventory, self._locks = store, inventory, locks
-        self._requests, self._report_damage = requests, report_damage
+        self._requests = requests
         self._fence, self._hurry = fence, hurry
 
     @answers(AskInventory)
@@ -391,7 +385,7 @@ class CopiesApi:
         """
         if self._node not in holders(address.digest, self._members.layout, copies):
             return MISSING
-        checked = await reread(self._store, address, self._report_damage)
+        checked = await reread(self._store, address)
         return GOOD if checked.held else BAD if checked.damaged else MISSING
 
     @answers(HurryRepair)

@@ -21,7 +21,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from dfs_core.disk import presence
-from dfs_core.disk.io_error_classification import is_unreadable_file, translate_os_errors
+from dfs_core.disk.io_error_classification import NO_ROOM, is_unreadable_file, translate_os_errors
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address, before_partition
@@ -444,7 +444,13 @@ class BlockingChunkStore:
             return None
         if Address.of(data) == address:  # the disk was briefly disconnected
             return True
-        self.files.write_to_quarantine(address, data)
+        try:
+            self.files.write_to_quarantine(address, data)
+        except OSError as error:
+            if error.errno not in NO_ROOM:
+                raise
+            self.packs.set_aside(address)  # a full disk must not let a damaged copy count
+            return False
         self.packs.delete([address])
         return False
 

@@ -302,6 +302,7 @@ class NodeDisks:
                 return
             others = {each: each.entry for each in self.store.disks if each is not disk}
             await self._use(others, is_in_layout=self._list.is_in_layout)
+            self._chunks_changed()  # the move has passed over the chunks that had vanished from this disk
             if disk.entry.id:
                 try:
                     await finish_in_thread(disk_list.delete_disk_directory, disk.directory, self._data_dir.path)

@@ -50,14 +50,15 @@ class SnapshotCopies:
                     return data
         return None
 
-    async def replace(self, addresses: Collection[Address]) -> None:
+    async def replace(self, addresses: Collection[Address]) -> set[Address]:
         """Copy these chunks of the store to each disk. A disk on which that fails keeps its previous copy.
 
-        Only one call may run at a time.
+        Returns the chunks that turned out to be absent or damaged in the store. Only one call may run at a time.
         """
         disks = self._store.disks
         wanted = frozenset(addresses if len(disks) > 1 else ())
         self._copied = {disk: wanted for disk in disks if self._copied.get(disk) == wanted}
+        unreadable: set[Address] = set()
         for disk in disks:
             if disk.takes_chunks and disk not in self._copied:
                 try:
@@ -65,8 +66,11 @@ class SnapshotCopies:
                     self._copied[disk] = wanted
                 except (StoreError, ChunkNotFound, ChunkCorrupt) as error:
                     _log.warning("cannot copy the newest catalog snapshot to the disk %s: %s", disk.path, error)
+                    if not isinstance(error, StoreError):
+                        unreadable.add(Address.parse(error.address))
         if self._copied and all(disk.entry.id for disk in disks):  # the data directory is no longer a disk
             await finish_in_thread(partial(shutil.rmtree, self._data_dir / SNAPSHOT_COPY_NAME, ignore_errors=True))
+        return unreadable
 
     async def _replace_on(self, disk: NodeDisk, wanted: Collection[Address]) -> None:
         directory = disk.directory / SNAPSHOT_COPY_NAME

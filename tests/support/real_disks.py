@@ -69,6 +69,14 @@ class RealDisks(MutableMapping[Address, bytes]):
                 return store
         raise KeyError(address)
 
+    def put_beside_deleted(self, address: Address) -> None:
+        """Move a chunk into a pack with a deleted one, so that compaction must read it."""
+        store, filler = self._holder(address), bytes(PACK_BYTES // 2)
+        data = store.get(address, verify=False)
+        store.delete(address)
+        store.packs.add([(address, data), (Address.of(filler), filler)])
+        store.delete(Address.of(filler))
+
     def __getitem__(self, address: Address) -> bytes:
         return self._holder(address).get(address, verify=False)
 

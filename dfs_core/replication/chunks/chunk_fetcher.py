@@ -311,8 +311,9 @@ class ChunkFetcher:
                         lacking.append(node)
                 except ChunkCorrupt as error:
                     corrupt.append(node)
-                    self._on_damaged(node, address, str(error))
-                    self._request_checks([node], address)
+                    if node != self._node:  # the local store has reported its own copy
+                        self._on_damaged(node, address, str(error))
+                        self._request_checks([node], address)
                 except DfsError as error:
                     unreachable[node] = error.reason if isinstance(error, PeerError) else str(error)
                     if isinstance(error, PeerUnreachable):

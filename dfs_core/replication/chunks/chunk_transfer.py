@@ -122,16 +122,19 @@ class ChunkManager:
         referenced: Callable[[Sequence[Address]], Awaitable[list[bool]]] | None = None,
         restored: Callable[[Address, int], None] | None = None,
         always_chains: bool = False,
+        on_short: Callable[[], None] = lambda: None,
     ) -> None:
         """Create the chunk manager of a node.
 
-        `on_damaged(node, address, text)` is called for each damaged copy that is found, and `on_missing(address,
+        `on_damaged(node, address, text)` is called for each damaged copy on a peer, and `on_missing(address,
         holder)` for each copy that a holder should have but lacks. Without `space`, every node is assumed to have room.
         `referenced` and `restored` are as for `ChunkMover`, and apply to the chunks that are kept after a read.
+        `on_short()` is called when the sends of a chunk have ended with fewer copies than its target.
         """
         self._context, self.node, self.peers = context, context.node, context.peers
         self.store, self.fence, self.space = store, fence, space or ReportedSpace(dict, int)
-        self.on_missing, self._on_damaged = on_missing, on_damaged
+        self.on_missing, self.on_short = on_missing, on_short
+        self.replications = 0  # calls of `replicate` in progress, which may outlast the acknowledgement of their upload
         self.pins, self.target_copies = ChunkPins(), TargetCopies(self.layout)
         self.patience = FencePatience(context.clock)
         self.arrivals = Arrivals(self.peers.alive)
@@ -256,16 +259,11 @@ class ChunkManager:
                     self.peers, node, part, as_of, settle=settle, verify=verify, timeout_s=timeout_s
                 )
             elif verify:
-                response = await which_intact(self.store, part, self._damaged_here)
+                response = await which_intact(self.store, part)
             else:
                 response = await self.store.which(part)
             held.update(address for address, has in zip(part, response, strict=False) if has)
         return held
-
-    async def _damaged_here(self, address: Address, text: str) -> None:
-        self._on_damaged(self.node, address, text)
-        self.on_missing(address, self.node)
-        await self.store.quarantine(address)
 
     async def held_by_targets(
         self, addresses: Sequence[Address], needed: int, as_of: int, size_bytes: int, *, copies: int = 0
@@ -375,7 +373,11 @@ class ChunkManager:
         - `copies` is the target number of copies, or 0 for the cluster's setting.
         - `contiguous` is the data of all chunks in order, if it is already in one buffer. This saves a copy.
         """
-        await _Replication(self, outgoing, known, needed, as_of, copies, contiguous).run(left_behind)
+        self.replications += 1
+        try:
+            await _Replication(self, outgoing, known, needed, as_of, copies, contiguous).run(left_behind)
+        finally:
+            self.replications -= 1
 
     async def replicate_one(
         self, address: Address, data: memoryview | bytes, needed: int, as_of: int, *, copies: int = 0
@@ -593,6 +595,8 @@ class _Replication:
     def _finish(self, transfer: _ChunkTransfer) -> None:
         placed = transfer.placement
         placed.fully_replicated = len(placed.holders) >= self._copies
+        if not placed.fully_replicated:
+            self._chunks.on_short()
         if not transfer.durable.done():
             transfer.durable.set_exception(self._chunks.quorum_error(transfer.quorum, self._layout))
         if placed.holders:

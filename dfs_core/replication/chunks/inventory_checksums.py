@@ -8,8 +8,8 @@ disk, most are saved (`store/partition_summaries.py`). `InventoryReports` collec
 
 A checksum can be wrong if the effect of a change is unknown: a call was cancelled or failed, two changes to a chunk
 overlapped, or another program deleted files. A suspect partition is recounted soon. So is one for which a listing by
-scrub or the audit gives another checksum. A wrong checksum is harmless, because holders are queried for the chunk
-itself before anything is deleted.
+scrub or the audit gives another checksum, or in which a chunk was not found (`missing_copies.py`). A wrong checksum is
+harmless, because holders are queried for the chunk itself before anything is deleted.
 
 A chunk that is listed with an impossible size is damaged, for example by a power failure. It is examined immediately,
 because its node would otherwise count as a holder until the next scrub pass.
@@ -21,7 +21,7 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from itertools import compress
+from itertools import compress, islice
 from typing import TypeVar
 
 from dfs_core.clock import Clock
@@ -33,7 +33,7 @@ from dfs_core.encoding.peer_messages import (
     BucketListed,
     InventoryKnown,
 )
-from dfs_core.errors import ChunkNotFound, DfsError, RemoteProtocolError, StoreError
+from dfs_core.errors import DfsError, RemoteProtocolError, StoreError
 from dfs_core.limits import PARTITION_PAGE_MAX
 from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, sum_of
 from dfs_core.store.base import Buffer, ChunkStore, Summaries, Usage, is_possible_size
@@ -45,6 +45,8 @@ Counted = TypeVar("Counted", Address, int)
 PAGE = 1024  # chunks per page of a listing
 
 RECOUNT_INTERVAL_S = 0.25  # between recounts of suspect partitions
+
+DOUBTS_PER_INTERVAL = 64  # partitions; limits what the lookups of chunks that were never here can cost
 
 RETRY_S = 5.0  # after a disk error
 
@@ -69,6 +71,7 @@ class Inventory:
         self._uncounted = set(range(PARTITION_COUNT))
         self._outdated = set(self._uncounted)  # partitions to get from `ChunkStore.summarize`
         self._suspect: dict[int, None] = {}
+        self._doubted: dict[int, set[Address]] = {}  # the chunks that were not found, by partition
         self._changing: dict[Address, int] = {}  # the number of changes in progress, by chunk
         self._busy: dict[int, int] = {}  # the same, by partition
         self._changes = 0  # increases whenever a change ends
@@ -137,6 +140,7 @@ class Inventory:
         Afterwards, the partition's checksum is updated. If the effect is uncertain, a recount is scheduled.
         """
         partition = address.partition
+        self._drop_doubt(address)
         overlaps = address in self._changing
         self._changing[address] = self._changing.get(address, 0) + 1
         self._busy[partition] = self._busy.get(partition, 0) + 1
@@ -194,6 +198,23 @@ class Inventory:
         self._suspect[partition] = None
         self._recount_requested.set()
 
+    def doubt(self, absent: Iterable[Address]) -> None:
+        """Find out soon whether these chunks, which a lookup has not found, are still counted.
+
+        Most were never here, and an upload is about to store them. So the check waits a moment, and is dropped for the
+        chunks that have arrived by then.
+        """
+        for address in absent:
+            if address.partition in self._sums:
+                self._doubted.setdefault(address.partition, set()).add(address)
+                self._recount_requested.set()
+
+    def _drop_doubt(self, address: Address) -> None:
+        if absent := self._doubted.get(address.partition):
+            absent.discard(address)
+            if not absent:
+                del self._doubted[address.partition]
+
     def refresh(self, partitions: Iterable[int]) -> None:
         """Get the checksums of `partitions` from the chunk store again, because chunks may have come or gone."""
         for partition in partitions:
@@ -237,9 +258,12 @@ class Inventory:
                         address = self._bad_sizes.pop()
                         if examine is not None:
                             await examine(address)
-                if self._suspect:
-                    await self._count_suspect(store)
+                if self._suspect or self._doubted:
+                    doubted = [*islice(self._doubted, DOUBTS_PER_INTERVAL)]
+                    if self._suspect:
+                        await self._count_suspect(store)
                     await clock.sleep(RECOUNT_INTERVAL_S)
+                    await self._check_doubted(store, doubted)
                 else:
                     await self._recount_requested.wait()
             except StoreError:  # the disk may work again later
@@ -253,6 +277,18 @@ class Inventory:
         except StoreError:
             self._suspect[partition] = None
             raise
+
+    async def _check_doubted(self, store: ChunkStore, partitions: Sequence[int]) -> None:
+        """Refresh those of `partitions` that are still in doubt, if the chunk store has another checksum for them."""
+        for partition in partitions:
+            if self._doubted.pop(partition, None):
+                try:
+                    found = await store.summarize(range(partition, partition + 1))
+                except StoreError:
+                    self.schedule_recount(partition)
+                    raise
+                if found.unknown or found.sums.get(partition, EMPTY_SUM) != self.sum_of(partition):
+                    self.refresh([partition])
 
     async def _count_outdated(self, store: ChunkStore) -> None:
         while self._outdated:
@@ -275,11 +311,6 @@ class Inventory:
             self._sequence += 1  # finishing the count is a change to report, too
             for partition in sorted(new) if self._uncounted else ():  # until then, even an empty partition is news
                 self._report(partition)
-
-    async def count_again(self, store: ChunkStore) -> None:
-        """Get all checksums again after `ChunkStore.recount`. Raises StoreError like `count`."""
-        self._outdated.update(range(PARTITION_COUNT))
-        await self._count_outdated(store)
 
     async def count(self, store: ChunkStore, partition: int) -> None:
         """Read `partition` from the disk and update its checksum, starting over if it changes meanwhile.
@@ -362,11 +393,7 @@ class InventoriedStore(ChunkStore):
         return quarantined
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
-        try:
-            return await self._store.get(address, verify=verify)
-        except ChunkNotFound:
-            self._inventory.schedule_recount(address.partition)  # the caller expected the chunk to be here
-            raise
+        return await self._store.get(address, verify=verify)
 
     async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
         return await self._store.get_many(addresses, size_max)
@@ -384,11 +411,7 @@ class InventoriedStore(ChunkStore):
         return await self._store.which(addresses)
 
     async def which_here(self, addresses: Sequence[Address]) -> list[bool]:
-        found = await self._store.which_here(addresses)
-        # A drill asks for chunks that should be here, and may be the first to miss one.
-        lacking = {address.partition for address, is_here in zip(addresses, found, strict=True) if not is_here}
-        self._inventory.refresh(each for each in lacking if self._inventory.sum_of(each) != EMPTY_SUM)
-        return found
+        return await self._store.which_here(addresses)
 
     async def list_bucket(self, bucket: int, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         return await self._store.list_bucket(bucket, after, limit)

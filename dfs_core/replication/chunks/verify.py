@@ -52,17 +52,12 @@ class Verifier:
         chunks: ChunkManager,
         peers: Mesh,
         members: MemberList,
-        on_damaged: Callable[[Address, str], Awaitable[None]],
         on_missing: Callable[[Address, NodeId], None],
     ) -> None:
-        """Create the verifier.
-
-        `on_damaged` handles a damaged copy on this node. `on_missing(address, node)` is called for each copy that a
-        holder lacks.
-        """
+        """`on_missing(address, node)` is called for each copy that a holder lacks."""
         self._node, self._store, self._chunks = node, store, chunks
         self._peers, self._members = peers, members
-        self._on_damaged, self._on_missing = on_damaged, on_missing
+        self._on_missing = on_missing
 
     async def verify(self, addresses: Sequence[Address], progress: Callable[[int], Awaitable[None]]) -> VerifyCounts:
         """Verify all copies of these chunks. `progress` is called with the number of chunks checked so far."""
@@ -111,7 +106,7 @@ class Verifier:
         """
         try:
             if node == self._node:
-                return await self._chunks.unless_disk_hangs(reread(self._store, address, self._on_damaged))
+                return await self._chunks.unless_disk_hangs(reread(self._store, address))
             response = await self._peers.call(node, CheckChunk(address.digest), timeout_s=CHECK_TIMEOUT_S)
         except DfsError:
             return None

@@ -10,8 +10,8 @@ an absence or an election costs one pass over the summaries.
 A partition that a reachable node is still counting is unknown, and has no result until that node reports it.
 
 The audit is only advisory. Nodes fetch missing chunks themselves, and delete a misplaced copy only after all holders
-have confirmed theirs. It is therefore safe for the audit to be wrong or late, or to run on two nodes. The copies of an
-upload in progress do not count as missing, because a changed partition is checked only after `SETTLE_S`.
+have confirmed theirs. It is therefore safe for the audit to be wrong or late, or to run on two nodes. A changed
+partition is checked only after `SETTLE_S`, so that the last copies of an ordinary upload do not count as missing.
 
 The copies of a node count only while its storage works and it responds. A node that cannot list its chunks would
 otherwise keep old results in force. The results are as old as the partition that has waited longest (`behind_s`).
@@ -23,6 +23,8 @@ size; a partition that did not fit is checked again when there is space.
 from __future__ import annotations
 
 import asyncio
+import math
+from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import islice, takewhile
 from typing import NamedTuple
@@ -32,6 +34,7 @@ from dfs_core.encoding.admin_messages import SEARCHING
 from dfs_core.encoding.control_messages import Repair
 from dfs_core.encoding.peer_messages import AskRepairs, RepairsListed
 from dfs_core.errors import DfsError, NotLeader, Refused
+from dfs_core.model.count_basis import CountBasis
 from dfs_core.model.expected_summary import NOTHING_EXPECTED, ExpectedSummary, audit_summary
 from dfs_core.model.health import (
     NO_EXPECTED_COPIES,
@@ -75,8 +78,6 @@ IDLE_PULL_S = 15.0  # while nothing is left to audit, and the nodes' reports sho
 
 SETTLE_S = 2.0  # the delay before a changed partition is checked: an upload's last copies may follow its commit
 
-LATE_S = 20.0  # the grace period for the copies that an upload completes after its commit
-
 AWAIT_S = 10.0  # how long to wait for the inventory of a node that came up, before checking without it
 
 COUNTING_S = 60.0  # the same for the next partition from a node that has begun to report
@@ -88,6 +89,8 @@ RESUME_S = 30.0  # … and continues if it is called again within this time
 UNLISTED_S = 5.0  # a node whose listings have failed for this long counts as offline …
 
 RELIST_S = 30.0  # … and is asked again this often
+
+NEXT_BASES_MAX = 64  # one for each pull; an audit that is further behind is reported as outdated anyway
 
 STEP_CHUNKS = 4096  # references checked in one step: about 50 ms in a thread
 
@@ -132,10 +135,12 @@ class Audit:
         without_space: Callable[[], Collection[NodeId]] = tuple,
         grace: Callable[[], GracePeriod] = GracePeriod,
         has_failed_disks: Callable[[], bool] = bool,
+        basis: Callable[[], CountBasis] = CountBasis,
     ) -> None:
         """`audited` is called after each step. `without_space()` returns the nodes that have no free space for chunks.
 
         `grace()` returns the grace period of surplus copies, and `has_failed_disks()` whether any disk has failed.
+        `basis()` returns the circumstances that the results must include.
         """
         self._node, self._consensus, self._catalog = context.node, context.consensus, context.catalog
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
@@ -145,6 +150,7 @@ class Audit:
         self._audited, self._without_space = audited, without_space
         self._current_grace, self._grace = grace, grace()
         self._check_disks, self._has_failed_disks = has_failed_disks, False
+        self._current_basis = basis
         self.stats = WorkerStats()
         self.on_orphans: Callable[[int], None] = lambda _: None  # gets each checked partition that has or had orphans
         self._checking = asyncio.Lock()
@@ -158,8 +164,6 @@ class Audit:
         self._postponed: dict[int, float] = {}  # when each postponed partition was first due
         self._failing_since: dict[NodeId, float] = {}  # the nodes whose last listing failed
         self._unlisted: dict[NodeId, tuple[int, float]] = {}  # those given up: a partition to ask for again, and when
-        self._stored_at: dict[int, float] = {}  # when the references of each partition last changed
-        self._awaited: set[int] = set()  # partitions whose missing copies are not reported yet (`_awaits_copies`)
         self._full: frozenset[NodeId] = frozenset()  # the nodes without space, as of the last pull
         self._unchecked = set(range(PARTITION_COUNT))
         self._uncounted: set[int] = set()  # those of them that wait for a node's count
@@ -180,6 +184,9 @@ class Audit:
         self._pulled_usage: dict[NodeId, tuple[int, int, int]] = {}
         self._cursor = 0
         self._copies_in_use: Mapping[str, int] = {}
+        self.basis = self._current_basis()  # all results include it
+        # The bases of later pulls, each with the time by which all that its pull has scheduled is due.
+        self._next_bases: deque[tuple[float, CountBasis]] = deque(maxlen=NEXT_BASES_MAX)
         self._reports.clear()
         self._backlog.clear()
 
@@ -206,6 +213,7 @@ class Audit:
                 self._has_failed_disks = not self._has_failed_disks
                 self.recheck_all()
             worked = await self._check_due()
+            self._adopt_checked_bases()
         await self._backlog.announce(self._counting, self._term, self._layout.revision, self._examine)
         now = self._clock.now()
         self.stats.waiting = sum(due <= now for due in self._due.values())
@@ -231,7 +239,7 @@ class Audit:
         return [each.node for each in layout.members if each.listed and each.stores_chunks and each.node in reachable]
 
     async def _pull(self) -> None:
-        layout = self._members.layout
+        layout, basis = self._members.layout, self._current_basis()
         self._failed = self._failed_nodes()
         asked = await self._without_unlisted(self._reachable_holders(layout))
         now = self._clock.now()
@@ -247,18 +255,17 @@ class Audit:
             self._uncounted.remove(partition)
             self._schedule(partition, now)
         for partition in self._summaries.take_touched():
-            self._stored_at[partition] = now
             self._schedule(partition, now + SETTLE_S)
         full_before, self._full = self._full, frozenset(self._without_space())
-        for partition in self._awaited if self._full - full_before else ():
-            self._schedule(partition, now)
         for partition, finding in self._findings.items() if self._full != full_before else ():
             if finding.missing_on:  # other nodes may have to stand in now, or may be able to
                 self._schedule(partition, now)
         self._copies_in_use = await asyncio.to_thread(self._catalog.copies_in_use)
+        # A folder's new number of copies reaches its chunks only with later log entries.
+        if not (self._backlog.has_folder_copies() and await asyncio.to_thread(self._catalog.is_recounting)):
+            self._add_basis(basis, now)
         if counting != self._counting or layout.revision != self._layout.revision or self._unchecked == _ALL:
             self._counting, self._layout = counting, layout
-            self._stored_at.clear()  # copies that are missing now are not just still on their way
             self.recheck_all()
             return
         if self._truncated and self._items < ITEMS_MAX and self._copyless < ITEMS_MAX:
@@ -266,6 +273,23 @@ class Audit:
         for node in counting:
             for partition in changed[node]:
                 self._schedule(partition, now if self._is_filled(partition) else now + SETTLE_S)
+
+    def _add_basis(self, basis: CountBasis, now: float) -> None:
+        """Remember the basis of a pull, and have all partitions checked again if more copies may be missing on it."""
+        last = self._next_bases[-1][1] if self._next_bases else self.basis
+        if not last.covers(basis):
+            for partition in range(PARTITION_COUNT):  # a node that has lost a disk first corrects its inventory
+                self._schedule(partition, now + SETTLE_S)
+        if basis != last:
+            self._next_bases.append((now + SETTLE_S, basis))
+
+    def _adopt_checked_bases(self) -> None:
+        while self._next_bases and self._next_bases[0][0] < self._first_due():
+            self.basis = self._next_bases.popleft()[1]
+
+    def _first_due(self) -> float:
+        """Return when the partition that has to be checked first is or was due."""
+        return min([math.inf, *self._due.values(), *self._postponed.values()])
 
     async def _without_unlisted(self, nodes: list[NodeId]) -> list[NodeId]:
         """Return `nodes` without those that cannot list their chunks, after asking these again if that is due."""
@@ -282,7 +306,7 @@ class Audit:
             for node in nodes
             if node != self._node and (report := self._node_reports.get(node)) is not None
         }
-        busy = self._due or self._unchecked or self._awaited or not self._reports.all_counted(nodes)
+        busy = self._due or self._unchecked or not self._reports.all_counted(nodes)
         if not busy and now < self._idle_until and usage == self._pulled_usage:
             unchanged: dict[NodeId, Sequence[int]] = dict.fromkeys(usage, ())
             return unchanged | await self._reports.pull([node for node in nodes if node not in usage])
@@ -352,7 +376,7 @@ class Audit:
         for pending in (self._due, self._postponed, self._differing):
             for partition in pending.keys() & partitions:
                 del pending[partition]
-        for waiting in (self._unchecked, self._uncounted, self._awaited):
+        for waiting in (self._unchecked, self._uncounted):
             waiting.difference_update(partitions)
 
     def _all_count(self, counting: Collection[NodeId]) -> bool:
@@ -422,32 +446,8 @@ class Audit:
             self._listed[partition] = _Comparison(total, sums, min(finding.by_copies, default=0))
             if self._grace.keepers:
                 keep_surplus(finding, advice[partition], self._grace, while_offline)
-            if self._awaits_copies(partition, finding):
-                self._awaited.add(partition)
-                self._schedule(partition, self._stored_at[partition] + LATE_S)
-            else:
-                self._store_finding(partition, finding)
+            self._store_finding(partition, finding)
         return advice
-
-    def _awaits_copies(self, partition: int, finding: Finding) -> bool:
-        """Return whether the copies missing in `partition` may be from a recent upload and merely not fsynced yet.
-
-        Such copies are not reported. Otherwise the cluster would be DEGRADED for a few seconds after every large
-        upload. Copies that are missing because their number was raised, or nodes are full, are reported at once.
-        """
-        before = self._findings.get(partition)
-        if before is not None and (before.chunks, before.chunk_bytes) == (finding.chunks, finding.chunk_bytes):
-            return False  # no upload has added a chunk
-        with_space = len(set(self._counting) - self._full)
-        if not self._full.isdisjoint(finding.missing_on) and any(with_space < of for _, of in finding.by_shortfall):
-            return False  # no other node can have taken the copy instead
-        stored_at = self._stored_at.get(partition, -LATE_S)
-        missing = sum((wanted - copies) * chunks for (copies, wanted), chunks in finding.by_shortfall.items())
-        return (
-            self._clock.now() - stored_at < LATE_S
-            and min(finding.under_replicated.values(), default=0) > 1
-            and missing <= sum(lack.copies for lack in finding.missing_on.values())  # none is on an unreachable node
-        )
 
     async def repairs_for(self, node: NodeId, request: AskRepairs) -> RepairsListed:
         """Return the next batch of repair work for `node`.
@@ -637,7 +637,7 @@ class Audit:
         totals = Totals(
             uncounted_partitions=len(self._unchecked),
             # While the log hangs, the catalog lacks the references that the other voters have committed.
-            behind_s=max(now - min([now, *self._due.values(), *self._postponed.values()]), self._log_writes.stalled_s),
+            behind_s=max(0.0, now - self._first_due(), self._log_writes.stalled_s),
             failed=self._failed,
             has_failed_disks=self._has_failed_disks,
             stored="" in self._copies_in_use,

@@ -55,6 +55,7 @@ from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.arrivals import CLAIM_S
 from dfs_core.replication.chunks.chunk_requests import ASK_TIMEOUT_S, FETCH_TIMEOUT_S, SEND_TIMEOUT_S
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.local_copies import read_small
 from dfs_core.replication.chunks.pins import DELETION_WAIT_S, approve_on_all_nodes
 from dfs_core.replication.chunks.transfer_limits import Bandwidth, Budget
 from dfs_core.replication.chunks.verify import AddressLocks
@@ -62,7 +63,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.repair_queue import Item, PendingCopies, backoff_s
 from dfs_core.replication.workers.repair_requests import RepairRequests, check_revision
 from dfs_core.replication.workers.worker import WorkerStats, sleep_until
-from dfs_core.store.base import Buffer, ChunkStore, intact
+from dfs_core.store.base import Buffer, ChunkStore
 
 _log = logging.getLogger(__name__)
 
@@ -194,8 +195,7 @@ class ChunkMover:
             return {}
         await self._window.acquire(batch_bytes)
         try:
-            found = await self._store.get_many(addresses, batch_bytes)
-            parts = await asyncio.to_thread(intact, addresses, found)
+            parts = await read_small(self._store, addresses, batch_bytes)
             ready = {address: part for address, part in zip(addresses, parts, strict=True) if part}
             if not ready:
                 return {}
@@ -287,7 +287,7 @@ class ChunkMover:
         try:
             await self._store.get(address)
         except ChunkCorrupt:
-            await self._store.quarantine(address)
+            await self._store.quarantine(address)  # raises if the copy cannot make way, and the item is then retried
         except ChunkNotFound:
             if await self._restore_from_hold(address):
                 return 0

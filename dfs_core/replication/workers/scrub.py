@@ -25,7 +25,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from itertools import accumulate
 
 import msgspec
@@ -106,14 +106,11 @@ class Scrub:
         store: ChunkStore,
         state: NodeState,
         period_ms: Callable[[], int],
-        damaged_here: Callable[[Address, str], Awaitable[None]],
         inventory: Inventory,
         has_added_disks: bool,
     ) -> None:
-        """Create the scrub worker. `damaged_here` is called to quarantine and replace a damaged copy."""
         self._clock, self._events = context.clock, context.events
         self._store, self._state, self._period_ms = store, state, period_ms
-        self._damaged_here = damaged_here
         self._inventory = inventory
         self._has_added_disks = has_added_disks
         self.stats = WorkerStats()
@@ -290,12 +287,8 @@ class Scrub:
             await self._store.get(address)
         except ChunkNotFound:
             return  # deleted in the meantime
-        except ChunkCorrupt as error:
+        except ChunkCorrupt:
             scrub_pass.damaged += 1
-            try:
-                await self._damaged_here(address, f"found by scrub: {error}")
-            except StoreError as failed:
-                await self._skip_unreadable(failed)
         except StoreError as error:
             await self._skip_unreadable(error)
             scrub_pass.skipped += 1

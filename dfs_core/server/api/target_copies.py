@@ -36,7 +36,10 @@ class FolderCopiesApi:
         levels: FeatureLevels,
         chunks: ChunkManager,
         health: Callable[[], HealthFound],
+        on_chosen: Callable[[], None],
     ) -> None:
+        """`on_chosen()` is called when the number of copies of a folder has been set."""
+        self._on_chosen = on_chosen
         self._space, self._chunks, self._health = space, chunks, health
         self._context, self._catalog, self._levels = context, context.catalog, levels
 
@@ -71,6 +74,7 @@ class FolderCopiesApi:
             outcome = await self._context.consensus.propose(command)
             if outcome.reason:
                 raise Refused(outcome.reason, outcome.text)
+            self._on_chosen()
         await exchange.respond(Done())
 
     async def _check_space(self, path: str, copies: int, chosen: Mapping[str, int]) -> None:

@@ -96,6 +96,7 @@ class AuditService:
             without_space=chunk_service.without_space,
             grace=grace,
             has_failed_disks=chunk_service.has_failed_disks,
+            basis=chunk_service.count_basis,
         )
         chunk_service.repair_requests.own_backlog = self.audit.repairs_for
 

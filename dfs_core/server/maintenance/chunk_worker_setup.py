@@ -12,21 +12,23 @@ from dfs_core.advice import RESUME, Explanation, with_advice
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
-from dfs_core.model.disk_report import are_all_lost
+from dfs_core.model.count_basis import CountBasis
+from dfs_core.model.disk_report import DISKS_MAX, are_all_lost
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
-from dfs_core.model.storage_state import FAILED
+from dfs_core.model.storage_state import FAILED, REASON_LENGTH_MAX
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, DeletionRecordSource, GcFence, VoterRecordSource
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.local_copies import reread
+from dfs_core.replication.chunks.missing_copies import ReportingStore
 from dfs_core.replication.chunks.reported_space import ReportedSpace
 from dfs_core.replication.chunks.transfer_limits import Bandwidth
 from dfs_core.replication.chunks.verify import AddressLocks, Verifier
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.waiting_voters import why_voters_wait
-from dfs_core.replication.workers.repair_queue import PendingCopies
+from dfs_core.replication.workers.repair_queue import COPIES_UNKNOWN, PendingCopies
 from dfs_core.replication.workers.repair_requests import RepairRequests
 from dfs_core.replication.workers.resync import ChunkMover, Rebalance, Resync, SurplusCopies
 from dfs_core.replication.workers.scrub import Scrub
@@ -39,7 +41,6 @@ from dfs_core.server.maintenance.disk_space import DiskSpaceMonitor
 from dfs_core.server.maintenance.health import HealthBoard
 from dfs_core.server.maintenance.repair_api import WorkersApi
 from dfs_core.server.peer_api import CopiesApi
-from dfs_core.store.base import ChunkStore
 from dfs_core.store.durable_io import DiskReserve
 from dfs_core.store.node_state import NodeState
 
@@ -81,7 +82,7 @@ class ChunkService:
         *,
         info: NodeInfo,
         state: NodeState,
-        store: ChunkStore,
+        store: ReportingStore,
         inventory: Inventory,
         capacity_bytes: int,
         reserve: DiskReserve | None,
@@ -100,6 +101,8 @@ class ChunkService:
             replica.consensus.why_unavailable if replica else None,
             voters_wait=self._why_voters_wait,
             lost_disks=lambda: lost_disks(info.all_reports(), context.members),
+            basis=self.count_basis,
+            is_sending=lambda: self.chunks.replications > 0,
         )
         self.pending_copies = PendingCopies(context, self._set_resync_length)
         self.fence = GcFence(
@@ -113,7 +116,9 @@ class ChunkService:
         )
         info.fence = self.fence.up_to
         self._replacing: dict[Address, None] = {}
+        store.on_damaged = self._damaged_here
         self._catalog = replica.catalog if replica else None
+        self._applier = replica.applier if replica else None
         self._on_hurry: list[Callable[[], None]] = []
         self.agreed = SharedSettings(lambda: _full_node_reports(info, context.members))
         self.locks = AddressLocks()
@@ -127,6 +132,7 @@ class ChunkService:
             referenced=self._referenced,
             restored=self._restored,
             always_chains=always_chains,
+            on_short=self.health_board.expect_missing_copies,
         )
         self.worker_pool = WorkerPool(context, state)
         self._add_workers()
@@ -187,7 +193,6 @@ class ChunkService:
             inventory=self.inventory,
             locks=self.locks,
             requests=self.repair_requests,
-            report_damage=self.damaged_here,
             fence=self.fence.wait_for,
             hurry=self.hurry,
         )
@@ -217,7 +222,7 @@ class ChunkService:
             store=self.store,
             locks=self.locks,
             newest=lambda: self.fence.newest,
-            report_missing=self.pending_copies.add,
+            report_missing=self._queue_missing_copy,
             referenced=self._referenced,
             chunks=self.chunks,
         )
@@ -232,7 +237,6 @@ class ChunkService:
             store=self.store,
             state=self.state,
             period_ms=lambda: self.agreed.scrub_ms,
-            damaged_here=self.damaged_here,
             inventory=self.inventory,
             has_added_disks=self._info.has_added_disks,
         )
@@ -243,28 +247,23 @@ class ChunkService:
             chunks=self.chunks,
             peers=self._peers,
             members=self._members,
-            on_damaged=self.damaged_here,
-            on_missing=self.pending_copies.add,
+            on_missing=self._queue_missing_copy,
         )
         self.worker_pool.add(self.rebalance)
         self.worker_pool.add(self.scrub, pace=SCRUB_PACE)
 
-    async def damaged_here(self, address: Address, text: str) -> None:
-        """Quarantine this node's damaged copy of a chunk, and queue the fetch of a good one."""
+    def _damaged_here(self, address: Address, text: str) -> None:
         self._damaged(self._info.node, address, text)
         if len(self._replacing) < DAMAGED_TRACKED_MAX:
             self._replacing[address] = None
-        try:
-            await self.store.quarantine(address)
-        finally:  # if the quarantine failed, for example on a full disk, the repair retries it
-            self.pending_copies.add(address, self._info.node)
+        self.pending_copies.add(address, self._info.node)
 
     async def verify_copy(self, address: Address) -> None:
         """Verify this node's copy of a chunk, and replace it if it is damaged.
 
         Raises StoreError if the disk cannot be read.
         """
-        await reread(self.store, address, self.damaged_here)
+        await reread(self.store, address)
 
     def forward_chunks(self, addresses: Sequence[Address], sender: NodeId | None, copies: int = 0) -> None:
         """Queue these chunks for sending to the other nodes that should hold them, except `sender`.
@@ -315,14 +314,14 @@ class ChunkService:
         if self._replacing.pop(address, self) is None:
             self._events.record("info", f"the damaged copy of chunk {address.short} on this node was replaced")
 
-    def _queue_missing_copy(self, address: Address, holder: NodeId) -> None:
-        """Queue a repair for a copy that `holder` did not receive.
+    def _queue_missing_copy(self, address: Address, holder: NodeId, copies: int = COPIES_UNKNOWN) -> None:
+        """Queue a repair for a copy that `holder` lacks, ahead of the audit. `copies` other copies are known.
 
         Nothing is queued if `holder` is offline and expected to be so at times, like a laptop. When such a node
         returns, the audit tells it which chunks it lacks.
         """
         if holder not in self._members.layout.intermittent or holder in self.chunks.reachable():
-            self.pending_copies.add(address, holder)
+            self.pending_copies.add(address, holder, copies)
 
     def _slowest_fence(self) -> int:
         """Return the log index up to which this node and all reachable storage nodes have carried out deletions."""
@@ -359,6 +358,16 @@ class ChunkService:
         alive = self._peers.alive()
         reports = {node: report for node, report in self._info.reports.items() if node in alive}
         return reports | ({self._info.node: self._info.own_report} if self._info.own_report is not None else {})
+
+    def count_basis(self) -> CountBasis:
+        """Return the circumstances that this node knows of, which the leader's count of the copies must include."""
+        lost = [
+            f"{node}:{disk.path[:REASON_LENGTH_MAX]}"
+            for node, report in sorted(self.reachable_reports().items())
+            for disk in report.disks[:DISKS_MAX]
+            if disk.is_lost
+        ]
+        return CountBasis(self._members.layout.copies, lost, self._applier.applied_index if self._applier else 0)
 
     def _deletions_done(self, index: int, chunks: int) -> None:
         self._info.fence = index

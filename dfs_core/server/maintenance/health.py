@@ -7,6 +7,7 @@ together with its age.
 from __future__ import annotations
 
 import datetime
+import math
 from collections.abc import Callable, Mapping
 
 import msgspec
@@ -15,7 +16,9 @@ from dfs_core.advice import INVITE, RESTORE, START, Explanation, explained
 from dfs_core.encoding.admin_messages import GetHealth, HealthChanged, HealthFound, HealthReport, ShareHealth
 from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover, VaultReceipt
 from dfs_core.limits import SHARE_PACKET_S
+from dfs_core.model.count_basis import CountBasis
 from dfs_core.model.health import (
+    DEGRADED,
     HEALTHY,
     LOST,
     OUTDATED_S,
@@ -28,7 +31,7 @@ from dfs_core.model.health import (
     restorable,
     with_storage_reasons,
 )
-from dfs_core.model.health_finding import HealthFinding, as_finding, findings_of
+from dfs_core.model.health_finding import COUNTING, HealthFinding, as_finding, finding, findings_of
 from dfs_core.model.ids import NodeId
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.storage_state import SLOW
@@ -49,6 +52,12 @@ CHECK_INTERVAL_S = 1.0
 
 WORSE_STATE_DELAY_S = 10.0  # a worse state must last this long before it is recorded as an event
 
+EXPECT_S = 600.0  # how long after an upload has left a copy for later its commit may still come
+
+COUNT_WAIT_S = 6.0  # how long a request waits for a count of the latest changes; less than the client's timeout
+
+COUNT_POLL_S = 0.1
+
 _LEVELS = ("info", "warning", "error", "error")
 
 
@@ -62,15 +71,19 @@ class HealthBoard:
         *,
         voters_wait: Callable[[], Explanation] = Explanation,
         lost_disks: Callable[[], Mapping[NodeId, list[HealthFinding]]] = dict,
+        basis: Callable[[], CountBasis] = CountBasis,
+        is_sending: Callable[[], bool] = bool,
     ) -> None:
         """On a full node, `leaderless()` returns why there is no leader, which is empty if there is one.
 
         A vault passes None, and infers a missing leader from missing reports. `voters_wait()` then returns which voters
-        wait for other nodes, if any do.
+        wait for other nodes, if any do. `basis()` returns the circumstances that a report must include to be HEALTHY.
+        `is_sending()` returns whether uploads on this node are still sending copies.
         """
         self._context, self._clock, self._events = context, context.clock, context.events
-        self._lost_disks = lost_disks
+        self._lost_disks, self._basis = lost_disks, basis
         self._report, self._received_at = HealthReport(), context.clock.now()
+        self._is_sending, self._expected_until = is_sending, -math.inf
         self._shown = ""
         self._leaderless, self._voters_wait = leaderless, voters_wait
 
@@ -79,6 +92,10 @@ class HealthBoard:
         if report.state not in STATES or (report.term, report.number) < (self._report.term, self._report.number):
             return
         self._report, self._received_at = report, self._clock.now()
+
+    def expect_missing_copies(self) -> None:
+        """Record that this node has done something after which copies may be missing, before the audit can know."""
+        self._expected_until = self._clock.now() + EXPECT_S
 
     def current(self) -> HealthFound:
         """Return the latest report, its age, and the health state to display given that age."""
@@ -89,6 +106,8 @@ class HealthBoard:
             report.state, findings_of(report), age_s, leaderless=self._leaderless_finding(silent_s)
         )
         state, reasons = with_storage_reasons(state, reasons, self._context.failed_nodes(), self._slow_nodes())
+        if state == HEALTHY and self._is_overtaken(report):
+            state, reasons = DEGRADED, [finding("copies are being counted again", kind=COUNTING), *reasons]
         reasons += [each for found in self._lost_disks().values() for each in found]
         reasons = [reason.map(self._events.name_nodes) for reason in reasons]
         if report.vaults.restorable and (why := self._why_vaults_are_unknown(age_s)):
@@ -107,6 +126,10 @@ class HealthBoard:
             report = msgspec.structs.replace(report, repair=msgspec.structs.replace(report.repair, waits_for=waits_for))
         return HealthFound(report, state, [each.text for each in reasons], age_s if has_report else -1.0, reasons)
 
+    def _is_overtaken(self, report: HealthReport) -> bool:
+        """Return whether this node knows of a change that may have cost copies, and that `report` does not include."""
+        return bool(report.chunks and report.basis.copies) and not report.basis.covers(self._basis())
+
     def _slow_nodes(self) -> list[NodeId]:
         context = self._context
         return [node for node in context.nodes_with_storage(SLOW) if node in context.usable_nodes()]
@@ -122,7 +145,20 @@ class HealthBoard:
 
     @answers(GetHealth)
     async def _get_health(self, exchange: Exchange, _: GetHealth) -> None:
+        if self._is_sending() or self._clock.now() < self._expected_until:
+            await self._wait_for_count(self._basis().log_index)
         await exchange.respond(self.current())
+
+    async def _wait_for_count(self, log_index: int) -> None:
+        """Wait a few seconds while the report is HEALTHY, but does not include the log up to `log_index`.
+
+        To show DEGRADED at once would be a false alarm whenever the last copies follow in time.
+        """
+        deadline = self._clock.now() + COUNT_WAIT_S
+        while 0 < self._report.basis.log_index < log_index and self._clock.now() < deadline:
+            if self.current().state != HEALTHY:
+                return
+            await self._clock.sleep(COUNT_POLL_S)
 
     def _leaderless_finding(self, silent_s: float) -> HealthFinding | None:
         if not (why := self._why_leaderless(silent_s)):
@@ -275,6 +311,7 @@ class HealthSharer:
             unknown_bytes=totals.orphan_bytes,
             uncounted_buckets=totals.uncounted_partitions,
             behind_s=int(totals.behind_s),
+            basis=audit.basis,
             repair=Repair() if totals.uncounted_partitions else self._repair(totals, now),
             vaults=self._vault_cover(totals),
         )

@@ -29,8 +29,10 @@ from dfs_core.limits import KIB, LIST_PREFIXES_MAX
 from dfs_core.model.address_prefixes import sums_of_children
 from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_of, split_addresses
 from dfs_core.model.receipt import Receipt
+from dfs_core.replication.chunks.local_copies import reread
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
+from dfs_core.store.base import ChunkStore
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.restore_point_index import PENDING_MAX, RestorePointIndex
 from dfs_core.store.vault_reader import publish_receipts
@@ -50,8 +52,10 @@ OFFER_VAULTS_MAX = 1024
 class RestorePoints:
     """Handles the requests about this vault's restore points. Keep `run` running, or none is completed."""
 
-    def __init__(self, store: DeletionHoldStore, clock: Clock, info: NodeInfo) -> None:
+    def __init__(self, store: DeletionHoldStore, clock: Clock, info: NodeInfo, reporting: ChunkStore) -> None:
+        """`reporting` is the node's `ReportingStore` around `store`. Chunks are looked for through it."""
         self._store, self._clock, self._info = store, clock, info
+        self._reporting = reporting
         self._points, self._write = RestorePointIndex(store.index), store.index.write_using_reserve
         self._editing = asyncio.Lock()  # of the open list
         self._completing = asyncio.Lock()
@@ -131,7 +135,7 @@ class RestorePoints:
 
     async def _lacking(self, addresses: Sequence[bytes]) -> list[bytes]:
         """Return those of `addresses` that this vault does not have, not even in its deletion hold."""
-        here = await self._store.which_here([Address(address) for address in addresses])
+        here = await self._reporting.which_here([Address(address) for address in addresses])
         return [address for address, is_here in zip(addresses, here, strict=True) if not is_here]
 
     async def _reload(self) -> None:
@@ -213,7 +217,8 @@ class RestorePoints:
             return
         async with self._copying:
             if share := await asyncio.to_thread(self._points.needed_among, split_addresses(addresses)):
-                await self._info.disks.snapshot_copies.replace([Address(each) for each in share])
+                for address in await self._info.disks.snapshot_copies.replace([Address(each) for each in share]):
+                    await reread(self._reporting, address)  # the disks were read directly, which reports nothing
 
 
 def _check_count(prefixes: Sequence[str]) -> None:

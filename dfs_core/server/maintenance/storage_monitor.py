@@ -15,10 +15,8 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import KIB
 from dfs_core.model.fullness import is_full, why_full
 from dfs_core.model.storage_state import FAILED, FAILED_CHUNKS, SLOW, TICK_S
-from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.status import NodeInfo
-from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.store.watched_store import WatchedStore
 
@@ -36,14 +34,13 @@ class StorageMonitor:
         *,
         info: NodeInfo,
         store: WatchedStore,
-        inventory: Inventory,
-        backend: ChunkStore,
+        recount: Callable[[], Awaitable[None]],
         on_recovered: Callable[[], Awaitable[None]],
     ) -> None:
-        """`backend` is the store that `inventory` counts. `on_recovered` is called when failed storage works again."""
+        """`recount` is that of `ReportingStore`. `on_recovered` is called when failed storage works again."""
         self._context, self._clock, self._on_recovered = context, context.clock, on_recovered
-        self._watch, self._store, self._inventory = context.storage, store, inventory
-        self._backend, self._info = backend, info
+        self._watch, self._store = context.storage, store
+        self._recount, self._info = recount, info
         self._checked_at = -IDLE_CHECK_INTERVAL_S
         self._must_recount = False
         self._refused_bytes = 0  # the size of a write that was refused although the disk reported room for it
@@ -131,8 +128,7 @@ class StorageMonitor:
         self._must_recount |= vanished > 0
         self._must_recount |= await self._store.take_loss()  # the sample may consist of packed chunks
         if self._must_recount:
-            await self._backend.recount()
-            await self._inventory.count_again(self._backend)
+            await self._recount()
             self._must_recount = False
 
     async def _probe(self) -> None:

@@ -75,13 +75,14 @@ async def with_hold(store: ChunkStore, data_dir: DataDir, config: NodeConfig, cl
 class VaultHold:
     """Free a vault's held chunks when their deletion hold expires, and raise alarms on signs of an attack."""
 
-    def __init__(self, context: NodeContext, store: DeletionHoldStore, info: NodeInfo) -> None:
+    def __init__(self, context: NodeContext, store: DeletionHoldStore, info: NodeInfo, reporting: ChunkStore) -> None:
+        """`reporting` is the node's `ReportingStore` around `store`."""
         self.store, self._index, self._info = store, store.index, info
         self._events, self._clock, self._members = context.events, context.clock, context.members
         self._peers, self._full_node_seen_at = context.peers, context.clock.now()
         self._alarms: dict[str, str] = {}
         self._must_search = asyncio.Event()
-        self.points = RestorePoints(store, context.clock, info)
+        self.points = RestorePoints(store, context.clock, info, reporting)
         info.hold_s = -1.0 if self._index.hold_s is None else self._index.hold_s
 
     def alarms(self) -> list[str]:

@@ -66,6 +66,9 @@ class FakeCatalog:
     def chunk_copies(self, first: bytes, last: bytes) -> dict[bytes, int]:
         return self.copies
 
+    def is_recounting(self):
+        return False
+
     def copies_in_use(self) -> dict[str, int]:
         return {}
 

@@ -5,7 +5,6 @@ from collections.abc import AsyncGenerator, Coroutine, Iterable, Sequence
 from contextlib import asynccontextmanager
 from itertools import accumulate
 from typing import Any
-from unittest.mock import AsyncMock
 
 from dfs_core.catalog.query import DeletionRecord
 from dfs_core.clock import SystemClock
@@ -154,12 +153,12 @@ class Peers:
             self.checks.append((node, Address(request.address)))
             if node in self.answering:
                 return ChunkChecked(held=False, damaged=True)
-            return await reread(store, Address(request.address), AsyncMock())
+            return await reread(store, Address(request.address))
         assert isinstance(request, AskChunks)
         self.asked_as_of.append(request.as_of)
         raw = request.addresses
         addresses = [Address(raw[at : at + 32]) for at in range(0, len(raw), 32)]
-        held = which_intact(store, addresses, AsyncMock()) if request.verify else store.which(addresses)
+        held = which_intact(store, addresses) if request.verify else store.which(addresses)
         return ChunksHeld(bytes(await held))
 
     async def send_bytes(self, node, request, data, *, timeout_s):

@@ -12,6 +12,7 @@ from dfs_core.limits import PACKED_BYTES_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum, sum_of
 from dfs_core.replication.chunks import inventory_checksums
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory, InventoryReport
+from dfs_core.replication.chunks.missing_copies import ReportingStore
 from dfs_core.store import base
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
@@ -55,7 +56,7 @@ class Shelf:
 
     def __init__(self):
         self.bare, self.inventory = SlowStore(), Inventory(NONCE)
-        self.store = InventoriedStore(self.bare, self.inventory)
+        self.store = ReportingStore(self.bare, self.inventory)
 
     async def counted(self):
         await advance_until(lambda: bool(self.inventory.counted))

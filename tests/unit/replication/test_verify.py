@@ -23,11 +23,10 @@ class Bench:
         self.told: list[int] = []
         self.verifier = Verifier(
             node=self.here.node,
-            store=self.here.store,
+            store=self.here.reporting,
             chunks=self.here.chunks,
             peers=self.here.peers,
             members=self.here.members,
-            on_damaged=self.here.damaged_here,
             on_missing=lambda address, node: self.owed.append((address, node)),
         )
 

@@ -12,6 +12,7 @@ from dfs_core.encoding.admin_messages import HealthChanged, HealthItem, HealthRe
 from dfs_core.encoding.control_messages import EventRecorded
 from dfs_core.errors import InvalidInput, NoMajority
 from dfs_core.limits import LIST_PAGE_MAX
+from dfs_core.model.count_basis import CountBasis
 from dfs_core.model.health import Totals
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
@@ -126,7 +127,9 @@ def test_a_changed_report_is_sent_within_a_second_and_an_equal_one_rarely():
     peers = SimpleNamespace(
         alive=lambda: frozenset(up), rejected=frozenset, notify=lambda node, _, within_s: told.append(node)
     )
-    audit = SimpleNamespace(totals=lambda: totals, counted_nodes=lambda: everybody, why_surplus_waits=lambda _: "")
+    audit = SimpleNamespace(
+        totals=lambda: totals, counted_nodes=lambda: everybody, why_surplus_waits=lambda _: "", basis=CountBasis()
+    )
     board = HealthBoard(context(clock=clock, members=known_members(1, 3, []), peers=SimpleNamespace(alive=set)))
     here = context(node=ME, members=MemberList(members), peers=peers, clock=clock, consensus=SimpleNamespace(term=3))
     sharer = HealthSharer(here, board, without_space=list)
@@ -163,7 +166,12 @@ def test_repair_has_a_remaining_time_only_if_the_missing_copies_fit(full, free, 
     for each in (500, 400):
         totals = Totals(left=each // 50, left_bytes=2 * each, left_on={OTHER: each, VAULT: each})
         sharer.share(
-            SimpleNamespace(totals=lambda totals=totals: totals, counted_nodes=tuple, why_surplus_waits=lambda _: "")
+            SimpleNamespace(
+                totals=lambda totals=totals: totals,
+                counted_nodes=tuple,
+                why_surplus_waits=lambda _: "",
+                basis=CountBasis(),
+            )
         )
         clock.advance(SHARE_S)
     repair = board.current().report.repair

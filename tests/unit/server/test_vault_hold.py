@@ -94,7 +94,9 @@ async def test_the_vault_raises_alarms_for_mass_deletion_a_full_disk_isolation_a
     with DataDir.open(made(tmp_path, FORMAT_DELETION_HOLD)) as folder:
         chunks = MemoryChunkStore()
         store = await with_hold(chunks, folder, NodeConfig(tmp_path), clock)
-        hold = VaultHold(context(node=ME, events=events, clock=clock, members=members, peers=peers), store, facts)
+        hold = VaultHold(
+            context(node=ME, events=events, clock=clock, members=members, peers=peers), store, facts, store
+        )
 
         async def told(seconds=0.0, node=full):
             """What it says when this node is near."""
@@ -134,7 +136,7 @@ async def test_a_vault_finds_all_snapshots_among_its_chunks(tmp_path, packed_byt
         store = await with_hold(chunks, folder, NodeConfig(tmp_path), clock)
         facts = SimpleNamespace(node=ME, snapshot=0, alarms=[], config=NodeConfig(tmp_path))
         alone = {"members": MemberList(MembersKnown(1, 3, [])), "peers": SimpleNamespace(alive=frozenset)}
-        hold = VaultHold(context(events=EventBus(clock), clock=clock, **alone), store, facts)
+        hold = VaultHold(context(events=EventBus(clock), clock=clock, **alone), store, facts, store)
         finding = asyncio.create_task(hold.run())
         await advance_until(lambda: clock.advance(1) or store.index.arrival_files.are_complete)
         assert {root.address for root in read_roots(tmp_path / HELD_NAME)} == roots.keys()
@@ -148,7 +150,7 @@ async def test_snapshots_that_came_before_the_hold_are_recorded_at_the_start(tmp
     facts = SimpleNamespace(alarms=[])
     with DataDir.open(made(tmp_path, FORMAT_DELETION_HOLD)) as folder:
         store = await with_hold(chunks, folder, NodeConfig(tmp_path), clock)
-        hold = VaultHold(context(events=EventBus(clock), clock=clock, members=None, peers=None), store, facts)
+        hold = VaultHold(context(events=EventBus(clock), clock=clock, members=None, peers=None), store, facts, store)
         for _ in range(2):
             await hold.record_known_roots({Address.of(root): len(root), Address.of(b"on another vault"): 100})
             (found,) = read_roots(tmp_path / HELD_NAME)

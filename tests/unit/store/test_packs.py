@@ -214,6 +214,20 @@ async def test_a_damaged_chunk_is_kept_in_quarantine_and_replaced(tmp_path):
     assert await intact(tmp_path) == CHUNKS.keys()
 
 
+async def test_a_damaged_chunk_does_not_count_even_if_the_disk_is_too_full_to_quarantine_it(tmp_path):
+    disk = FailingDisk(errno.ENOSPC, "create", "write", armed=False)
+    store = await FileChunkStore.open(tmp_path, disk=disk)
+    await store.put(TEA, CHUNKS[TEA])
+    chunks_on_disk(tmp_path)[str(TEA)].write_bytes(b"mud" * 4)
+    disk.armed = True
+    assert await store.quarantine(TEA)
+    assert not await store.has(TEA)
+    disk.armed = False
+    assert await store.put(TEA, CHUNKS[TEA]) is True
+    assert await store.get(TEA) == CHUNKS[TEA]
+    await store.close()
+
+
 async def test_packs_deleted_by_another_program_are_missing_and_a_missing_folder_is_an_error(tmp_path):
     store = await filled(tmp_path)
     files_in(tmp_path, "")[0].unlink()

@@ -19,6 +19,7 @@ from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.local_copies import reread
+from dfs_core.replication.chunks.missing_copies import ReportingStore
 from dfs_core.replication.chunks.pins import approve_locally
 from dfs_core.replication.chunks.transfer_limits import Bandwidth
 from dfs_core.replication.chunks.verify import AddressLocks
@@ -47,6 +48,8 @@ class RepairNode:
         self.referenced, self.behind = True, False
         self.owed_to: list[tuple[Address, NodeId]] = []
         self.damaged: list[Address] = []
+        self.reporting = ReportingStore(self.store, Inventory(b"n" * 16))
+        self.reporting.on_damaged = lambda address, _: self.damaged.append(address)
         self.fenced: list[int] = []
         self.newest = 0
         self.limit = 0  # of bytes moved in a second
@@ -80,11 +83,10 @@ class RepairNode:
         )
         self.api = CopiesApi(
             context(node=node, members=self.members),
-            store=self.store,
+            store=self.reporting,
             inventory=Inventory(b"n" * 16),
             locks=locks,
             requests=self.requests,
-            report_damage=self.damaged_here,
             fence=self._fence,
             hurry=AsyncMock(),
         )
@@ -112,10 +114,6 @@ class RepairNode:
 
     async def _referenced(self, addresses: Sequence[Address]) -> list[bool]:
         return [self.referenced] * len(addresses)
-
-    async def damaged_here(self, address: Address, text: str) -> None:
-        self.damaged.append(address)
-        await self.store.quarantine(address)
 
     async def _fence(self, as_of: int) -> None:
         self.fenced.append(as_of)
@@ -169,7 +167,7 @@ class Cluster:
             offered = addresses_in(request.addresses, ASK_CHUNKS_MAX)
             return OfferAnswered(bytes(await asked.store.which(offered)))
         if isinstance(request, CheckChunk):
-            return await reread(asked.store, Address(request.address), asked.damaged_here)
+            return await reread(asked.reporting, Address(request.address))
         self.before_answer()
         answer = await asked.answer(request)
         await self.after_answer()

@@ -7,7 +7,7 @@ from dfs_core.encoding.peer_messages import AskBucket, AskInventory, RepairsDue
 from dfs_core.errors import PeerUnreachable, Refused
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.replication.workers import audit
-from dfs_core.replication.workers.audit import AWAIT_S, COUNTING_S, LATE_S, SETTLE_S, RepairProgress
+from dfs_core.replication.workers.audit import AWAIT_S, COUNTING_S, SETTLE_S, RepairProgress
 from dfs_core.replication.workers.repair_backlog import AGAIN_S, RETRY_S
 
 from ..audit_world import ME, AuditWorld
@@ -50,40 +50,24 @@ async def test_a_missing_copy_is_reported_to_the_node_that_lacks_it_and_again_if
     await world.store(77, lacking=[lacking])
     await world.rest(SETTLE_S + 2)
     assert world.shelves[lacking].owed == [world.address(77)]
-    assert world.audit.totals().under_chunks == 0  # it may belong to an upload that is still sending it
-    await world.rest(max(LATE_S, AGAIN_S))
+    assert world.audit.totals().under_chunks == 1
+    await world.rest(AGAIN_S)
     assert world.shelves[lacking].owed == [world.address(77)] * 2
     assert await world.audit.under_replicated() == {world.address(77).digest: 2}
     totals = world.audit.totals()
     assert (totals.under_chunks, totals.left, totals.left_bytes) == (1, 1, 10)
 
 
-async def test_the_last_copies_of_an_upload_do_not_count_as_missing_while_they_are_fsynced(world):
+async def test_the_last_copy_of_an_upload_does_not_count_as_missing_if_it_follows_at_once(world):
     await world.rest()
     late = world.placed(77)[0]
     await world.store(77, lacking=[late])
-    for _ in range(int(LATE_S) - 2):
-        await world.rest(1)
-        assert world.audit.totals().by_copies == {3: 50}
+    await world.rest(1)
     await world.put(late, world.address(77))
-    await world.rest(SETTLE_S + 1)
+    for _ in range(5):
+        assert world.audit.totals().under_chunks == 0
+        await world.rest(1)
     assert world.audit.totals().by_copies == {3: 51}
-    await world.store(78, lacking=world.placed(78)[1:])  # a single copy is a danger
-    await world.rest(SETTLE_S + 1)
-    assert world.audit.totals().by_copies == {3: 51, 1: 1}
-
-
-@pytest.mark.parametrize(("nodes", "full_after_s", "missing"), [(3, 0, 1), (3, SETTLE_S + 2, 1), (4, 0, 0)])
-async def test_a_copy_for_a_full_node_counts_as_missing_unless_another_may_have_taken_it(nodes, full_after_s, missing):
-    world = AuditWorld(nodes)
-    await world.count()
-    await world.rest(2)
-    full = world.placed(77)[0]
-    await world.store(77, lacking=[full])
-    await world.rest(full_after_s)
-    world.full.add(full)
-    await world.rest(SETTLE_S + 1)
-    assert world.audit.totals().under_chunks == missing
 
 
 async def test_copies_that_a_higher_number_adds_count_as_missing_immediately(world):
@@ -132,7 +116,7 @@ async def test_the_copies_of_a_lost_node_are_replaced_once_it_is_out(world, monk
         assert (lost in world.audit.counted_nodes()) == (not down)
     assert not any(shelf.owed for shelf in world.shelves.values())
 
-    await world.store(*range(100, 110))  # their last copies may be on the way, but not to a node that is out
+    await world.store(*range(100, 110))
     await world.rest(SETTLE_S + 1)
     held = set(world.shelves[lost].bare.chunks)
     await world.put(others[1], world.address(999))  # this bucket differs from what it was

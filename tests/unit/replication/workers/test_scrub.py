@@ -8,6 +8,7 @@ import pytest
 from dfs_core.errors import FileDamaged, StoreError
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory
+from dfs_core.replication.chunks.missing_copies import ReportingStore
 from dfs_core.replication.workers.scrub import LATE, PAGE, SAVE_S, Scrub
 from dfs_core.store.base import Usage
 from dfs_core.store.deletion_hold import DeletionHoldStore
@@ -61,22 +62,19 @@ class Bench:
         self.restart()
 
     def restart(self, store=None):
+        reporting = ReportingStore(store or self.store, self.inventory)
+        reporting.on_damaged = lambda address, _: self.damaged.append(address)
         self.scrub = Scrub(
             context(clock=self.clock, events=self.events),
-            store=store or self.store,
+            store=reporting,
             state=self.state,
             period_ms=lambda: int(PERIOD_S * 1000),
-            damaged_here=self._damaged_here,
             inventory=self.inventory,
             has_added_disks=False,
         )
 
     def _passed(self, bucket, met, end):
         self.passed.update({bucket: met, **dict.fromkeys(range(bucket + 1, end), EMPTY_SUM)})
-
-    async def _damaged_here(self, address, text):
-        self.damaged.append(address)
-        await self.store.quarantine(address)
 
     async def work(self):
         """All that is due; returns how many chunks were read."""
@@ -264,7 +262,8 @@ async def test_a_scrub_counts_the_chunks_that_it_has_missed_unless_they_are_new(
     await bench.scrub.step()
     store = InventoriedStore(bench.store, bench.inventory) if are_new else bench.store
     await store.put_many(away)
-    await bench.inventory.count_again(bench.store)
+    for partition in {address.partition for address in bench.store.chunks}:
+        await bench.inventory.count(bench.store, partition)
     await bench.work()
     status = await bench.scrub.status()
     assert (status.last_checked, status.last_skipped) == (197, 0 if are_new else 3)

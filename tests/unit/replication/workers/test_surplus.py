@@ -183,7 +183,7 @@ async def test_without_confirmation_the_last_copy_is_deleted(bench, monkeypatch)
 async def test_without_reading_the_copies_again_the_last_intact_one_is_deleted(bench, monkeypatch):
     """Ablation: a holder that says what it has, and has not re-read it."""
 
-    async def looked_up(store, address, damaged):
+    async def looked_up(store, address):
         return ChunkChecked(held=await store.has(address), damaged=False)
 
     monkeypatch.setattr(peer_api, "reread", looked_up)
