@@ -249,7 +249,7 @@ async def test_a_node_whose_disk_has_failed_is_named_everywhere_and_returns_when
             for command, at in (("health", None), ("status", None), ("doctor", None), ("doctor", other)):
                 await until_advice(own_world, advice.REPAIR_STORAGE, command, at=at)
                 await until_output(own_world, f"{name} has failed: Read-only file system", command, node=at)
-            await until_output(own_world, rf"{name} .* up, failed .*\n +storage failed: Read-only", "peers")
+            await until_output(own_world, rf"{name} .* up, (out, )?failed .*\n +storage failed: Read-only", "peers")
             await own_world.put("as if it were offline", data=Random(8).randbytes(CHUNK))
         await until_output(own_world, "HEALTHY")
 
