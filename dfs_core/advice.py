@@ -48,6 +48,7 @@ MOUNT_NODE_DISK = Advice(
 
 # a node is unreachable, or too few voters are reachable
 START = Advice("start {it}, or check the network between the machines")
+START_OR_REMOVE = Advice("start {it}; if you cannot bring {it} back, use 'dfs-core remove'")
 REPLACE = Advice("if you cannot bring {it} back, add another node: '{add}'", add=INVITE)
 AWAIT_LEADER = Advice("wait a moment, then try again: a leader is being elected, or the nodes are overloaded")
 # Do not reword: this is part of `errors.MAYBE_STALE`, which clients of other releases look for in errors.

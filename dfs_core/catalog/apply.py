@@ -109,7 +109,7 @@ from dfs_core.encoding.commands import (
 )
 from dfs_core.errors import CatalogHalted, ChunksCondemned, Refused, RemoteProtocolError, StoreError, StoreFull
 from dfs_core.limits import MIB
-from dfs_core.model.ids import PARTITION_COUNT
+from dfs_core.model.ids import PARTITION_COUNT, is_hidden
 from dfs_core.model.layout import LEVEL_HEAD_ROWID, LEVEL_INDEXES
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry, SnapshotPlace
 
@@ -121,6 +121,15 @@ COMPARED_EVERY = 1024  # nodes compare their digests at multiples of this log in
 SHORT_BYTES = 64 * 1024  # entries up to this total size are applied within a few milliseconds
 DIGESTS_KEPT = 256
 CACHE_BYTES = 8 * MIB  # SQLite's page cache; eight times as much is not measurably faster
+
+# For each reason of a refusal whose text may contain a key
+_TEXTS_WITHOUT_KEY = {
+    "missing": "it does not exist",
+    "locked": "the version is locked",
+    "changed": "the key was changed in the meantime",
+    "source": "the source version does not exist any more",
+    "moved": "the source was changed or removed in the meantime",
+}
 
 _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     Found: apply_cluster.create_cluster,
@@ -160,6 +169,15 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
 }
 
 
+def _may_name_purged_file(command: AnyCommand, outcome: Outcome) -> bool:
+    """Return whether a command purges versions of a file, or was refused because the file that it names is gone."""
+    if isinstance(command, Commit | CommitLocked):
+        return outcome.reason == "source"
+    if isinstance(command, Remove):
+        return (command.purge or outcome.reason == "missing") and not is_hidden(command.key)
+    return isinstance(command, PurgePlanned | EndVersion) and not is_hidden(command.key)
+
+
 class Applier:
     """Applies log entries to a node's catalog, and is its only writer.
 
@@ -172,6 +190,9 @@ class Applier:
     - `condemned_at`: the log index of the newest deletion record (a row that lets nodes delete a chunk).
     - `horizon`: the log index up to which deletion records have been dropped.
     - `chooses_copies`: whether any folder has its own number of copies.
+
+    `last_purge` is the index and log time of the newest entry, since the catalog was opened, that may name a purged
+    file. It is set before the transaction commits.
     """
 
     def __init__(self, path: Path | str) -> None:
@@ -182,6 +203,7 @@ class Applier:
         self.reference_journal = ReferenceJournal()
         self._digests: dict[int, bytes] = {}
         self._wal_pages = 0
+        self.last_purge = (0, 0)
         self.keeps_wal_short = False  # set while the disk is nearly full
         self._results: list[ApplyResult] = []  # not returned yet
         self.last_compared = (0, b"")  # the newest (index, digest) at a multiple of COMPARED_EVERY
@@ -312,6 +334,14 @@ class Applier:
             with transaction(self._connection):
                 head_migration.step(self._connection)
 
+    def forget_refused_keys(self, index: int) -> None:
+        """Remove the keys from the texts of the refusals up to log entry `index`. The digest omits these texts."""
+        with self._applying, translate_errors(self._path), transaction(self._connection):
+            for reason, text in _TEXTS_WITHOUT_KEY.items():
+                self._connection.execute(
+                    "UPDATE outcome SET text = ? WHERE reason = ? AND revision <= ?", (text, reason, index)
+                )
+
     def page_usage(self) -> PageUsage:
         """Return how the catalog uses its pages."""
         with self._applying, translate_errors(self._path), translate_os_errors(self._path):
@@ -411,6 +441,8 @@ class Applier:
                 outcome = self._execute(context, command)
                 if self._needs_outcome_row(command, outcome):
                     self._outcomes.add(command.id, outcome, log_ms)
+            if _may_name_purged_file(command, outcome):
+                self.last_purge = (entry.index, log_ms)
             results.append(ApplyResult(entry.index, command.id, outcome, tuple(context.changes)))
         self._outcomes.delete_expired(log_ms)
 

@@ -12,9 +12,8 @@ from __future__ import annotations
 
 import logging
 import shutil
-import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -42,13 +41,18 @@ class UnusedBytes(NamedTuple):
     releasable_bytes: int
 
 
+def _room_for_copy(pages: PageUsage) -> int:
+    """Return the space for holding the pages in use twice more: in the copy, and in the WAL."""
+    return pages.used_bytes * 9 // 4 + _REBUILD_MARGIN_BYTES
+
+
 class UnusedSpace:
     """Manages the unused space of the database at `path`, whose only writer is `connection`, guarded by `lock`.
 
     All methods do blocking I/O, and raise StoreError if the file is unusable.
     """
 
-    def __init__(self, connection: Connection, path: Path, lock: threading.Lock) -> None:
+    def __init__(self, connection: Connection, path: Path, lock: AbstractContextManager[object]) -> None:
         self._connection, self._path, self._lock = connection, path, lock
         self._wal, self._copy = (path.with_name(path.name + suffix) for suffix in ("-wal", ".new"))
         self.spare_bytes = 0  # of empty pages that are not released
@@ -90,6 +94,26 @@ class UnusedSpace:
             if is_wasteful and not self._is_incremental() and self._has_room_for_copy(pages):
                 self._rebuild()
                 self._shrink_wal()
+
+    def rewrite(self) -> None:
+        """Replace every page, so that nothing is left of deleted rows once `empty_wal` has succeeded. Writes wait.
+
+        `PRAGMA secure_delete` would not do: when SQLite moves rows to another page, it may leave copies in the old one.
+        Raises StoreFull if the disk has no room for a copy.
+        """
+        with self._locked():
+            pages = page_usage(self._connection, self._path)
+            if not self._has_room_for_copy(pages):
+                raise StoreFull(
+                    f"rewriting {self._path.name} needs {_room_for_copy(pages) // MIB + 1} MiB of free space"
+                )
+            self.restart_wal()
+            self._rebuild()
+
+    def empty_wal(self) -> bool:
+        """Checkpoint the WAL and truncate it, with the old pages in it. Returns False if a reader still needs it."""
+        with self._locked(), self._setting("busy_timeout", _READER_WAIT_MS):
+            return not self._pragma("wal_checkpoint(TRUNCATE)")
 
     def keep_spare(self) -> None:
         """Grow the file to `spare_bytes` of empty pages, and the WAL to the same size, if the disk has room."""
@@ -143,8 +167,7 @@ class UnusedSpace:
         return pages.used_bytes <= REBUILT_BYTES_MAX and self._has_room_for_copy(pages)
 
     def _has_room_for_copy(self, pages: PageUsage) -> bool:
-        """Return whether the disk can hold the pages in use twice more: in the copy, and in the WAL."""
-        return shutil.disk_usage(self._path.parent).free >= pages.used_bytes * 9 // 4 + _REBUILD_MARGIN_BYTES
+        return shutil.disk_usage(self._path.parent).free >= _room_for_copy(pages)
 
     def _rebuild(self) -> None:
         """Replace the content by a compact copy. VACUUM would write its copy outside the data directory."""

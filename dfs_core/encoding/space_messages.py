@@ -137,6 +137,27 @@ class CompactPacks(Message, frozen=True, tag="compact_packs"):
     protocol = 12
 
 
+class ErasureKnown(Message, frozen=True, tag="erasure_known"):
+    """The response to ErasePurged."""
+
+    is_pending: bool  # the node's files still have traces of purged files
+    delay: str = ""  # what a requested erasure waits for
+    kept: list[str] = msgspec.field(default_factory=list)  # old catalogs in its data directory, which only users delete
+    protocol = 16
+
+
+class ErasePurged(Message, frozen=True, tag="erase_purged"):
+    """A query whether the receiver has purged files to erase. With `now`, it is a request to erase them.
+
+    The receiver then responds when it is done or after a few seconds. It then continues.
+    """
+
+    now: bool = False
+    reply = ErasureKnown
+    senders = FULL
+    protocol = 16
+
+
 class RunningUploads(Message, frozen=True, tag="running_uploads"):
     """The response to ListRunningUploads: the version ids of the uploads."""
 
@@ -164,6 +185,7 @@ class Freeable(msgspec.Struct, frozen=True):
     bytes: int
     disk_bytes: int = -1  # the space gained on all nodes, except vaults with a deletion hold; -1 from an older node
     expiry: str = ""  # when such data is deleted automatically, such as "within 1 d"; empty from an older node
+    unerased: bool = False  # freeing it also erases what purged files have left in the nodes' databases
 
 
 class HeldOn(msgspec.Struct, frozen=True):
@@ -185,6 +207,7 @@ class FreeableFound(Message, frozen=True, tag="freeable_found"):
     stale: bool = False
     as_of: int = -1  # the newest version number when the count began; -1 from an older node
     paused: str = ""  # why garbage collection is paused, so that nothing can be freed
+    unerased: list[str] = msgspec.field(default_factory=list)  # after freeing: where purged files are left, and why
     protocol = 9
 
 

@@ -412,6 +412,11 @@ class Raft:
         lead.transfer_until = now + self._settings.election_timeout_s_max * self._timeout_factor()
         self._continue_transfer(lead)
 
+    @property
+    def compactable_index(self) -> int:
+        """The index of the newest entry that is on disk and has been returned for applying."""
+        return min(self._delivered_index, self._log.durable_index)
+
     def compact(self, index: int) -> None:
         """Discard the log up to `index`. The applied state up to there must be on disk. Idempotent.
 
@@ -419,7 +424,7 @@ class Raft:
         """
         if index < self._log.first_index:
             return
-        if index > min(self._delivered_index, self._log.durable_index):
+        if index > self.compactable_index:
             raise ValueError(f"internal error: cannot compact log entry {index}, which is not applied yet")
         self._membership.compact(index)
         self._log.compact(index)

@@ -140,6 +140,12 @@ def quarantine_database(path: Path) -> None:
     damaged_files.pop(str(path), None)
 
 
+def quarantined_databases(data_dir: Path) -> list[Path]:
+    """Return the files in quarantine/ that may contain the names of files. Does blocking I/O."""
+    names = (LOG_NAME, CATALOG_NAME, STATE_NAME, INCOMING_NAME)
+    return [path for name in names for path in presence.matching(data_dir / "quarantine", f"{name}*")]
+
+
 async def watch_for_damage(data_dir: Path, clock: Clock) -> None:
     """Wait until damage is detected in one of this node's databases, then raise the FileDamaged that reported it."""
     paths = [str(data_dir / name) for name in _REBUILDABLE]

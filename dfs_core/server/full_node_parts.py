@@ -57,6 +57,7 @@ from dfs_core.server.maintenance.alerts import Alerts
 from dfs_core.server.maintenance.audit import AuditService
 from dfs_core.server.maintenance.catalog_check import CatalogComparison, own_digests
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
+from dfs_core.server.maintenance.erasure import Eraser
 from dfs_core.server.maintenance.gc import GcService
 from dfs_core.server.maintenance.pack_compaction import PackCompaction
 from dfs_core.server.members.apply_listener import ApplyListener
@@ -96,6 +97,7 @@ class FullParts:
     returns: ReturnGrace
     audit: AuditService
     gc: GcService
+    eraser: Eraser
     recovery: RecoveryService
     repeat_lost_revocations: Callable[[], Coroutine[Any, Any, None]]
     assign_zones: Callable[[], Coroutine[Any, Any, None]]
@@ -133,6 +135,7 @@ class FullParts:
             self.replica.expected.run(self.context.clock),
             self.aborted_uploads.run(),
             self.gc.run(),
+            self.eraser.run(),
             self.replica.number_skip.run(),
             replace_lost_member_lists(self.context),
             self.apply_listener.run(),
@@ -276,6 +279,16 @@ def build_full_parts(
     added_copies = AddedCopies(writer, copy_space.check_file)
     expiry = ExpiryWorker(context, reader, local.state, lambda: recovery.gc_pause_reason)
     replica.observe(expiry)
+    eraser = Eraser(
+        replica,
+        data_dir=local.data_dir.path,
+        state=local.state,
+        chunks=chunks,
+        reader=reader,
+        snapshots=recovery.snapshot_worker,
+        forbidden=lambda: recovery.gc_pause_reason,
+    )
+    replica.observe(eraser)
     workers: list[Worker] = [audit.audit, expiry, MarkOutWorker(context), level_worker, gc.worker]
     for worker in (*workers, recovery.snapshot_worker, *([drill] if drill else [])):
         chunk_service.worker_pool.add(worker)
@@ -309,6 +322,7 @@ def build_full_parts(
         returns=returns,
         audit=audit,
         gc=gc,
+        eraser=eraser,
         recovery=recovery,
         repeat_lost_revocations=partial(repeat_lost_revocations, context, local.state, local.data_dir.path),
         assign_zones=partial(assign_zones, context, info),

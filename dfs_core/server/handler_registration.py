@@ -25,6 +25,7 @@ from dfs_core.server.api.sync_checkpoints import SyncCheckpointsApi
 from dfs_core.server.api.target_copies import FolderCopiesApi
 from dfs_core.server.db_repair import CatalogRenewal
 from dfs_core.server.full_node_parts import FullParts
+from dfs_core.server.maintenance.erasure_requests import ErasureRequests
 from dfs_core.server.maintenance.node_space import NodeSpaceMeter
 from dfs_core.server.maintenance.reclaim import ReclaimApi
 from dfs_core.server.maintenance.repair_api import VersionRepairApi
@@ -164,6 +165,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
 def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) -> list[object]:
     """Return a full node's handlers for members, settings, space and recovery."""
     context, levels = full.context, full.levels
+    erasures = ErasureRequests(context, full.eraser)
     survey = SpaceSurvey(
         context,
         info=parts.local.info,
@@ -175,6 +177,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             node=context.node, inventory=parts.local.inventory, store=parts.local.chunk_store, peers=context.peers
         ),
         pins=parts.chunk_service.chunks.pins,
+        erasures=erasures,
         surplus_kept_s=full.returns.left_s,
         forbidden=lambda: full.recovery.gc_pause_reason,
     )
@@ -206,13 +209,14 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             gc=full.gc,
             return_grace=full.returns,
             survey=survey,
+            erasures=erasures,
             forbidden=lambda: full.recovery.gc_pause_reason,
         ),
         FolderCopiesApi(
             context, full.copy_space, levels, parts.chunk_service.chunks, board.current, board.expect_missing_copies
         ),
         ChunkImportApi(context, parts.chunk_service.chunks),
-        *(full.reservations, full.gc, full.recovery, full.audit, full.replica),
+        *(full.reservations, full.gc, full.eraser, full.recovery, full.audit, full.replica),
         *([full.alerts] if full.alerts else []),
         *([full.drill] if full.drill else []),
     ]

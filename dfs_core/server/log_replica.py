@@ -140,6 +140,16 @@ class LogReplica:
             migrate_catalog(self.applier, self.context.clock),
         ]
 
+    async def compact_log(self, index: int) -> None:
+        """Delete the log entries up to `index`, which the catalog must have applied, however small the log is."""
+        await self._compactor.compact(index)
+
+    async def delete_snapshot_files(self) -> None:
+        """Delete the copies of the catalog that were made for other nodes, or partly received from them."""
+        await self._source.close()
+        self._source.delete()
+        self.fetcher.delete_unneeded_part()
+
     @answers(FetchSnapshot)
     async def _fetch_snapshot(self, exchange: Exchange, request: FetchSnapshot) -> None:
         self.consensus.learn_committed(request.index, request.term)

@@ -136,6 +136,12 @@ class NodeState:
                 self._backup.documents[name] = value
                 self._write_backup()
 
+    def delete(self, name: str) -> None:
+        """Delete the document with this name, which must be one without a backup."""
+        with self.file.writing() as connection:
+            connection.execute("DELETE FROM kept WHERE name = ?", (name,))
+            connection.execute("DELETE FROM seal WHERE name = ?", (name,))
+
     async def put_using_reserve(self, name: str, value: bytes) -> None:
         """Run `put` in a thread, for a document that deletions wait for. On a full disk it may use the reserve file."""
         await self.file.write_using_reserve(self.put, name, value)

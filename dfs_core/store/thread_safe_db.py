@@ -18,6 +18,7 @@ from dfs_core.db.connection import (
     transaction,
     translate_errors,
 )
+from dfs_core.db.unused_space import UnusedSpace
 from dfs_core.errors import StoreFull
 from dfs_core.store.durable_io import DiskReserve, using_reserve
 
@@ -43,6 +44,7 @@ class SharedDatabase:
         self._connection = open_writable(
             path, marker=marker, schema_version=schema_version, schema=schema, durable=synced
         )
+        self.unused_space = UnusedSpace(self._connection, path, self._lock)
 
     @contextmanager
     def reading(self) -> Iterator[Connection]:

@@ -135,5 +135,5 @@ async def free(bridge: Bridge, kinds: Sequence[str], amount: str, as_of: int = -
     `as_of` is that of the measurement that the user has confirmed, so that nothing else is deleted.
     """
     with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
-        await bridge.source.call(lambda client: client.free(kinds, as_of=as_of, report=False), wait_s=WAIT_S)
-        action.message = f"{amount} will be freed in the background"
+        freed = await bridge.source.call(lambda client: client.free(kinds, as_of=as_of, report=False), wait_s=WAIT_S)
+        action.message = "; ".join([f"{amount} will be freed in the background", *freed.unerased])

@@ -268,6 +268,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         ),
         "accounts": "how each node uses its space (see below); empty if the responding node is older than 0.10.0",
         "paused": "if garbage collection is paused and nothing can be freed, the reason; otherwise empty",
+        "unerased": "with `--yes`, texts that say on which nodes purged files are not erased yet, and why",
         "as_of": "the newest version number when the figures were counted; -1 from a node older than 0.10.0",
         "stale": "true if the figures may be out of date, because no majority of the voters has confirmed them",
     },
@@ -758,5 +759,6 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "bytes": "space that deleting this data would free, counting one copy",
         "disk_bytes": "space that deleting this data would free on all nodes together; -1 if unknown",
         "expiry": "a text that says when dfs deletes this data automatically",
+        "unerased": "true if freeing this kind also erases what purged files have left on the nodes",
     },
 }

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
+from msgspec.structs import replace
 
 from dfs_core.cli.options import json_option, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
@@ -44,7 +45,7 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     it, and deletes it after confirmation. SIZE is for one copy, and ON DISK for all nodes together, except what
     a vault's deletion hold keeps.
 
-    WHAT is 'deleted' (orphans of permanently deleted files and failed uploads, dead bytes in packs, and unused database
+    WHAT is 'deleted' (all that is left of purged files and failed uploads, dead bytes in packs, and unused database
     pages), 'unfinished' (abandoned uploads), 'copies' (surplus copies), 'removed' (removed files), 'versions' (older
     versions) or 'all'. The default is deleted, unfinished and copies, which loses no file and no version. All of this
     is also freed automatically when it expires (see 'dfs-core settings').
@@ -68,11 +69,13 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     described = [f"about to free {size} in the {'category' if len(to_free) == 1 else 'categories'} {names}"]
     if not confirm_with_yes(described, yes=yes, otherwise="nothing was deleted"):
         return 1
-    await client.free([each.kind for each in to_free], as_of=found.as_of, report=False, progress=say)
+    freed = await client.free([each.kind for each in to_free], as_of=found.as_of, report=False, progress=say)
     if as_json:
-        out_json(found)
+        out_json(replace(found, unerased=freed.unerased))
     else:
         out(f"{size} will be freed in the background")
+        for note in freed.unerased:
+            say(note)
         cover = (await client.status()).vaults
         if cover.deleted or (cover.until_ms and any(each.kind not in HARMLESS for each in to_free)):
             say(OUTDATED_SNAPSHOT)

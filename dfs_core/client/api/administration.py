@@ -178,7 +178,8 @@ class AdministrationCalls(Calls):
         `as_of`. Files that were removed or changed after the report then keep their history. Counting millions of
         chunks takes a while; with `report=False`, the node skips the count, and the result may be empty. Raises
         InvalidInput if a kind is unknown, and Refused if a lock prevents the deletion or a member runs an older
-        release. `progress` is as for `space`.
+        release. `progress` is as for `space`. Deleting any kind also erases purged files from the nodes, and the
+        result's `unerased` says where that is delayed.
         """
         request = FreeSpace(as_list(kinds, str), as_of, report)
         return await self._call(request, FreeableFound, timeout_s=FREE_TIMEOUT_S, progress=progress or _ignore)

@@ -42,7 +42,7 @@ def data_size_text(data: DataSize, size: Callable[[int], str] = format_size) -> 
 
 def available(found: FreeableFound) -> list[Freeable]:
     """Return the kinds of data of which something can be deleted."""
-    return [each for each in found.kinds if each.count or each.bytes]
+    return [each for each in found.kinds if each.count or each.bytes or each.unerased]
 
 
 def count_text(kind: Freeable) -> str:
@@ -100,6 +100,8 @@ def notes(found: FreeableFound) -> list[str]:
     unfinished_bytes = sum(each.used.get(UNFINISHED, 0) for each in accounts)
     if unfinished_bytes and not found.paused and not any(each.kind == UNFINISHED for each in available(found)):
         lines.append("unfinished uploads may still be running; S3 parts can be freed an hour after their upload stops")
+    if any(each.unerased for each in found.kinds):
+        lines.append("purged files have left traces on the nodes; freeing 'deleted' erases them")
     if found.paused:
         lines.append(f"nothing can be freed now: {found.paused}")
     if found.stale:

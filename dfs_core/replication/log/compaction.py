@@ -51,16 +51,16 @@ class LogCompactor:
                 _log.warning("cannot compact the Raft log: %s", error)
 
     async def step(self) -> bool:
-        """Delete old log entries if the log is too large, and return whether any were deleted.
-
-        An entry is deleted only if the catalog has its effects on disk.
-        """
+        """Delete old log entries if the log is too large, and return whether any were deleted."""
         bytes_kept = await self._bytes_to_keep()
         if bytes_kept >= self._log.size_bytes:
             return False
-        durable = await asyncio.to_thread(self._applier.make_durable)
         start = await asyncio.to_thread(self._log.tail_start, bytes_kept)
-        index = min(durable, start - 1)
+        return await self.compact(start - 1)
+
+    async def compact(self, index: int) -> bool:
+        """Delete the entries up to `index` whose effects the catalog has on disk. Return whether there were any."""
+        index = min(index, await asyncio.to_thread(self._applier.make_durable))
         if index < self._log.first_index:
             return False
         self._consensus.compact(index)

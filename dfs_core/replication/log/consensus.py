@@ -285,6 +285,11 @@ class Consensus:
         return self._log.last_index
 
     @property
+    def compactable_index(self) -> int:
+        """The highest index that `compact` accepts."""
+        return self._raft.compactable_index
+
+    @property
     def durable_term(self) -> int:
         """The highest term that is saved on disk."""
         return self._log.term

@@ -102,7 +102,12 @@ class SnapshotSource:
 
     def delete_if_idle(self) -> None:
         """Delete the snapshot file if no node has requested it for `KEPT_S` seconds."""
-        if self._file is not None and self._clock.now() - self._requested_at >= KEPT_S:
+        if self._clock.now() - self._requested_at >= KEPT_S:
+            self.delete()
+
+    def delete(self) -> None:
+        """Delete the snapshot file. A node that is downloading it starts again with a new one."""
+        if self._file is not None:
             self._file.path.unlink(missing_ok=True)
             self._file = None
 
@@ -253,6 +258,12 @@ class SnapshotFetcher:
                 self._error = f"this node cannot catch up with the cluster: {error}"
                 _log.warning("cannot download the catalog snapshot, will retry: %s", error)
                 await self._clock.sleep(RETRY_S)
+
+    def delete_unneeded_part(self) -> None:
+        """Delete what an interrupted download has left, if this node has caught up without it."""
+        if self._clock.now() - self._wanted_at >= NEEDED_FOR_S:
+            with translate_os_errors(self._data_dir / PART_NAME):
+                (self._data_dir / PART_NAME).unlink(missing_ok=True)
 
     @property
     def waits_for_space(self) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from io import BufferedReader
 from pathlib import Path
@@ -369,6 +370,7 @@ class SnapshotWorker:
         self._receipts, self._has_all = receipts, has_all
         self._changes, self._has_lost_chunks = changes, has_lost_chunks
         self._first_seen_at: float | None = None  # when a file was first seen while there was no snapshot
+        self._requested_index, self._requested = 0, asyncio.Event()
         self.stats = WorkerStats()
 
     async def step(self) -> bool:
@@ -376,14 +378,18 @@ class SnapshotWorker:
 
         Returns whether a snapshot was created or dropped.
         """
-        if not self._consensus.leads:
+        requested, self._requested_index = self._requested_index, 0
+        if not self._consensus.leads and not requested:
             return False
         cluster = await asyncio.to_thread(self._catalog.cluster)
         if cluster is None or not await asyncio.to_thread(self._catalog.secret_epochs):
             return False
         kept = await asyncio.to_thread(self._catalog.snapshots)
         await self._sign(kept)
-        if await self._due(kept, cluster):
+        is_requested = requested > (kept[-1].taken_at if kept else 0)
+        if not is_requested and not self._consensus.leads:
+            return False
+        if is_requested or await self._due(kept, cluster):
             taken = await self.maker.take(self._highest_known())
             await self._sign([taken])
             self.stats.done += 1
@@ -396,11 +402,19 @@ class SnapshotWorker:
         return not outcome.reason
 
     async def wait(self) -> None:
-        """Sleep for `STEP_S` seconds.
+        """Sleep for `STEP_S` seconds, or until a snapshot is requested.
 
         The worker polls, because snapshots are due by the log's clock, which advances only when entries are appended.
         """
-        await self._clock.sleep(STEP_S)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(STEP_S):
+                await self._requested.wait()
+        self._requested.clear()
+
+    def request(self, index: int) -> None:
+        """Create a snapshot in the next step, even on a follower, unless one covers the log up to `index` by then."""
+        self._requested_index = index
+        self._requested.set()
 
     async def take(self) -> None:
         """Create a snapshot now and sign its pointer. This works on any full node, not only on the leader."""

@@ -21,6 +21,7 @@ from dfs_core.model.version_retention import Policy
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.expiry_search import ExpirySearch, SearchState
+from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.node_state import NodeState
 
@@ -35,6 +36,18 @@ SAVE_ROWS = 16_384  # a restart repeats the reading of about this many rows
 STEP_COMMANDS = 64  # proposed in one step; limited because applying them delays other proposals
 
 PARTS_PERIOD_MS = 600_000  # the log time between searches for abandoned multipart uploads
+
+
+def forget_purged_keys(state: NodeState, reader: FileReader) -> None:
+    """Delete the saved position of the search if it names a file or bucket that is gone. Does blocking I/O."""
+    if (saved := state.get(DOCUMENT)) is None:
+        return
+    search, buckets = msgspec.msgpack.decode(saved, type=SearchState), BucketVersions(reader)
+    keys = filter(None, (search.pass_after, *search.again, *search.locked))
+    if not all(map(reader.catalog.stretches, keys)) or any(
+        buckets.settings_version(bucket) != number for bucket, number in search.buckets.items()
+    ):
+        state.delete(DOCUMENT)
 
 
 class ExpiryWorker:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
 from dfs_core.encoding.message_base import Message
-from dfs_core.encoding.space_messages import CompactPacks, FreeableFound, FreeSpace
+from dfs_core.encoding.space_messages import CompactPacks, ErasePurged, FreeableFound, FreeSpace
 from dfs_core.errors import InvalidInput, PeerTooOld, Refused
 from dfs_core.limits import COMMIT_TIMEOUT_S, ENTRY_COMMANDS_MAX
 from dfs_core.model.layout import LEVEL_S3
@@ -22,6 +22,7 @@ from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.maintenance.erasure_requests import ErasureRequests
 from dfs_core.server.maintenance.gc import GcService
 from dfs_core.server.maintenance.reclaimable import Reclaimable
 from dfs_core.server.maintenance.space_survey import SpaceSurvey
@@ -44,12 +45,13 @@ class ReclaimApi:
         gc: GcService,
         return_grace: ReturnGrace,
         survey: SpaceSurvey,
+        erasures: ErasureRequests,
         forbidden: Callable[[], str],
     ) -> None:
         """`forbidden()` returns why garbage collection is paused, or "" if it is not."""
         self._forbidden = forbidden
         self._context, self._catalog, self._levels = context, context.catalog, levels
-        self._reader = reader
+        self._reader, self._erasures = reader, erasures
         self._gc, self._return_grace, self._survey = gc, return_grace, survey
 
     @answers(FreeSpace)
@@ -71,6 +73,9 @@ class ReclaimApi:
                 raise Refused(error.reason, f"only the leader can free space, but {error}") from error
             if request.kinds and not peers.supports(leader, CompactPacks):
                 await self._gc.free_now()  # an older leader leaves the deleted chunks in the packs
+            if request.kinds and not peers.supports(leader, ErasePurged):
+                assert isinstance(answer, FreeableFound)
+                return await self._erasures.erase(answer)
             return answer
         if request.kinds and (why := self._forbidden()):
             raise Refused("held", why)
@@ -83,6 +88,7 @@ class ReclaimApi:
             found = await self._survey.measure(progress, directories=not request.kinds)
         if request.kinds:
             await self._delete(request.kinds, request.as_of, progress)
+            found = await self._erasures.erase(found)
         return found
 
     async def _delete(self, kinds: Collection[str], as_of: int, progress: WorkProgress) -> None:

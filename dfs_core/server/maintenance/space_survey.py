@@ -18,6 +18,7 @@ from dfs_core.encoding.space_messages import (
     AskNodeSpace,
     AskPinned,
     AskRelied,
+    ErasePurged,
     Freeable,
     FreeableFound,
     HeldOn,
@@ -52,6 +53,7 @@ from dfs_core.replication.workers.gc import leftovers_kept_ms
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.maintenance.chunk_census import ChunkCensus
+from dfs_core.server.maintenance.erasure_requests import ErasureRequests
 from dfs_core.server.maintenance.node_space import NodeSpaceMeter, as_reported
 from dfs_core.server.maintenance.reclaimable import Reclaimable
 from dfs_core.server.peer_api import addresses_in
@@ -79,6 +81,7 @@ class SpaceSurvey:
         summaries: SummarySource,
         inventories: InventoryReports,
         pins: ChunkPins,
+        erasures: ErasureRequests,
         surplus_kept_s: Callable[[], float],
         forbidden: Callable[[], str],
     ) -> None:
@@ -89,6 +92,7 @@ class SpaceSurvey:
         self._context, self._info, self._meter, self._reader = context, info, meter, reader
         self._inventories, self._pins, self._interrupted_uploads = inventories, pins, interrupted_uploads
         self._summaries, self._surplus_kept_s, self._forbidden = summaries, surplus_kept_s, forbidden
+        self._erasures = erasures
         self._counting = asyncio.Lock()  # one census at a time, to bound memory
 
     @answers(MeasureSpace)
@@ -103,8 +107,12 @@ class SpaceSurvey:
         if leader is not None and leader != context.node and not request.forwarded:
             with suppress(DfsError):
                 forwarded = MeasureSpace(forwarded=True)
-                return await context.peers.call_with_progress(
+                found = await context.peers.call_with_progress(
                     leader, forwarded, progress.set, timeout_s=SURVEY_TIMEOUT_S
+                )
+                assert isinstance(found, FreeableFound)
+                return (
+                    found if context.peers.supports(leader, ErasePurged) else await self._erasures.mark_pending(found)
                 )
         is_current = await context.consensus.catch_up()
         return replace(await self.measure(progress, directories=True), stale=not is_current)
@@ -136,7 +144,7 @@ class SpaceSurvey:
             kinds[KINDS.index(COPIES)] = Freeable(COPIES, 0, 0, 0, "within 1 h, as a node is offline")
         if paused := self._forbidden():
             kinds = [Freeable(each.kind, 0, 0, 0, each.expiry) for each in kinds]
-        return FreeableFound(kinds, held, accounts, as_of=as_of, paused=paused)
+        return await self._erasures.mark_pending(FreeableFound(kinds, held, accounts, as_of=as_of, paused=paused))
 
     async def _node_space(self, node: NodeId, *, walk: bool) -> NodeSpaceKnown:
         if walk:

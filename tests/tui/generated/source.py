@@ -442,6 +442,7 @@ class GeneratedClient:
 
     async def free(self, kinds=(), *, as_of=-1, report=True):
         self._cluster.freed.update(kinds)
+        return api.FreeableFound([], [])
 
     async def copies(self, path="", *, sizes=True):
         """Return the number of copies of the folder `path`, or by default of the root and all folders with their own

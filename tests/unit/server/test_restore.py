@@ -359,6 +359,7 @@ async def test_purged_files_that_the_vault_has_released_are_later_changes_and_no
         await client.remove("purged", purge=True)
         await advance_until(client.status, lambda it: (it.vaults.newer, it.vaults.deleted) == (1, 1))
         await advance_until(client.status, lambda it: it.vaults.text.startswith("yes, everything"))
+        cluster.pause("snapshot")  # otherwise `free` replaces the snapshot
         await client.free("deleted")
     await advance_until(cluster.vault.status, lambda it: it.vaults.deleted and it.vaults.snapshot_on)
     await advance_until(cluster.vault.chunk_service.store.usage, lambda it: it.held_chunks == len(released))

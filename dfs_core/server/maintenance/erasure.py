@@ -1,0 +1,298 @@
+"""Erase what purged files have left in the files of this full node.
+
+A purge only deletes rows. The name, and the content of a small file, stay in the entries of the log, in the unused
+parts of database pages and in write-ahead logs. Small chunks stay in packs. An *erasure* compacts the log beyond the
+purge, rewrites the databases, and compacts the packs. It is due one grace period after a purge, or on request. The
+purges of that period share the next erasure, so that its cost does not grow with their number.
+
+The log is compacted only as far as nobody needs it:
+
+- Every full node must have applied the entries, so that a node which was offline needs no snapshot.
+- A stored catalog snapshot must cover them. A node that is alone repairs its catalog from that snapshot and the rest of
+  the log, and the next snapshot extends it by the rest of the log.
+
+Every step can be repeated, so an interrupted erasure just starts again. Without a purge, nothing is read or written.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from dfs_core.advice import START_OR_REMOVE, it, with_advice
+from dfs_core.catalog.apply_context import ApplyResult, SettingChanged
+from dfs_core.catalog.settings import SETTINGS
+from dfs_core.disk.io_error_classification import translate_os_errors
+from dfs_core.encoding.space_messages import ErasePurged, ErasureKnown
+from dfs_core.errors import DfsError, FenceBehind, StoreFull
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.files.reader import FileReader
+from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
+from dfs_core.replication.workers.expiry import forget_purged_keys
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.db_repair import quarantined_databases
+from dfs_core.server.log_replica import LogReplica
+from dfs_core.server.recovery.directory_catalogs import catalogs_in
+from dfs_core.store.node_state import NodeState
+from dfs_core.transport.exchange import Exchange
+
+DOCUMENT = "erasure"  # in state.sqlite
+PERIOD_MS_MIN = 10_000  # however short the grace period is
+LATE_DIVISOR = 16  # an erasure may wait longer by this part of the period, for further purges or for a quiet moment
+QUIET_S = 5.0  # without a new entry; writes wait while the catalog is rewritten
+STEP_S, HURRIED_STEP_S, RETRY_S = 5.0, 0.2, 600.0
+WAIT_S = 10.0  # a request is answered after this time, even if the erasure continues
+LEADER_S = 5.0  # a follower leaves the snapshot to the leader for this long
+PACKS_S = 600.0  # after this time, packs are compacted without the erasure waiting for it
+
+_log = logging.getLogger(__name__)
+
+
+class _Record(msgspec.Struct, frozen=True):
+    """The next erasure or, if `index` is 0, the last one."""
+
+    deleted: int = 0  # the `CatalogReader.deleted_versions` that it covers
+    index: int = 0  # of the log entry with its newest purge
+    log_ms: int = 0  # of that entry
+    is_requested: bool = False
+
+
+class Eraser:
+    """Schedules and carries out the erasures of one full node."""
+
+    def __init__(
+        self,
+        replica: LogReplica,
+        *,
+        data_dir: Path,
+        state: NodeState,
+        chunks: ChunkManager,
+        reader: FileReader,
+        snapshots: SnapshotWorker,
+        forbidden: Callable[[], str],
+    ) -> None:
+        """Load the saved schedule. Does blocking I/O. `forbidden()` returns why deletions are paused, or ""."""
+        self._replica, self._context, self._applier = replica, replica.context, replica.applier
+        self._catalog, self._clock = replica.catalog, replica.context.clock
+        self._data_dir, self._state, self._chunks, self._reader = data_dir, state, chunks, reader
+        self._snapshots, self._forbidden = snapshots, forbidden
+        saved = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x80", type=_Record)
+        self._record = msgspec.structs.replace(  # the catalog may have been rolled back
+            saved, index=min(saved.index, self._applier.applied_index), log_ms=min(saved.log_ms, self._applier.log_ms)
+        )
+        self._scheduled_to = 0  # the purges up to this log index are in `_record`, or erased
+        self._unseen = (0, 0)  # as `Applier.last_purge`, for purges that this process has not applied itself
+        self._suspect_purges(is_repaired=bool(quarantined_databases(data_dir)))
+        self._applied_at = self._clock.now()
+        self._hurry_until = -math.inf
+        self._lacks_snapshot_since: float | None = None
+        self._delay = ""  # what the erasure that is due waits for
+        self._wake, self._scheduling = asyncio.Event(), asyncio.Lock()
+
+    # -- noticing purges
+
+    def applied(self, results: Sequence[ApplyResult]) -> None:
+        """Schedule an erasure if these entries have purged a file, or may have changed the grace period."""
+        self._applied_at = self._clock.now()
+        if not self._record.index:
+            if self._is_pending:
+                self._wake.set()
+        elif any(isinstance(change, SettingChanged) for result in results for change in result.changes):
+            self._wake.set()
+
+    def reload_soon(self) -> None:
+        """Schedule an erasure, because a snapshot has replaced the catalog and may have skipped purges."""
+        self._suspect_purges()
+        self.applied(())
+
+    def _suspect_purges(self, *, is_repaired: bool = False) -> None:
+        """Take all versions that were deleted since the last erasure for purged. A repair may have replayed any."""
+        if self._catalog.deleted_versions() != (0 if is_repaired else self._record.deleted):
+            self._unseen = self._applier.applied_index, self._applier.log_ms
+
+    @property
+    def _last_purge(self) -> tuple[int, int]:
+        return max(self._unseen, self._applier.last_purge)
+
+    @property
+    def _is_pending(self) -> bool:
+        return bool(self._record.index) or self._last_purge[0] > self._scheduled_to
+
+    async def _schedule(self, *, is_requested: bool = False) -> None:
+        """Make the next erasure cover all purges so far."""
+        async with self._scheduling:
+            deleted = await asyncio.to_thread(self._catalog.deleted_versions)
+            index, log_ms = max(self._last_purge, (self._record.index, self._record.log_ms))
+            self._scheduled_to = index
+            if deleted:  # otherwise every purge so far was refused
+                await self._save(_Record(deleted, index, log_ms, is_requested or self._record.is_requested))
+
+    async def _save(self, record: _Record) -> None:
+        if record != self._record:
+            self._record = record
+            with suppress(StoreFull):  # the next start then schedules the erasure again
+                await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(record))
+
+    # -- requests
+
+    @answers(ErasePurged)
+    async def _erase_for_peer(self, exchange: Exchange, request: ErasePurged) -> None:
+        await exchange.respond(await self.answer(request))
+
+    async def answer(self, request: ErasePurged) -> ErasureKnown:
+        """Return whether an erasure is pending. If `request.now` is set, first try to carry it out within `WAIT_S`."""
+        is_current = await self._context.consensus.catch_up()
+        if not request.now:
+            return ErasureKnown(self._is_pending)
+        if self._is_pending:
+            await self._schedule(is_requested=True)
+            self._hurry_until = self._clock.now() + WAIT_S
+            self._wake.set()
+        while self._record.is_requested and self._clock.now() < self._hurry_until and not self._absent_nodes():
+            await self._clock.sleep(HURRIED_STEP_S)
+        old_catalogs = [
+            str(path.relative_to(self._data_dir))
+            for path in await asyncio.to_thread(catalogs_in, self._data_dir)
+            if path != self._replica.catalog_path
+        ]
+        if self._record.is_requested:
+            return ErasureKnown(True, self._absent_nodes() or self._delay or "the work continues", old_catalogs)
+        return ErasureKnown(not is_current, "" if is_current else "the log is not up to date there", old_catalogs)
+
+    # -- erasing
+
+    async def run(self) -> None:
+        """Carry out each erasure when it is due. Runs until cancelled."""
+        while True:
+            self._wake.clear()
+            try:
+                wait_s = await self._step()
+            except DfsError as error:
+                self._delay, self._hurry_until, wait_s = str(error), -math.inf, RETRY_S
+                _log.warning("cannot erase purged files yet; will try again: %s", error)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(wait_s if wait_s < math.inf else None):
+                    await self._wake.wait()
+
+    async def _step(self) -> float:
+        """Erase if that is due and possible. Return the seconds until the next step."""
+        if self._is_pending and not self._record.index:
+            await self._schedule()
+        if not self._record.index:
+            return math.inf
+        if not self._record.is_requested and (due_s := await self._due_in_s()) > 0:
+            return due_s
+        record = self._record
+        self._delay = await self._obstacle(record)
+        if self._delay:
+            return self._poll_s
+        await self._erase(record)
+        return HURRIED_STEP_S
+
+    @property
+    def _poll_s(self) -> float:
+        return HURRIED_STEP_S if self._clock.now() < self._hurry_until else STEP_S
+
+    async def _due_in_s(self) -> float:
+        cluster = await asyncio.to_thread(self._catalog.cluster)
+        period_ms = max(cluster.settings["grace_ms"] if cluster else SETTINGS["grace_ms"].default, PERIOD_MS_MIN)
+        late_ms, quiet_s = period_ms // LATE_DIVISOR, self._clock.now() - self._applied_at
+        index, log_ms = self._last_purge
+        # The log's clock advances only with an entry.
+        due_s = (self._record.log_ms + period_ms - self._applier.log_ms) / 1000 - quiet_s
+        if due_s > 0:
+            return due_s
+        if index > self._record.index and log_ms - self._record.log_ms <= late_ms:  # a folder takes many entries
+            await self._schedule()
+            return HURRIED_STEP_S
+        return min(QUIET_S - quiet_s, due_s + late_ms / 1000)
+
+    async def _obstacle(self, record: _Record) -> str:
+        """Return what the erasure has to wait for, or "" if it can begin."""
+        if why := self._forbidden() or self._absent_nodes():
+            return why
+        if lagging := self._nodes_before(record.index):
+            return f"{self._named(lagging)} must first catch up with the log"
+        if not await self._are_chunks_deleted(record):
+            return "their chunks are still being deleted"
+        if await self._snapshot_index() < record.index:
+            now = self._clock.now()
+            since = self._lacks_snapshot_since = self._lacks_snapshot_since or now
+            if self._context.consensus.leads or now - since >= LEADER_S:
+                self._snapshots.request(record.index)
+            return "a new catalog snapshot must be stored first; if this lasts, run 'dfs-core recovery snapshot'"
+        self._lacks_snapshot_since = None
+        return "" if self._context.consensus.compactable_index >= record.index else "the log is still being written"
+
+    async def _are_chunks_deleted(self, record: _Record) -> bool:
+        oldest = await asyncio.to_thread(self._catalog.unreferenced, 1)
+        if any(since_ms <= record.log_ms for _, _, since_ms in oldest):
+            return False
+        with suppress(FenceBehind):
+            await self._chunks.fence.wait_for(self._applier.condemned_at)
+            return True
+        return False
+
+    def _applied_by(self) -> dict[NodeId, int]:
+        """Return the log index that each other full node has reported as applied, or 0 if it has not reported."""
+        context = self._context
+        others = [each.node for each in context.members.layout.members if each.holds_secrets]
+        return {
+            node: context.reports[node].applied if node in context.reports else 0
+            for node in others
+            if node != context.node
+        }
+
+    def _nodes_before(self, index: int) -> list[NodeId]:
+        return [node for node, applied in self._applied_by().items() if applied < index]
+
+    def _absent_nodes(self) -> str:
+        """Return which offline nodes still need the entries that the erasure deletes, or "" if none does."""
+        alive = self._context.peers.alive()
+        absent = [node for node in self._nodes_before(self._record.index) if node not in alive]
+        if not absent:
+            return ""
+        problem = f"the log is kept for {self._named(absent)}, which cannot be reached"
+        return with_advice(problem, START_OR_REMOVE(it=it(len(absent))))
+
+    def _named(self, nodes: Sequence[NodeId]) -> str:
+        return self._context.events.name_nodes(", ".join(node.short for node in nodes))
+
+    async def _snapshot_index(self) -> int:
+        kept = await asyncio.to_thread(self._catalog.snapshots)
+        return kept[-1].taken_at if kept else 0
+
+    async def _erase(self, record: _Record) -> None:
+        # Go beyond the purge if possible, since the rest of the log must be copied.
+        index = min(
+            await self._snapshot_index(), self._context.consensus.compactable_index, *self._applied_by().values()
+        )
+        if index < record.index:  # a node has just joined
+            return
+        await self._replica.compact_log(index)
+        await asyncio.to_thread(self._applier.forget_refused_keys, record.index)
+        await asyncio.to_thread(forget_purged_keys, self._state, self._reader)
+        for database in (self._replica.log.unused_space, self._applier.unused_space, self._state.file.unused_space):
+            await asyncio.to_thread(database.rewrite)
+            while not await asyncio.to_thread(database.empty_wal):
+                self._delay = "a long query still reads the old content of a database"
+                await self._clock.sleep(self._poll_s)
+            self._delay = ""
+        await self._replica.delete_snapshot_files()
+        for path in await asyncio.to_thread(quarantined_databases, self._data_dir):
+            with translate_os_errors(path):
+                await asyncio.to_thread(path.unlink, missing_ok=True)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PACKS_S):
+                await self._chunks.store.reclaim()
+        async with self._scheduling:
+            if self._record.index == record.index:  # otherwise a request has added later purges
+                await self._save(_Record(record.deleted))
+        _log.info("erased the files that were purged up to log index %d", record.index)
