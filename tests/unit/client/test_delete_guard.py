@@ -1,5 +1,6 @@
 """When `sync` requires confirmation of a mass deletion, and what counts as an ordinary deletion."""
 
+import contextlib
 import shutil
 from pathlib import Path
 
@@ -120,6 +121,42 @@ async def test_an_emptied_folder_needs_confirmation_only_if_it_had_nearly_all_fi
     with pytest.raises(Unconfirmed, match="60 files"):
         await synchronise(world, folder, UP, delete=True)
     assert len(await in_store(world)) == 63
+
+
+@pytest.mark.parametrize("direction", [UP, BOTH])
+@pytest.mark.parametrize(
+    ("had", "gone", "asks"),
+    [
+        ("a/ b/", "a b", True),
+        ("a/ b/ notes", "a b", True),
+        ("a/", "a", True),  # only hidden files are left
+        ("a/x/ a/y/ notes", "a/x a/y", True),
+        ("a/x/ a/y/ notes", "a", False),
+        ("a/x/ a/notes", "a/x", False),
+        ("a/ notes todo", "a todo", False),
+    ],
+)
+async def test_nearly_all_files_may_go_only_with_one_project(world, folder, direction, had, gone, asks):
+    fill(folder, ".profile", ".config/settings")
+    for name in had.split():
+        fill(folder, *([f"{name}{number}" for number in range(12)] if name.endswith("/") else [name]))
+    await synchronise(world, folder, direction, delete=True)
+    stored = await in_store(world)
+    for path in map(folder.joinpath, gone.split()):
+        shutil.rmtree(path) if path.is_dir() else path.unlink()
+    with pytest.raises(Unconfirmed) if asks else contextlib.nullcontext():
+        await synchronise(world, folder, direction, delete=True)
+    assert await in_store(world) == (stored if asks else on_disk(folder))
+
+
+async def test_renamed_files_count_as_left(world, folder):
+    fill(folder, *(f"project/{number}" for number in range(24)))
+    await synchronise(world, folder, UP, delete=True)
+    (folder / "project").rename(folder / "renamed")
+    for number in range(12):
+        (folder / f"renamed/{number}").unlink()
+    await synchronise(world, folder, UP, delete=True)
+    assert await in_store(world) == on_disk(folder)
 
 
 @pytest.mark.parametrize("direction", [UP, DOWN, BOTH])

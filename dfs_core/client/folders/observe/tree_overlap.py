@@ -15,13 +15,14 @@ _GONE_FRACTION = 0.75
 class Overlap:
     """Statistics on how much the two sides of a sync have in common.
 
-    They record which directories exist on each side, and how many entries of each directory exist on both sides.
+    They record which directories exist on each side, and which of them have files on both sides.
     """
 
     def __init__(self) -> None:
         self.files = 0  # files that exist on both sides
         self._folders: tuple[set[str], set[str]] = set(), set()  # directories on disk, and in the cluster
-        self._common: Counter[str] = Counter()  # per directory: direct children that both sides have
+        self._common: set[str] = set()  # directories below which both sides have a file
+        self._visibly_common: set[str] = set()  # those in which the way to such a file begins without a dot
 
     def add(self, pair: Pair) -> None:
         """Add one compared file or folder entry to the statistics."""
@@ -29,8 +30,7 @@ class Overlap:
         folder = key.rpartition("/")[0]
         is_common = found is not None and entry is not None and not is_folder_key(key)
         self.files += is_common
-        if is_common and folder in self._common:  # fast path for nearly all files
-            self._common[folder] += 1
+        if is_common and folder in self._visibly_common:  # fast path for nearly all files
             return
         for side, there in zip(self._folders, (found, entry), strict=True):
             above = folder if there is not None else ""
@@ -38,9 +38,9 @@ class Overlap:
                 side.add(above)
                 above = above.rpartition("/")[0]
         for above in folders_above(key) if is_common else ():
-            self._common[above] += 1
-            if self._common[above] > 1:
-                return
+            self._common.add(above)
+            if not key.startswith(f"{above}/."):
+                self._visibly_common.add(above)
 
     def has_common_files_below(self, folder: str) -> bool:
         """Return whether any file below the key prefix `folder` exists on both sides."""
@@ -54,29 +54,31 @@ class Overlap:
         """Return all key prefixes below which the cluster has at least one key."""
         return self._folders[1]
 
-    def hardly_any_left(self, gone: Collection[str], *, on_disk: bool, spoiled: Collection[str] = ()) -> bool:
-        """Return whether the keys in `gone` are nearly everything that one side had.
+    def hardly_any_left(self, gone: Collection[str], *, on_disk: bool, spoiled: int, renamed: int) -> bool:
+        """Return whether the keys in `gone` are nearly everything that one side had, and more than one project.
 
-        That suggests a missing disk or a wrong key prefix. `on_disk` says which side lacks these keys: the local
-        directory (True) or the cluster (False). The files in `spoiled` exist on both sides, but count as gone too.
+        `on_disk` says which side lacks these keys: the local directory (True) or the cluster (False). `spoiled` files
+        exist on both sides, but count as gone too. `renamed` files count as left.
         """
-        if self.files <= len(spoiled):
+        lost, left = len(gone) + spoiled, self.files + renamed - spoiled
+        if left <= 0:
             return True
-        lost = len(gone) + len(spoiled)
-        if lost < MASS_DELETION_MIN or lost <= _GONE_FRACTION * (len(gone) + self.files):
+        if lost <= _GONE_FRACTION * (lost + left):
             return False
-        folders = self._folders[0 if on_disk else 1]
-        deletions = Counter(_highest_gone(key, folders) for key in gone)
-        left = sum(self._common[folder] for folder in {above for key in deletions for above in folders_above(key)})
-        # A deleted directory counts as one deletion, unless nothing is left next to it. An emptied parent looks like a
-        # missing disk, so then every file counts.
-        count = sum(1 if key.rpartition("/")[0] in self._common else files for key, files in deletions.items())
-        return count + len(spoiled) > _GONE_FRACTION * (count + max(left, len(spoiled)))
+        return lost - self._largest_project(gone, self._folders[0 if on_disk else 1]) >= MASS_DELETION_MIN
+
+    def _largest_project(self, gone: Collection[str], folders: Collection[str]) -> int:
+        """Return the most files that went with one directory beside which something is left. `folders` still exist.
+
+        Hidden names do not count as left, because `rm -rf *` spares them and every new account has some.
+        """
+        sizes = Counter(filter(None, (_highest_gone(key, folders) for key in gone)))
+        return max((size for key, size in sizes.items() if key.rpartition("/")[0] in self._visibly_common), default=0)
 
 
 def _highest_gone(key: str, folders: Collection[str]) -> str:
-    """Return the topmost deleted folder that contains `key`, or `key` itself if there is none.
+    """Return the topmost deleted folder that contains `key`, or "" if there is none.
 
     `folders` are the folders that still exist.
     """
-    return next((above for above in reversed([key, *folders_above(key)]) if above not in folders), key)
+    return next((above for above in reversed([*folders_above(key)]) if above not in folders), "")

@@ -22,7 +22,7 @@ from dfs_core.client.folders.plan.losses import (
     replaces_synced_version,
     without_moved_contents,
 )
-from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
+from dfs_core.client.folders.plan.steps import RENAMES, HoldReason, Step, SyncAction
 from dfs_core.client.folders.state.sync_base_rows import GuardRecord
 from dfs_core.client.folders.tree_diff import is_at_or_below
 
@@ -151,7 +151,8 @@ class PassChanges:
         if not mass_deletion(worst_case):  # this saves counting the other files
             return Deletions(keys, counted)
         if self.seen.is_whole:
-            hardly_any_left = overlap.hardly_any_left(counted, on_disk=is_local, spoiled=spoiled)
+            renamed = sum(step.action in RENAMES for step in self.steps)
+            hardly_any_left = overlap.hardly_any_left(counted, on_disk=is_local, spoiled=len(spoiled), renamed=renamed)
         else:
             hardly_any_left = 0 < await asyncio.to_thread(self.seen.base.file_count) <= len(gone) + len(spoiled)
         return replace(worst_case, hardly_any_left=hardly_any_left)
