@@ -1,6 +1,7 @@
 """Files that people type work in every ordinary spelling, or are refused with the line and the cause."""
 
 import io
+from pathlib import Path
 
 import pytest
 
@@ -84,6 +85,9 @@ def test_an_ignore_line_excludes_what_it_evidently_names(tmp_path, line, name):
         ("~/Documents/private", "full path"),
         ("C:\\Users\\private", "full path"),
         ("HERE/private", "full path"),
+        ("HERE-beside/private", "full path"),
+        ("/home/name/private", "full path"),
+        ("/Users/name/private/", "full path"),
         ("./", "no name"),
         ("личное", "UTF-8"),
         ("pri\0\0", "zero bytes"),
@@ -94,6 +98,21 @@ def test_an_unclear_ignore_line_keeps_its_directory_from_being_uploaded(tmp_path
     assert not found
     assert ".dfsignore: line 2: " in problem
     assert cause in problem
+
+
+def test_a_full_path_is_refused_however_the_directory_is_named(tmp_path, monkeypatch):
+    (tmp_path / "real").mkdir()
+    (tmp_path / "link").symlink_to("real")
+    monkeypatch.chdir(tmp_path)
+    for name in ("real", "link"):
+        found, (problem,) = uploads(Path(name), f"{tmp_path}/real/private\n".encode(), "private")
+        assert not found and "full path" in problem
+
+
+def test_an_anchored_pattern_may_look_like_a_full_path(tmp_path):
+    (tmp_path / "home/name").mkdir(parents=True)
+    lines = b"/build\n/tmp\n/var/log\n/usr/bin/*\n/home/name/private\n"
+    assert uploads(tmp_path, lines, "build", "home/name/private", "home/name/kept") == ({"home/name/kept"}, [])
 
 
 def test_an_exclude_option_may_begin_with_a_dot(tmp_path):

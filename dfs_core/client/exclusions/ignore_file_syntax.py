@@ -7,10 +7,12 @@ without an evident meaning is an error, and the caller must then upload nothing 
 
 from __future__ import annotations
 
+import os
 import re
 
 from dfs_core.client.exclusions.gitignore_pattern import Pattern
 from dfs_core.client.filename_key_mapping import to_nfc
+from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.util.typed_text import NOT_UTF8, UNDECODED, TypingMistake, check_plain_text, decode, unquoted
 
 _MACOS_ICON = "Icon\r"  # the carriage return is part of this file name
@@ -18,6 +20,7 @@ _COMMENT = re.compile(r"(?<=\s)(?<!\\ )#+(?:\s|$)")
 _INVISIBLE = re.compile("[\u200b\u2060\ufeff]")
 _WINDOWS_SEPARATOR = re.compile(r"(?<!\\)\\(?![ #!?\[\]()\\])(?<!^\\(?=[*.$]))")
 _NOT_ASCII = "[!\x01-\x7f]"
+_IN_A_HOME = re.compile(r"/(?:home|Users)/[^/]+/.")
 _REFUSED = (
     (r"\s#\D", "it is unclear whether # begins a comment: put a space after it if so, and otherwise write \\#"),
     (r"^\(\?i\)", "(?i) is not supported: write both cases, as in *.[jJ][pP][gG]"),
@@ -29,7 +32,10 @@ _REFUSED = (
 
 
 def parse_ignore_file(data: bytes, directory: str) -> list[Pattern]:
-    """Return the patterns of the ignore file in `directory`, in order. Raises TypingMistake if a line is invalid."""
+    """Return the patterns of the ignore file in `directory`, in order. Does blocking I/O.
+
+    Raises TypingMistake if a line is invalid.
+    """
     text = decode(data)
     check_plain_text(text, allow_undecoded=True)
     patterns = []
@@ -64,7 +70,7 @@ def _evident_readings(line: str, number: int, directory: str) -> list[str]:
     for expression, cause in _REFUSED:
         if re.search(expression, text):
             raise TypingMistake(number, cause)
-    if directory.count("/") > 1 and text.startswith(f"{directory}/"):
+    if directory and _is_full_path(text, directory):
         raise TypingMistake(number, _REFUSED[-1][1])
     if runs := UNDECODED.findall(text):
         # The encoding is unknown. In a Latin script, the other letters identify the name well enough.
@@ -79,6 +85,23 @@ def _evident_readings(line: str, number: int, directory: str) -> list[str]:
         raise TypingMistake(number, "this pattern has an unclosed or invalid [...]: correct it, or write \\[ for a [")
     # In a name such as "[2020] Taxes", the brackets are no character class.
     return [sign + text, sign + re.sub(r"(?<!\\)\[", r"\\[", text)]
+
+
+def _is_full_path(text: str, directory: str) -> bool:
+    """Return whether a pattern is evidently a path from the root of the file system, and so cannot match.
+
+    That the path exists proves nothing: `/tmp` and `/var/log` are common patterns for the directories of a project.
+    """
+    if not text.startswith("/") or "/" not in text.strip("/"):
+        return False
+    inside, path = directory.rstrip("/"), f"{text}/"
+    own = {to_nfc(os.path.abspath(directory)), to_nfc(os.path.realpath(directory))}  # noqa: PTH100 - keeps symlinks
+    if any(path.startswith(f"{one}/") and not disk.lexists(inside + one) for one in own):
+        return True
+    if disk.lexists(f"{inside}/{text.split('/')[1]}"):  # as in the copy of a whole system
+        return False
+    places = ("/".join(one.split("/")[:3]) for one in (*own, os.path.expanduser("~")))  # noqa: PTH111 - never raises
+    return bool(_IN_A_HOME.match(text)) or any(path.startswith(f"{place}/") for place in places)
 
 
 def _stripped(text: str) -> str:
