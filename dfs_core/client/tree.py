@@ -8,8 +8,8 @@ directories inside a tree are not followed, since they may form a loop or lead e
 as are dangling symlinks. Sockets, fifos and devices have no content to store (`SpecialFile`).
 
 The data of dfs itself is never uploaded: data directories and disks of nodes, local clusters, operators' keys, the
-client's state databases, and temporary files of interrupted downloads. A cluster that stored itself would grow without
-bound.
+client's state databases, temporary files of interrupted downloads, and mounts below the walked directory. A cluster
+that stored itself would grow without bound.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from dfs_core.client.exclusions.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, folder_key, is_folder_key, key_part
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found, PackedStat, has_mtime, mtime_of  # noqa: F401 - released here
+from dfs_core.client.local_files.own_mounts import is_own_mount
 from dfs_core.client.local_files.symlink_following import STORED_LINK, is_from_cluster, is_stored_link, stat_followed
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
 from dfs_core.macos_privacy import file_error_text
@@ -286,12 +287,26 @@ def _folders_in(root: Root, how: Walked, rules: Rules | None) -> Iterator[str]:
     waiting = [_Entry(b"", root.path, root.key, is_folder=True, rules=rules)]
     while waiting:
         folder = waiting.pop()
+        if _is_inner_mount(folder):
+            continue
         yield folder.path
         inside = _list(folder, how)
         waiting += [entry for entry in inside if entry.is_folder] if isinstance(inside, list) else []
 
 
+def _is_inner_mount(folder: _Entry) -> bool:
+    return folder.path != folder.rules.top and is_own_mount(folder.path)
+
+
+def _leave_out(folder: _Entry, how: Walked) -> list[_Entry]:
+    if not folder.rules.leave_out(folder.path, is_folder=True):
+        how.left_out(folder.path)
+    return []
+
+
 def _list(folder: _Entry, how: Walked) -> list[_Entry] | Problem:
+    if _is_inner_mount(folder):
+        return _leave_out(folder, how)
     try:
         listed = dict(disk.entries(folder.path))
     except OSError as error:
@@ -299,9 +314,7 @@ def _list(folder: _Entry, how: Walked) -> list[_Entry] | Problem:
             return []
         return UnreadFolder(folder.path, FileUnusable(folder.path, file_error_text(error)), folder.key)
     if belongs_to_dfs(folder.path, listed):
-        if not folder.rules.leave_out(folder.path, is_folder=True):
-            how.left_out(folder.path)
-        return []
+        return _leave_out(folder, how)
     try:
         rules = folder.rules.entering(folder.path, listed)
     except FileUnusable as error:
@@ -390,8 +403,10 @@ def needs_entry(folder: Found) -> bool:
     if stat.S_IMODE(folder.facts.st_mode) != FOLDER_MODE:
         return True
     try:
-        paths = (os.path.join(folder.path, name) for name, _ in disk.entries(folder.path))
-        return all(disk.file_type(path) in _SPECIAL_KINDS for path in paths)
+        return all(
+            not is_directory and disk.file_type(os.path.join(folder.path, name)) in _SPECIAL_KINDS
+            for name, is_directory in disk.entries(folder.path)
+        )
     except OSError:
         return False
 

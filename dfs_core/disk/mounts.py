@@ -59,14 +59,17 @@ def mount_of(directory: Path) -> Mount | None:
 
 
 def mounts_of(directory: Path) -> list[Mount]:
-    """Return the mount that contains `directory`, followed by the mounts below it. Does blocking I/O."""
+    """Return the mount that contains `directory`, followed by the mounts below it. Does blocking I/O.
+
+    Mounts of dfs below it are left out, because no walk enters them.
+    """
     directory = Path(os.path.realpath(directory))
     above = [directory, *directory.parents]
     table = _linux_table() or _portable_table(directory) or [Mount(path, "") for path in above if path.is_mount()]
     found = {mount.path: mount for mount in table}  # of several file systems on one directory, the last is visible
     known = {path: mount for path, mount in found.items() if mount.kind != _AUTOMOUNT}
     here = [path for path in above if path in known][:1]
-    inside = [path for path in known if path.is_relative_to(directory)]
+    inside = [path for path in known if path.is_relative_to(directory) and known[path].kind != DFS_KIND]
     return [known[path] for path in sorted({*here, *inside})]
 
 

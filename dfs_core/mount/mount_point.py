@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Literal
 
 from dfs_core.client import ConfigError, InvalidInput
-from dfs_core.client.sync_service.config import load_folders
 from dfs_core.disk.mounts import DFS_KIND, Mount, dfs_mounts
 from dfs_core.node_record import system_path
 from dfs_core.util.format import tilde
@@ -83,8 +82,6 @@ def prepare(directory: Path) -> None:
         if probe([directory])[directory] != "stale":
             raise InvalidInput(f"{shown} is already mounted")
         unmount(directory, lazy=True)
-    for folder in load_folders():
-        check_outside(directory, folder.path)
     try:
         with os.scandir(directory) as entries:
             if next(entries, None) is not None:
@@ -95,15 +92,6 @@ def prepare(directory: Path) -> None:
         pass
     except NotADirectoryError:
         raise InvalidInput(f"{shown} is not a directory") from None
-
-
-def check_outside(directory: Path, synced_folder: str) -> None:
-    """Raise InvalidInput if `directory` is in the synced folder. Does blocking I/O."""
-    if directory.is_relative_to(os.path.realpath(synced_folder)):
-        raise InvalidInput(
-            f"{tilde(str(directory))} is in the synced folder {tilde(synced_folder)}, which would store everything in"
-            " the mount again; choose a directory outside it"
-        )
 
 
 def mount(directory: Path, source: str) -> int:

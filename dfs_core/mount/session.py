@@ -73,8 +73,6 @@ async def run_mount(
         prefix, offline = await _connect_or_recall(options, connection, cache)
         if stop.is_set():
             return
-        for synced in connection.status.folders if connection.status else ():  # includes those of `sync --watch`
-            await asyncio.to_thread(mount_point.check_outside, options.directory, synced.path)
         listings = Listings(connection, cache)
         root = (Folder if options.at else PresentFolder)(None, "", prefix, View(listings, wall_ms(options.at)))
         reader = Reader(connection, cache, listings)

@@ -20,7 +20,6 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client import EventsDropped, SmallFile
-from dfs_core.client.sync_service.config import SyncedFolder, edit_folders
 from dfs_core.disk.mounts import dfs_mounts
 from dfs_core.encoding.control_messages import RetrieveFile, Watch
 from tests.process.helpers import content
@@ -240,28 +239,23 @@ def test_the_cache_is_private_survives_a_kill_and_is_verified(node, mounts):
     assert fetched_to_read(mounts.start("cached", *node.option)) == 256 * KIB
 
 
-def test_the_command_returns_when_the_mount_works_and_refuses_bad_directories(node, mounts, tmp_path, monkeypatch):
+def test_the_command_returns_when_the_mount_works_and_refuses_bad_directories(node, mounts, tmp_path):
     node.store("a,b/file")
     node.store("removed/file")
     node.run(node.client.remove("removed/file"))
     (tmp_path / "full").mkdir()
     (tmp_path / "full/file").touch()
-    monkeypatch.setenv("DFS_HOME", str(tmp_path))
-    with edit_folders() as folders:
-        folders.append(SyncedFolder(id="1", path=str(tmp_path / "synced"), key="synced"))
     mounts.cli.ok("mount", "outer/mounted", "dfs:a,b", *node.option, cwd=tmp_path)
     assert os.listdir(tmp_path / "outer/mounted") == ["file"]
     assert [one.source for one in dfs_mounts() if one.path.is_relative_to(tmp_path)] == ["dfs:a,b"]
     for command, code, text in (
         ("mount outer/mounted", 2, "already mounted"),
         ("mount full", 2, "not empty"),
-        ("mount synced/inner", 2, "in the synced folder"),
         ("mount new missing", 3, "missing/"),
         ("mount new a,b --at 2d-ago", 3, "at that time"),
         ("mount new removed", 3, "--at TIME"),
         (f"rm {tmp_path}/outer/mounted/file", 2, "dfs-core rm a,b/file"),
         ("mount new --at 31d", 2, "only complete since"),
-        ("sync outer outer", 2, "contains the mount"),
         ("folder add outer/mounted", 2, "is in the mount"),
     ):
         done = mounts.cli.run(*command.split(), *node.option, cwd=tmp_path)
@@ -271,6 +265,61 @@ def test_the_command_returns_when_the_mount_works_and_refuses_bad_directories(no
     (line,) = mounts.cli.run("mount", tmp_path / "new", *node.option).stderr.splitlines()
     assert b"install the package fuse3" in line
     assert not (tmp_path / "new").exists()
+
+
+def stored_below(node, prefix):
+    return {entry.key.removeprefix(prefix) for entry in node.run(node.client.page_keys(prefix)).entries}
+
+
+def test_folder_commands_skip_a_mount_that_works_or_is_stale(node, mounts, tmp_path):
+    node.store("shown/file")
+    (tmp_path / "user/cluster").mkdir(parents=True)
+    (tmp_path / "user/diary").write_text("monday")
+    backup = "sync user backup --delete"
+    mounts.cli.ok(*backup.split(), *node.option, cwd=tmp_path)
+    directory = mounts.start("shown", *node.option, name="user/cluster")
+    mounts.cli.ok("put", "-r", directory, "--key", "copy", *node.option)
+    assert stored_below(node, "copy/") == {"file"}  # the user has named the mount itself
+    node.store("backup/cluster/hidden")
+    commands = (backup, f"{backup} --both", "put -r user --key backup", "check user backup", "get -r backup -o user")
+    for is_stale in (False, True):
+        if is_stale:
+            mounts.kill(directory)
+        for command in commands:
+            done = mounts.cli.run(*command.split(), *node.option, cwd=tmp_path)
+            assert (done.returncode, b"dfs itself: user/cluster" in done.stderr) == (0, True), (command, done.stderr)
+        assert stored_below(node, "backup/") == {"diary", "cluster/hidden"}
+    mounts.close()
+    mounts.cli.ok(*backup.split(), "--both", *node.option, cwd=tmp_path)
+    assert os.listdir(directory) == ["hidden"]
+
+
+def test_a_continuous_sync_goes_on_while_a_mount_comes_and_goes(node, mounts, tmp_path):
+    node.store("visitor/file")
+    folder, written = tmp_path / "user", set()
+    first = mounts.start("visitor", *node.option, name="user/first")
+    watch = mounts.cli.start("sync", folder, "watched", "--both", "--delete", "--watch", *node.option)
+
+    def write_and_wait(name):
+        (folder / name).write_text(name)
+        written.add(name)
+        eventually_sync(lambda: stored_below(node, "watched/") == written)
+
+    try:
+        write_and_wait("a")
+        second = mounts.start("visitor", *node.option, name="user/second")
+        write_and_wait("b")
+        mounts.kill(first)
+        (folder / ".dfsignore").write_text("/first\n")  # this has the whole folder compared
+        written.add(".dfsignore")
+        write_and_wait("c")
+        mounts.stop(second)
+        second.mkdir(exist_ok=True)
+        write_and_wait("second/d")
+    finally:
+        watch.terminate()
+        errors = watch.communicate(timeout=60)[1].decode()
+    assert all("belongs to dfs itself" in line for line in errors.splitlines()), errors
 
 
 def test_the_commands_of_the_manual_run(node, mounts, tmp_path):

@@ -13,13 +13,14 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from functools import partial
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Protocol
 
 from dfs_core.client.filename_key_mapping import file_name, folder_key, is_folder_key, key_part, to_nfc
 from dfs_core.client.folders.state.sync_base_rows import ExcludedPath
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import mtime_of
+from dfs_core.client.local_files.own_mounts import is_own_mount
 from dfs_core.client.tree import Root
 
 MOVED_MARK = "# This was excluded before its path or the rules changed."
@@ -31,7 +32,7 @@ def describe(root: Root, paths: Iterable[str]) -> dict[str, ExcludedPath]:
     """Return by key the records for the directories among these paths below `root`."""
     records = {}
     with disk.batch():
-        for path in filter(disk.is_dir, paths):
+        for path in filter(disk.is_dir, filterfalse(is_own_mount, paths)):
             with contextlib.suppress(OSError):
                 inode = _inode_of(path)
                 parent = _inode_of(path.rpartition("/")[0] + "/")
@@ -60,6 +61,8 @@ def _inode_of(path: str) -> int:
 
 def _sample_in(folder: str, depth: int) -> str:
     """Return the path of some file below `folder`, relative to it and with a leading slash, or "/" if there is none."""
+    if is_own_mount(folder):
+        return "/"
     with contextlib.suppress(OSError):
         for name, is_folder in sorted(islice(disk.entries(folder), _SEARCHED_ENTRIES), key=lambda one: one[1]):
             below = _sample_in(f"{folder}/{name}", depth - 1) if is_folder and depth else "/" * is_folder

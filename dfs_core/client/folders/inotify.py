@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from inotify_simple import INotify, flags
 
+from dfs_core.client.local_files.own_mounts import own_mounts_below
 from dfs_core.client.tree import identity_of
 from dfs_core.disk.mounts import mounts_of, silent_directories
 
@@ -57,6 +58,7 @@ class FolderEvents:
         self._watch_errors: dict[Path, str] = {}
         self._written: set[Path] = set()  # files that were written to since the last `read` and not closed yet
         self._mounts = mounts_of(folder)
+        self._skipped_mounts: set[Path] = set()  # the directories that they hide may lack a watch
         self._inotify: INotify | None = None
         folder_stat = folder.stat()
         self._identity = folder_stat.st_dev, folder_stat.st_ino
@@ -93,6 +95,7 @@ class FolderEvents:
                 is_left_to_parent = error.errno == errno.EACCES and path != self._folder
                 if error.errno not in (errno.ENOENT, errno.ENOTDIR) and not is_left_to_parent:
                     self._watch_errors[path] = _reason(error)
+        self._skipped_mounts |= own_mounts_below(self._folder)
 
     def read(self, *, everywhere: bool) -> ChangedPaths:
         """Return the changes since the last call, and start watching any new directories.
@@ -159,7 +162,8 @@ class FolderEvents:
         directory was replaced, or the mounts have changed.
         """
         is_same = identity_of(self._folder) == self._identity  # renaming a parent directory causes no event
-        if self._inotify is None or not is_same or mounts_of(self._folder) != self._mounts:
+        is_uncovered = bool(self._skipped_mounts - own_mounts_below(self._folder))
+        if self._inotify is None or not is_same or is_uncovered or mounts_of(self._folder) != self._mounts:
             return ChangedPaths(ended=True)
         unwatched, self._watch_errors = self.unwatched, {}
         for folder in unwatched:  # the limit may have been raised since

@@ -31,7 +31,7 @@ from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connections.connection import is_node_unreachable, with_reconnect
 from dfs_core.client.connections.read_scope import confirmed_if, track_reads
-from dfs_core.client.filename_key_mapping import FOLDER_PART, is_below, is_folder_key
+from dfs_core.client.filename_key_mapping import FOLDER_PART, is_below, is_folder_key, key_part
 from dfs_core.client.folders.batch_listing_and_hashing import (
     BATCHING_RELEASE,
     LARGE_BYTES,
@@ -45,6 +45,7 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
 from dfs_core.client.folders.directory_maker import DirectoryMaker
 from dfs_core.client.folders.disk_reserve import growth, on_disk, room_for
 from dfs_core.client.folders.name_mapping import LocalNameFinder, fetch_listing
+from dfs_core.client.folders.omissions import own_data_note
 from dfs_core.client.folders.unit_downloads import StoredRepository, UnitEntries, is_stored_database, retrieve_database
 from dfs_core.client.folders.watchers import FullRetrieveWatcher, RetrieveWatcher
 from dfs_core.client.local_files import confined_disk as disk
@@ -53,6 +54,7 @@ from dfs_core.client.local_files.content_reuse import SameContent, reuse_local_f
 from dfs_core.client.local_files.download_destination import IfExists, Place
 from dfs_core.client.local_files.file_metadata import set_metadata
 from dfs_core.client.local_files.open_files import require_no_writer
+from dfs_core.client.local_files.own_mounts import own_mounts_below
 from dfs_core.client.local_files.partial_files import Afterwards
 from dfs_core.client.local_files.substitute_names import SupportedNames, is_portable_name, substitute_name
 from dfs_core.client.local_files.symlink_following import is_from_cluster
@@ -151,8 +153,25 @@ async def retrieve_folder(
                 outside_links=outside_links,
                 protects=protects if if_exists is IfExists.REPLACE else None,
             )
-            await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
+            entries = _outside_mounts(_entries(functools.partial(page, below), first), below, folder, watcher)
+            await downloader.download(entries, use_batches=use_batches)
     return first.stale or reads.stale
+
+
+async def _outside_mounts(
+    entries: AsyncIterator[KeyEntry], below: str, folder: Path, watcher: RetrieveWatcher
+) -> AsyncIterator[KeyEntry]:
+    """Yield the `entries` whose paths are in no mount of dfs below `folder`, and name each mount that hides a file."""
+    paths = await asyncio.to_thread(own_mounts_below, folder)
+    mounts = {below + "/".join(map(key_part, path.parts)): folder / path for path in paths}
+    named = set()
+    async for entry in entries:
+        mount = next((key for key in mounts if entry.key == key or is_below(entry.key, key)), None)
+        if mount is None:
+            yield entry
+        elif mount not in named and not _is_folder(entry):
+            named.add(mount)
+            FullRetrieveWatcher(watcher).noted(*own_data_note(str(mounts[mount])))
 
 
 def _refuse_stored_link(folder: Path) -> None:

@@ -30,7 +30,7 @@ from dfs_core.client.folders.execute.transfers import Downloads, Uploads
 from dfs_core.client.folders.execute.withheld_links import probe_symlinks
 from dfs_core.client.folders.kept_rules import kept_copy_notices
 from dfs_core.client.folders.name_mapping import find_folder
-from dfs_core.client.folders.observe.mount_guard import check_no_mount
+from dfs_core.client.folders.observe.mount_guard import check_outside_mounts
 from dfs_core.client.folders.observe.observation import ComparisonSummary, Observation
 from dfs_core.client.folders.omissions import Note, own_data_note
 from dfs_core.client.folders.plan.comparison_scope import ComparisonScope
@@ -139,7 +139,7 @@ class Synchroniser:
 
     async def _run(self, only: Collection[str], changed: Collection[str] | None) -> ComparisonSummary:
         if not only:
-            await asyncio.to_thread(check_no_mount, self.root.path)
+            await asyncio.to_thread(check_outside_mounts, self.root.path)
         await asyncio.to_thread(self.check_root, accept_new=not only)
         status = await self._find_key()
         path, lost = Path(self.root.path), status.versions_lost

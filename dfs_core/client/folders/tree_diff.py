@@ -25,6 +25,7 @@ from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, list
 from dfs_core.client.folders.omissions import CopiedLinks
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.local_files.own_mounts import is_own_mount
 from dfs_core.client.local_files.substitute_names import BAD_NAME_ERRNOS
 from dfs_core.client.tree import Problem, Root, Walked, belongs_to_dfs, stat_path, walk
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
@@ -138,7 +139,8 @@ class IgnoredKeys:
             return True
         if is_folder_key(key):
             return rules.left_out
-        return rules.exclude(os.path.join(path, file_name(part)), is_folder=False)
+        path = os.path.join(path, file_name(part))
+        return rules.exclude(path, is_folder=False) or is_own_mount(path)
 
     def excludes(self, key: str) -> bool:
         """Return whether `key` is ignored because it is excluded, rather than because its path is unreadable."""
@@ -166,7 +168,7 @@ class IgnoredKeys:
         return path, rules
 
     def _enter(self, key: str, path: str, rules: Rules) -> Rules | None:
-        if key in self.unreadable:
+        if key in self.unreadable or (path != rules.top and is_own_mount(path)):
             return None
         try:
             names = frozenset(disk.listdir(path))

@@ -36,7 +36,7 @@ class RetrieveWatcher(Protocol):
     """Callbacks that receive the results of `retrieve_folder`. They run in the event loop and must not block.
 
     Two more methods are optional: `started(key)` reports that a file is being downloaded on its own (not in a batch),
-    and `noted(path, text)` receives remarks about git repositories.
+    and `noted(path, text)` receives remarks about git repositories and skipped mounts.
     """
 
     def retrieved(self, outcome: Retrieved) -> None: ...

@@ -17,7 +17,7 @@ from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.exclusions.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.client.folders.name_mapping import find_folder
-from dfs_core.client.folders.observe.mount_guard import check_no_mount
+from dfs_core.client.folders.observe.mount_guard import check_outside_mounts
 from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, check_new, edit_folders, load_folders, now_ms
 from dfs_core.client.sync_service.move import move, moved_to
@@ -189,7 +189,7 @@ def _check_folder(requested: SyncedFolder) -> bool:
     uploads. Does blocking I/O.
     """
     path = Path(requested.path)
-    check_no_mount(path)
+    check_outside_mounts(path)
     _check_not_through_sudo(requested)
     Rules.of(requested.path, Excluded(requested.excludes, requested.exclude_caches, requested.includes))
     if not os.path.lexists(path):

@@ -1,4 +1,4 @@
-"""Keep synced folders apart from mounts of dfs, whose files a sync would store in the cluster again."""
+"""Keep synced folders out of mounts of dfs, whose files a sync would store in the cluster again."""
 
 from __future__ import annotations
 
@@ -9,13 +9,9 @@ from dfs_core.disk.mounts import dfs_mounts
 from dfs_core.errors import InvalidInput
 
 
-def check_no_mount(folder: Path | str) -> None:
-    """Raise InvalidInput if `folder` contains a mount of dfs or lies in one. Does blocking I/O."""
+def check_outside_mounts(folder: Path | str) -> None:
+    """Raise InvalidInput if `folder` lies in a mount of dfs. Does blocking I/O."""
     for mount in dfs_mounts():
         real = Path(os.path.realpath(folder))
         if real.is_relative_to(mount.path):
             raise InvalidInput(f"{folder} is in the mount {mount.path}; sync a directory outside it")
-        if mount.path.is_relative_to(real):
-            raise InvalidInput(
-                f"{folder} contains the mount {mount.path}, whose files would be stored again; mount it elsewhere"
-            )

@@ -44,6 +44,7 @@ from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.folders.tree_diff import IgnoredKeys, TreeDiff, is_at_or_below, merge_remapped
 from dfs_core.client.local_files.found_files import PackedStat
+from dfs_core.client.local_files.own_mounts import is_own_mount
 from dfs_core.client.tree import Problem, Root, Walked, path_below
 from dfs_core.disk.mounts import devices_without_ctime, devices_without_modes
 
@@ -346,7 +347,9 @@ def _excluded_at(key: str, ignored: IgnoredKeys) -> list[str]:
     above, _, part = key.rpartition("/")
     folder, rules = ignored.folder(above)
     path = os.path.join(folder, file_name(part))
-    is_excluded = rules is not None and disk.lexists(path) and rules.exclude(path, is_folder=disk.is_dir(path))
+    if rules is None or is_own_mount(path):
+        return []
+    is_excluded = disk.lexists(path) and rules.exclude(path, is_folder=disk.is_dir(path))
     return [path] if is_excluded and not is_kept_copy(path) else []
 
 
@@ -358,7 +361,9 @@ def _part_of(key: str, ignored: IgnoredKeys) -> tuple[Root, Rules] | None:
     above, _, part = key.rpartition("/")
     folder, rules = ignored.folder(above)
     path = folder if is_folder_key(key) else os.path.join(folder, file_name(part))
+    if rules is None or is_own_mount(path):
+        return None
     is_file = is_folder_key(key) or (disk.lexists(path) and not disk.is_dir(path))
-    if rules is None or (ignored.ignores(key) if is_file else ignored.folder(key)[1] is None):
+    if ignored.ignores(key) if is_file else ignored.folder(key)[1] is None:
         return None
     return Root(path, key, folder=True), rules
