@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import re
+import select
+import threading
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import cache, lru_cache
@@ -81,6 +83,30 @@ def mount_table() -> list[Mount]:
 def dfs_mounts() -> list[Mount]:
     """Return the mounts that `dfs-core mount` has made, of all users. Does blocking I/O, but touches none of them."""
     return [mount for mount in mount_table() if mount.kind == DFS_KIND]
+
+
+class _MountPoints:
+    """The mount points of dfs. The table is too long to read for each directory, but poll(2) reports its changes."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._pid = 0
+        self._changes = select.poll()
+        self._paths: frozenset[Path] = frozenset()
+
+    def current(self) -> frozenset[Path]:
+        with self._lock:
+            if self._pid != os.getpid():  # a forked process would take the reports of its parent
+                self._pid, self._changes = os.getpid(), select.poll()
+                with suppress(OSError):  # only Linux has the table, and mounts of dfs
+                    self._changes.register(os.open(TABLE, os.O_RDONLY), select.POLLPRI)
+            elif not self._changes.poll(0):
+                return self._paths
+            self._paths = frozenset(mount.path for mount in dfs_mounts())
+            return self._paths
+
+
+dfs_mount_points = _MountPoints()
 
 
 def is_in_lost_mount() -> bool:

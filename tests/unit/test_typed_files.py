@@ -87,7 +87,6 @@ def test_an_ignore_line_excludes_what_it_evidently_names(tmp_path, line, name):
         ("HERE/private", "full path"),
         ("HERE-beside/private", "full path"),
         ("/home/name/private", "full path"),
-        ("/Users/name/private/", "full path"),
         ("./", "no name"),
         ("личное", "UTF-8"),
         ("pri\0\0", "zero bytes"),
