@@ -313,7 +313,8 @@ class Applier:
             self._checkpoint()
 
     def _checkpoint(self) -> None:
-        checkpoint(self._connection, self._path)
+        if not self.unused_space.is_rewriting:
+            checkpoint(self._connection, self._path)
         self._wal_pages = 0  # if a reader blocked the checkpoint, the next commit reports the real size
 
     @property

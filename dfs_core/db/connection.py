@@ -42,6 +42,7 @@ _LOCK_PAGE_OFFSET = 1 << 30  # offset of SQLite's lock-byte page, which is never
 _HEADROOM_BYTES = 64 * MIB  # must remain free after a database is copied to add checksums
 _FULL_BELOW_BYTES = 4 * MIB
 _PARAMETERS_MAX = 1024  # host parameters in one query; SQLite allows 32,766
+BACKUP_STEP_PAGES = 1024  # between two calls of `on_progress`
 PROBE_BYTES = 64 * 1024  # size of the test write in `has_free_space`: more than SQLite appends in one write
 
 # SQLite reports SQLITE_FULL only if a write fails with ENOSPC, and SHMSIZE if there is no space for shared memory. An
@@ -256,6 +257,18 @@ def checkpoint(connection: Connection, path: Path) -> None:
         connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
 
 
+def checkpoint_separately(path: Path) -> int:
+    """Checkpoint an open database on a connection of its own, so that its writer can continue meanwhile.
+
+    Returns the number of pages that readers have kept in the write-ahead log, or -1 if another checkpoint is running.
+    """
+    with translate_errors(path), translate_os_errors(path), closing(_connect(path, "rw")) as connection:
+        connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)  # that is left to `close_writable`
+        connection.execute("PRAGMA checkpoint_fullfsync = 1")
+        is_busy, pages, copied = map(int, map(str, connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()[0]))
+    return -1 if is_busy else pages - copied
+
+
 def _check_wal(connection: apsw.Connection, path: Path) -> None:
     """Raise FileDamaged if damage in the write-ahead log has made SQLite drop durable commits."""
     wal = path.with_name(f"{path.name}-wal")
@@ -359,12 +372,13 @@ def check_pages(connection: Connection, path: Path) -> None:
         raise record_damage(path, str(found))
 
 
-def replace_content(connection: Connection, source: Path) -> None:
+def replace_content(connection: Connection, source: Path, on_progress: Callable[[], None] = lambda: None) -> None:
     """Replace the whole content of an open database with the database `source`, in one transaction.
 
     `source` must not be in use. Pages are copied unchanged, so it must have page checksums.
 
-    Raises StoreError if the copy fails; the open database is then unchanged.
+    Raises StoreError if the copy fails; the open database is then unchanged. The same holds if `on_progress`, which is
+    called often, raises.
     """
     assert isinstance(connection, apsw.Connection)
     with (
@@ -374,7 +388,8 @@ def replace_content(connection: Connection, source: Path) -> None:
         connection.backup("main", origin, "main") as backup,
     ):
         while not backup.done:
-            backup.step()
+            on_progress()
+            backup.step(BACKUP_STEP_PAGES)
 
 
 def copy_content(source: Path, target: Path) -> None:
@@ -385,6 +400,7 @@ def copy_content(source: Path, target: Path) -> None:
     """
     with translate_errors(source), translate_os_errors(target):
         page_checksums.copy(source, target)
+        fsync.fsync_path(target)
 
 
 def _connect(path: Path, mode: str) -> apsw.Connection:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 import struct
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
@@ -24,6 +25,7 @@ _HEADER_BYTES, _PAGE_SIZE_AT, _RESERVED_AT = 100, 16, 20  # size of the file hea
 _PAGE_BYTES_MAX = 65_536
 _BUSY_TIMEOUT_MS = 10_000
 _STATEMENTS = 256  # size of each connection's cache of prepared statements
+_PROGRESS_STEPS = 4000  # of SQLite's virtual machine: about a thousand rows
 
 
 def _extension() -> str:
@@ -119,17 +121,19 @@ def checksum_matches(page: bytes | bytearray) -> bool:
     return len(page) % 8 == 0 and struct.pack("<2I", *wal_checksum(bytes(page[:-8]))) == page[-8:]
 
 
-def copy(source: Path, target: Path, *, checked: bool = True) -> None:
-    """Copy all rows of `source`, which may be in use, to the new database `target` with page checksums, and fsync it.
+def copy(source: Path, target: Path, *, checked: bool = True, on_progress: Callable[[], None] | None = None) -> None:
+    """Copy all rows of `source`, which may be in use, to the new database `target` with page checksums. Does not fsync.
 
     `VACUUM INTO` cannot be used: it omits the checksum of every page that it writes before page 1. Raises apsw.Error or
-    OSError on failure, which may leave an incomplete `target`.
+    OSError on failure, which may leave an incomplete `target`. `on_progress` is called often, and may raise to stop.
     """
     target.unlink(missing_ok=True)
     os.close(os.open(target, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
     connection = connect(target, mode="rw")
     run = connection.execute
     try:
+        if on_progress:
+            connection.set_progress_handler(lambda: bool(on_progress()), _PROGRESS_STEPS)
         run("ATTACH ? AS source", (_uri(source, "ro", checked),))
         run("PRAGMA main.journal_mode = OFF")
         run("PRAGMA main.synchronous = OFF")
@@ -150,7 +154,6 @@ def copy(source: Path, target: Path, *, checked: bool = True) -> None:
         run("COMMIT")
     finally:
         connection.close()
-    fsync.fsync_path(target)
 
 
 def rewrite(path: Path) -> None:
@@ -169,6 +172,7 @@ def rewrite(path: Path) -> None:
     renewed = path.with_name(f"{path.name}.new")
     try:
         copy(path, renewed, checked=False)
+        fsync.fsync_path(renewed)
         renewed.replace(path)
     except BaseException:
         renewed.unlink(missing_ok=True)

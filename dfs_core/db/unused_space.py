@@ -12,15 +12,16 @@ from __future__ import annotations
 
 import logging
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from dfs_core.db.connection import Connection, copy_content, replace_content, transaction, translate_errors
+from dfs_core.db import page_checksums
+from dfs_core.db.connection import Connection, checkpoint_separately, replace_content, transaction, translate_errors
 from dfs_core.db.page_usage import PageUsage, page_usage
 from dfs_core.disk.io_error_classification import translate_os_errors
-from dfs_core.errors import StoreFull
+from dfs_core.errors import StoreError, StoreFull
 from dfs_core.limits import KIB, MIB
 
 _log = logging.getLogger(__name__)
@@ -31,6 +32,7 @@ WAL_KEPT_BYTES = 4 * MIB  # enough for the largest batch of deletions
 REBUILT_BYTES_MAX = 32 * MIB  # of pages in use, while the node runs: writes wait for the copy
 _REBUILD_MARGIN_BYTES = 8 * MIB
 _READER_WAIT_MS = 200
+_LOCKED_PAGES_MAX = 4096  # `empty_wal` copies no more than this while writes wait
 _INCREMENTAL = 2  # a value of `PRAGMA auto_vacuum`
 
 
@@ -56,6 +58,7 @@ class UnusedSpace:
         self._connection, self._path, self._lock = connection, path, lock
         self._wal, self._copy = (path.with_name(path.name + suffix) for suffix in ("-wal", ".new"))
         self.spare_bytes = 0  # of empty pages that are not released
+        self.is_rewriting = False  # the WAL may hold the whole database, so the writer must not checkpoint it
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
@@ -64,6 +67,8 @@ class UnusedSpace:
 
     def measure(self) -> UnusedBytes:
         """Return the unused space, without the spare pages."""
+        if self.is_rewriting:  # that frees all of it, and may hold the lock for long
+            return UnusedBytes(0, 0)
         with self._locked():
             pages = page_usage(self._connection, self._path)
             in_file, in_wal = self._excess_in_file(pages), self._excess_in_wal()
@@ -72,6 +77,8 @@ class UnusedSpace:
 
     def release_some(self) -> bool:
         """Return a part of the unused space to the file system. Returns False if no more can be released now."""
+        if self.is_rewriting:
+            return False
         with suppress(StoreFull), self._locked():
             pages = page_usage(self._connection, self._path)
             if not (self._excess_in_file(pages) or self._excess_in_wal()):
@@ -95,11 +102,21 @@ class UnusedSpace:
                 self._rebuild()
                 self._shrink_wal()
 
-    def rewrite(self) -> None:
+    @contextmanager
+    def rewriting(self) -> Iterator[None]:
+        """Set `is_rewriting` for the block, which calls `rewrite` and then `empty_wal`. Does no I/O."""
+        self.is_rewriting = True
+        try:
+            yield
+        finally:
+            self.is_rewriting = False
+
+    def rewrite(self, on_progress: Callable[[], None]) -> None:
         """Replace every page, so that nothing is left of deleted rows once `empty_wal` has succeeded. Writes wait.
 
         `PRAGMA secure_delete` would not do: when SQLite moves rows to another page, it may leave copies in the old one.
-        Raises StoreFull if the disk has no room for a copy.
+        `on_progress` is called often, and may raise to give up; the database is then unchanged. Raises StoreFull if the
+        disk has no room for a copy.
         """
         with self._locked():
             pages = page_usage(self._connection, self._path)
@@ -108,11 +125,22 @@ class UnusedSpace:
                     f"rewriting {self._path.name} needs {_room_for_copy(pages) // MIB + 1} MiB of free space"
                 )
             self.restart_wal()
-            self._rebuild()
+            try:
+                self._replace_by_copy(on_progress)
+            except BaseException:
+                with suppress(StoreError):  # the pages that were rolled back still take space
+                    self._truncate_wal()
+                raise
 
     def empty_wal(self) -> bool:
         """Checkpoint the WAL and truncate it, with the old pages in it. Returns False if a reader still needs it."""
-        with self._locked(), self._setting("busy_timeout", _READER_WAIT_MS):
+        if not 0 <= checkpoint_separately(self._path) <= _LOCKED_PAGES_MAX:
+            return False
+        with self._locked():
+            return self._truncate_wal()
+
+    def _truncate_wal(self) -> bool:
+        with translate_errors(self._path), self._setting("busy_timeout", _READER_WAIT_MS):
             return not self._pragma("wal_checkpoint(TRUNCATE)")
 
     def keep_spare(self) -> None:
@@ -120,7 +148,8 @@ class UnusedSpace:
         with suppress(StoreFull), self._locked():
             unused_bytes = page_usage(self._connection, self._path).unused_bytes
             is_short = min(unused_bytes, self._wal.stat().st_size) < self.spare_bytes * 3 // 4
-            if is_short and shutil.disk_usage(self._path.parent).free > 2 * self.spare_bytes and self.restart_wal():
+            has_room = is_short and shutil.disk_usage(self._path.parent).free > 2 * self.spare_bytes
+            if has_room and not self.is_rewriting and self.restart_wal():
                 with transaction(self._connection):  # random, since the file system may compress
                     self._connection.execute(f"CREATE TABLE spare AS SELECT randomblob({self.spare_bytes})")
                     self._connection.execute("DROP TABLE spare")
@@ -170,14 +199,17 @@ class UnusedSpace:
         return shutil.disk_usage(self._path.parent).free >= _room_for_copy(pages)
 
     def _rebuild(self) -> None:
-        """Replace the content by a compact copy. VACUUM would write its copy outside the data directory."""
         _log.info("rebuilding %s to free its unused pages", self._path)
+        self._replace_by_copy()
+        self.restart_wal()
+
+    def _replace_by_copy(self, on_progress: Callable[[], None] = lambda: None) -> None:
+        """Replace the content by a compact copy. VACUUM would write its copy outside the data directory."""
         try:
-            copy_content(self._path, self._copy)
-            replace_content(self._connection, self._copy)
+            page_checksums.copy(self._path, self._copy, on_progress=on_progress)  # no fsync: a crash discards it
+            replace_content(self._connection, self._copy, on_progress)
         finally:
             self._copy.unlink(missing_ok=True)
-        self.restart_wal()
 
     def _pragma(self, name: str) -> int:
         return int(self._connection.execute(f"PRAGMA {name}").fetchall()[0][0])

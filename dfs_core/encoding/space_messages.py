@@ -142,7 +142,9 @@ class ErasureKnown(Message, frozen=True, tag="erasure_known"):
 
     is_pending: bool  # the node's files still have traces of purged files
     delay: str = ""  # what a requested erasure waits for
-    kept: list[str] = msgspec.field(default_factory=list)  # old catalogs in its data directory, which only users delete
+    kept: list[str] = msgspec.field(
+        default_factory=list
+    )  # old databases in its data directory, which only users delete
     protocol = 16
 
 

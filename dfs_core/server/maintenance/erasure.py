@@ -11,6 +11,9 @@ The log is compacted only as far as nobody needs it:
 - A stored catalog snapshot must cover them. A node that is alone repairs its catalog from that snapshot and the rest of
   the log, and the next snapshot extends it by the rest of the log.
 
+Changes wait while a database is rewritten. So that none of them fails, the rewrite is given up when one has waited for
+`HOLD_S`, and tried again at a quiet moment.
+
 Every step can be repeated, so an interrupted erasure just starts again. Without a purge, nothing is read or written.
 """
 
@@ -19,25 +22,28 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
 from dfs_core.advice import START_OR_REMOVE, it, with_advice
 from dfs_core.catalog.apply_context import ApplyResult, SettingChanged
 from dfs_core.catalog.settings import SETTINGS
+from dfs_core.db.unused_space import UnusedSpace
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.space_messages import ErasePurged, ErasureKnown
-from dfs_core.errors import DfsError, FenceBehind, StoreFull
+from dfs_core.errors import DfsError, FenceBehind, Refused, StoreFull
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
 from dfs_core.replication.workers.expiry import forget_purged_keys
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.db_repair import quarantined_databases
+from dfs_core.server.db_repair import LOG_NAME, quarantined_databases
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.recovery.directory_catalogs import catalogs_in
 from dfs_core.store.node_state import NodeState
@@ -46,11 +52,14 @@ from dfs_core.transport.exchange import Exchange
 DOCUMENT = "erasure"  # in state.sqlite
 PERIOD_MS_MIN = 10_000  # however short the grace period is
 LATE_DIVISOR = 16  # an erasure may wait longer by this part of the period, for further purges or for a quiet moment
-QUIET_S = 5.0  # without a new entry; writes wait while the catalog is rewritten
+QUIET_S = 5.0  # without a new entry
+HOLD_S = 3.0  # less than a read waits for the catalog (`CATCH_UP_S`), or a write for its commit
 STEP_S, HURRIED_STEP_S, RETRY_S = 5.0, 0.2, 600.0
 WAIT_S = 10.0  # a request is answered after this time, even if the erasure continues
 LEADER_S = 5.0  # a follower leaves the snapshot to the leader for this long
 PACKS_S = 600.0  # after this time, packs are compacted without the erasure waiting for it
+
+_TOO_BUSY = "rewriting its catalog needs a pause in the changes; stop all uploads, then run 'dfs-core free' again"
 
 _log = logging.getLogger(__name__)
 
@@ -62,6 +71,13 @@ class _Record(msgspec.Struct, frozen=True):
     index: int = 0  # of the log entry with its newest purge
     log_ms: int = 0  # of that entry
     is_requested: bool = False
+
+
+class _DamagedDatabases(NamedTuple):
+    """The damaged databases that an erasure deletes, and those that it leaves to the user."""
+
+    unneeded: list[Path]
+    kept: list[Path]
 
 
 class Eraser:
@@ -89,7 +105,7 @@ class Eraser:
         )
         self._scheduled_to = 0  # the purges up to this log index are in `_record`, or erased
         self._unseen = (0, 0)  # as `Applier.last_purge`, for purges that this process has not applied itself
-        self._suspect_purges(is_repaired=bool(quarantined_databases(data_dir)))
+        self._suspect_purges(is_repaired=bool(self._quarantined().unneeded))
         self._applied_at = self._clock.now()
         self._hurry_until = -math.inf
         self._lacks_snapshot_since: float | None = None
@@ -157,14 +173,25 @@ class Eraser:
             self._wake.set()
         while self._record.is_requested and self._clock.now() < self._hurry_until and not self._absent_nodes():
             await self._clock.sleep(HURRIED_STEP_S)
-        old_catalogs = [
-            str(path.relative_to(self._data_dir))
-            for path in await asyncio.to_thread(catalogs_in, self._data_dir)
-            if path != self._replica.catalog_path
-        ]
+        kept = await asyncio.to_thread(self._kept_databases)
         if self._record.is_requested:
-            return ErasureKnown(True, self._absent_nodes() or self._delay or "the work continues", old_catalogs)
-        return ErasureKnown(not is_current, "" if is_current else "the log is not up to date there", old_catalogs)
+            return ErasureKnown(True, self._absent_nodes() or self._delay or "the work continues", kept)
+        return ErasureKnown(not is_current, "" if is_current else "the log is not up to date there", kept)
+
+    def _kept_databases(self) -> list[str]:
+        """Return the old databases in the data directory that only users delete. Does blocking I/O."""
+        paths = (*catalogs_in(self._data_dir), *self._quarantined().kept)
+        return [str(path.relative_to(self._data_dir)) for path in paths if path != self._replica.catalog_path]
+
+    def _quarantined(self) -> _DamagedDatabases:
+        """Sort the damaged databases. Does blocking I/O.
+
+        If the only full node has lost its log, they may hold the last record of acknowledged changes.
+        """
+        paths = quarantined_databases(self._data_dir)
+        if not self._applied_by() and any(path.name.startswith(LOG_NAME) for path in paths):
+            return _DamagedDatabases([], paths)
+        return _DamagedDatabases(paths, [])
 
     # -- erasing
 
@@ -218,6 +245,8 @@ class Eraser:
         """Return what the erasure has to wait for, or "" if it can begin."""
         if why := self._forbidden() or self._absent_nodes():
             return why
+        if self._delay == _TOO_BUSY and self._clock.now() - self._applied_at < QUIET_S:
+            return _TOO_BUSY
         if lagging := self._nodes_before(record.index):
             return f"{self._named(lagging)} must first catch up with the log"
         if not await self._are_chunks_deleted(record):
@@ -279,14 +308,10 @@ class Eraser:
         await self._replica.compact_log(index)
         await asyncio.to_thread(self._applier.forget_refused_keys, record.index)
         await asyncio.to_thread(forget_purged_keys, self._state, self._reader)
-        for database in (self._replica.log.unused_space, self._applier.unused_space, self._state.file.unused_space):
-            await asyncio.to_thread(database.rewrite)
-            while not await asyncio.to_thread(database.empty_wal):
-                self._delay = "a long query still reads the old content of a database"
-                await self._clock.sleep(self._poll_s)
-            self._delay = ""
+        for database in (self._applier.unused_space, self._replica.log.unused_space, self._state.file.unused_space):
+            await self._rewrite(database)
         await self._replica.delete_snapshot_files()
-        for path in await asyncio.to_thread(quarantined_databases, self._data_dir):
+        for path in (await asyncio.to_thread(self._quarantined)).unneeded:
             with translate_os_errors(path):
                 await asyncio.to_thread(path.unlink, missing_ok=True)
         with suppress(TimeoutError):
@@ -296,3 +321,32 @@ class Eraser:
             if self._record.index == record.index:  # otherwise a request has added later purges
                 await self._save(_Record(record.deleted))
         _log.info("erased the files that were purged up to log index %d", record.index)
+
+    async def _rewrite(self, database: UnusedSpace) -> None:
+        """Rewrite `database` and empty its write-ahead log. Raises Refused if changes have waited too long for it."""
+        must_end = threading.Event()
+
+        def check() -> None:
+            if must_end.is_set():
+                raise Refused("busy", _TOO_BUSY)
+
+        with database.rewriting():
+            watcher = asyncio.create_task(self._set_when_changes_wait(must_end))
+            try:
+                await asyncio.to_thread(database.rewrite, check)
+            finally:
+                watcher.cancel()
+                must_end.set()  # if the node is stopping, since closing the database waits for the thread
+            while not await asyncio.to_thread(database.empty_wal):
+                self._delay = "a long query still reads the old content of a database"
+                await self._clock.sleep(self._poll_s)
+        self._delay = ""
+
+    async def _set_when_changes_wait(self, event: threading.Event) -> None:
+        """Set `event` once entries have been waiting for the log or the catalog for `HOLD_S`."""
+        consensus, none_waited_at = self._context.consensus, self._clock.now()
+        while self._clock.now() - none_waited_at < HOLD_S:
+            await self._clock.sleep(HURRIED_STEP_S)
+            if consensus.applied_index >= consensus.commit_index and consensus.durable_index >= consensus.last_index:
+                none_waited_at = self._clock.now()
+        event.set()

@@ -45,7 +45,7 @@ class ErasureRequests:
             if answer is not None:
                 if answer.is_pending:
                     delayed[answer.delay].append(name)
-                kept += [f"{name} keeps the old catalog {path}, which may list purged files" for path in answer.kept]
+                kept += [f"{name} keeps the old database {path}, which may list purged files" for path in answer.kept]
             elif node in context.peers.alive() and not context.peers.supports(node, ErasePurged):
                 older.append(name)
             else:

@@ -122,6 +122,15 @@ async def test_an_offline_node_delays_the_erasure_and_needs_no_snapshot(cluster,
     await assert_gone(cluster, marks)
 
 
+async def test_the_only_full_node_keeps_its_damaged_log_and_free_names_it(cluster):
+    await cluster.client.store("file", b"x")
+    await cluster.client.remove("file", purge=True)
+    damaged = cluster.place / "n1/quarantine/log.sqlite.1"
+    damaged.write_bytes(b"entries that could not be salvaged")
+    assert "keeps the old database quarantine/log.sqlite.1" in await free(cluster)
+    assert damaged.exists()
+
+
 async def test_copies_of_the_name_outside_the_rows_of_the_file_are_erased(cluster):
     """These are the position of the expiry, a damaged database, the snapshot for a new node, and a refusal."""
     key, place = f"{MARK}.txt", cluster.place / "n1"
