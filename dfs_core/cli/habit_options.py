@@ -15,16 +15,18 @@ WITH_VALUE = frozenset(  # options whose value may be the next word
 _ANY = {"--dryrun": "--dry-run", "--human-readable": "", "--max-depth": "--depth", "--progress": "", "-P": ""}
 _COPY = {"-r": "-r", "-R": "-r", "--recursive": "-r", "-v": "-v", "-p": "", "-P": "", "-f": "", "-a": "-r"}
 _KEEP_EXISTING = dict.fromkeys(("-n", "--no-clobber", "--ignore-existing"), "--if-exists skip")
-_UPLOAD = _COPY | {"-a": "-r --links keep"}
+_QUIET = {"-q": "-q", "--only-show-errors": "-q"}
+_UPLOAD = _COPY | _QUIET | {"-a": "-r --links keep"}
 _BY_COMMAND = {
     "cp": _COPY,
     "mv": _COPY,
     "put": _UPLOAD,
     "store": _UPLOAD,
-    "get": _COPY | _KEEP_EXISTING,
-    "retrieve": _COPY | _KEEP_EXISTING,
+    "get": _COPY | _QUIET | _KEEP_EXISTING,
+    "retrieve": _COPY | _QUIET | _KEEP_EXISTING,
     "share": {"--expires-in": "--for", "--expire": "--for"},
     "sync": dict.fromkeys(("-r", "--recursive", "-v", "--verbose", "-p", "-t"), "")
+    | _QUIET
     | {"-a": "--links keep", "-l": "--links keep", "-c": "--checksum", "-n": "--dry-run", "-z": ""},
 }
 _BY_PROGRAM = {"df": {"-h": ""}, "rsync": {"-n": "--dry-run", "-h": "", "-z": "", "-t": ""}}

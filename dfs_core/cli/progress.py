@@ -11,10 +11,12 @@ from contextlib import asynccontextmanager, suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
+from dfs_core.cli.quiet import is_quiet, say_note
 from dfs_core.cli.terminal import ProgressBarState, say
 from dfs_core.client.api.client import Client
 from dfs_core.client.progress.job_progress import JobProgress, amount_text, has_many_files
 from dfs_core.client.progress.jobs import RunningJob
+from dfs_core.client.routine_notes import SpecialFileSkipped
 from dfs_core.errors import DfsError
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 from dfs_core.util.rate_estimator import format_file_rate
@@ -82,7 +84,7 @@ class ProgressBar:
         self._progress = JobProgress.begin(job.snapshot(0), time.monotonic())
 
     def __enter__(self) -> Self:
-        if sys.stderr.isatty() and not self._hidden:
+        if sys.stderr.isatty() and not self._hidden and not is_quiet():
             self._timer = asyncio.get_running_loop().call_later(APPEARS_AFTER_S, self._appear)
             self._job.is_shown.set()
         return self
@@ -165,9 +167,12 @@ class Report:
     It counts in `job`, prints failures, and collects the errors that determine the exit code.
     """
 
-    def __init__(self, job: RunningJob | None = None) -> None:
+    def __init__(self, job: RunningJob | None = None, *, names_special_files: bool = False) -> None:
+        """Set `names_special_files` if the command lists each file. Otherwise only its summary mentions them."""
         self.job = job or RunningJob()
         self.errors: list[DfsError] = []
+        self._names_special_files = names_special_files
+        self._special_files: set[str] = set()
 
     def failed(self, problem: Problem) -> None:
         from dfs_core.client.tree import UnreadFolder  # `cat` starts faster without it
@@ -179,8 +184,17 @@ class Report:
             self.job.file_failed(problem.name, str(problem.error), problem.key)
         say(problem.text)
 
-    def noted(self, _path: str, text: str) -> None:
-        say(text)
+    def noted(self, path: str, text: str) -> None:
+        if isinstance(text, SpecialFileSkipped) and not self._names_special_files:
+            self._special_files.add(path)
+        else:
+            say_note(text)
+
+    def skipped_parts(self) -> list[str]:
+        """Return the part of a summary that counts the sockets, pipes and devices, if there are any."""
+        count = len(self._special_files)
+        what = "socket, pipe or device" if count == 1 else "sockets, pipes or devices"
+        return [f"skipped {count:,} {what}"] if count else []
 
     def moved(self, count: int) -> None:
         self.job.moved(count)

@@ -144,7 +144,8 @@ def new_home(cluster, tmp_path: Path) -> Iterator[Callable[[str], Home]]:
 
 
 def nightly_command() -> str:
-    return blocks(GUIDE, "crontab").split(maxsplit=5)[5]
+    """Return the line of the crontab. It must succeed, which `sh -e` does not demand of the left side of `&&`."""
+    return blocks(GUIDE, "crontab").split(maxsplit=5)[5].strip() + " || exit"
 
 
 def back_up(home: Home, commands: str) -> None:

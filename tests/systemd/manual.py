@@ -7,6 +7,8 @@ cannot break `make systemd` unnoticed.
 import re
 from pathlib import Path
 
+from tests.support.manual import blocks, documented
+
 ROOT = Path(__file__).parents[2]
 INVITATION = "dfs1-…"  # the only placeholder in the commands
 
@@ -68,3 +70,11 @@ _DISKS = section(ROOT / "docs/space.md", "Adding and removing disks")
 STOP_FOR_DISK = command_after("keeps it mounted, however: run", _DISKS)
 START_WITH_DISK = command_after("first, and", _DISKS)
 _, TAKE_OVER_DISK, RESTORE_FROM_DISKS = scripts(section(ROOT / "docs/emergencies.md", "The system disk has died"))
+
+_BACKUP = "home-backup.md"
+BACKUP_EXCLUSIONS = blocks(_BACKUP, ".dfsignore")
+TIMER_FILES = {name: blocks(_BACKUP, name) for name in ("dfs-backup.timer", "dfs-backup.service", "dfs-backup.sh")}
+START_TIMER = documented(_BACKUP, "run to start the timer")
+LAST_BACKUP = documented(_BACKUP, "run to see the last backup")
+INVITE_OPERATOR = scripts(section(ROOT / "docs/setting-up.md", "Operators"))[0]
+JOIN_AS_OPERATOR = command_after("On the operator's machine, run", section(ROOT / "docs/setting-up.md", "Operators"))

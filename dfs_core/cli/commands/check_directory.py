@@ -10,8 +10,9 @@ from dfs_core.cli.commands.du_diff import SIGNS
 from dfs_core.cli.options import KEY, PATH, exclude_options, json_option, links_option, node_options
 from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import ProgressBar, Report
+from dfs_core.cli.quiet import quiet_option, say_routine
 from dfs_core.cli.run import PARTIAL, NodeSelector, exit_code_of_all, with_client
-from dfs_core.cli.terminal import out, printable, say
+from dfs_core.cli.terminal import out, printable
 from dfs_core.client import Client, FileUnusable, Found, root_of
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders.check import Mismatch, check_folder
@@ -24,6 +25,7 @@ from dfs_core.util.format import counted, escaped, format_size
 @click.argument("key", type=KEY)
 @links_option("compare")
 @exclude_options
+@quiet_option
 @json_option
 @node_options
 def check(
@@ -49,7 +51,8 @@ def check(
         with ProgressBar(f"comparing {escaped(root.path)}", report.job):
             await check_folder(client, root, report, walk_options)
         different = counted(report.mismatch_count, "difference")
-        say(f"{different}; {counted(report.same_count, 'file')} with the same content ({format_size(report.bytes)})")
+        same = f"{counted(report.same_count, 'file')} with the same content ({format_size(report.bytes)})"
+        say_routine("; ".join([different, same, *report.skipped_parts()]))
         return exit_code_of_all(report.errors) or (PARTIAL if report.mismatch_count else 0)
 
     return with_client(where, compare)

@@ -29,8 +29,9 @@ from dfs_core.cli.options import (
     verbose_option,
 )
 from dfs_core.cli.progress import Report, shown_job
+from dfs_core.cli.quiet import out_routine, quiet_option
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, exit_code_of, exit_code_of_all, with_client
-from dfs_core.cli.terminal import out, printable, say
+from dfs_core.cli.terminal import printable, say
 from dfs_core.cli.transfer_arguments import Download, KeyOptions, plan_download
 from dfs_core.client import Client, IfExists, Place
 from dfs_core.client.connections.connection import with_reconnect
@@ -65,6 +66,7 @@ OTHER_PLACE_HINT = "to keep both, name another directory with -o; to replace it,
 )
 @recursive_option("Write everything below KEY/ to a directory.")
 @verbose_option("With -r, list each file that is written.")
+@quiet_option
 @click.option("--version", "version", type=WholeNumber(1), help="Retrieve this version (see 'dfs-core history').")
 @at_option
 @click.option("--range", "part", type=RANGE, help="Byte range: A-B (inclusive), A- or -N (the last N bytes).")
@@ -275,11 +277,12 @@ async def _retrieve_file(
     if done.skipped:
         same = target.if_exists is IfExists.FAIL
         differs = ", but a different mtime or permissions" if done.differs else ""
-        out(f"skipped {key}: " + (f"the local file {path} has the same content{differs}" if same else f"{path} exists"))
+        reason = f"the local file {path} has the same content{differs}" if same else f"{path} exists"
+        out_routine(f"skipped {key}: {reason}")
     else:
         resumed = f", {format_size(done.resumed)} of it from an earlier run" if done.resumed else ""
         replaced = ", existing file replaced" if done.replaced else ""
-        out(f"retrieved {key} to {path} ({format_size(done.length)}{resumed}){replaced}")
+        out_routine(f"retrieved {key} to {path} ({format_size(done.length)}{resumed}){replaced}")
         from dfs_core.client.units.sqlite.stored_journals import (
             missing_journal_warning,  # `cat` starts faster without it
         )
@@ -348,7 +351,8 @@ async def _retrieve_folder(
     skipped = f"; {report.existing:,} existed already" if report.existing else ""
     if report.differing:
         skipped += f", {report.differing:,} of them with a different mtime or permissions"
-    out(f"retrieved {counted(report.files, 'file')} to {printable(str(target))} ({format_size(report.bytes)}){skipped}")
+    size = format_size(report.bytes)
+    out_routine(f"retrieved {counted(report.files, 'file')} to {printable(str(target))} ({size}){skipped}")
     for outcome in report.renamed[:RENAMED_SHOWN]:
         say(
             f"{outcome.entry.key} was written as {outcome.path}: a directory has the same name, or the file system"
@@ -380,6 +384,6 @@ class RetrieveReport(Report):
             self.differing += outcome.differs
             return
         if self._verbose:
-            out(f"retrieved {printable(outcome.entry.key)} to {printable(str(outcome.path))}")
+            out_routine(f"retrieved {printable(outcome.entry.key)} to {printable(str(outcome.path))}")
         self.files += 1
         self.bytes += outcome.length

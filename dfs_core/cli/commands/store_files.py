@@ -31,6 +31,7 @@ from dfs_core.cli.options import (
 )
 from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import Report, shown_job
+from dfs_core.cli.quiet import out_routine, quiet_option, say_routine
 from dfs_core.cli.run import QUEUED_FOR, NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import is_interactive, out, printable, say
 from dfs_core.cli.transfer_arguments import Upload, one_by_one, plan_upload, refuse_queued_destination
@@ -89,6 +90,7 @@ class StoreOptions(NamedTuple):
 @recursive_option("Store directories recursively.")
 @click.option("--dry-run", is_flag=True, help="Only list what would be stored.")
 @verbose_option("With -r, list each file that is stored.")
+@quiet_option
 @click.option("--min-copies", type=WholeNumber(1, 10), help="Wait until N copies of each chunk are on disk.")
 @links_option()
 @exclude_options
@@ -294,7 +296,7 @@ async def _preview(client: Client, roots: Sequence[Root], report: StoreReport, o
     async for found in files_to_store(client, roots, report, keep_links=options.keep_links, excluded=options.excluded):
         out(f"would store {printable(found.path)} as {printable(found.key)}")
         files, size = files + 1, size + found.facts.st_size
-    say(f"{counted(files, 'file')} ({format_size(size)}) would be stored; nothing was changed")
+    say_routine(f"{counted(files, 'file')} ({format_size(size)}) would be stored; nothing was changed")
 
 
 async def _count(roots: Sequence[Root], options: StoreOptions, refused: int) -> tuple[int, int]:
@@ -324,7 +326,7 @@ class StoreReport(Report):
     def __init__(
         self, job: RunningJob, options: StoreOptions, targets: Mapping[str, int], space: SpaceForCopies
     ) -> None:
-        super().__init__(job)
+        super().__init__(job, names_special_files=options.verbose or options.dry_run or options.as_json)
         self._options, self._targets, self._space = options, targets, space
         self._files = self._bytes = self._sent = self._unchanged = 0
 
@@ -363,7 +365,8 @@ class StoreReport(Report):
             parts.append(f"{counted(files, 'file')} not stored")
         if self.job.folders_failed:
             parts.append(unread_text(self.job.folders_failed))
-        out(f"{keys}: {'; '.join(parts)}")
+        parts += self.skipped_parts()
+        out_routine(f"{keys}: {'; '.join(parts)}")
 
 
 async def _targets_and_space(client: Client) -> tuple[Mapping[str, int], SpaceForCopies]:
@@ -382,4 +385,4 @@ def _print_stored(
         out_json(outcome, path=path, unchanged=False)
         return
     copies = space.copies_text(outcome, copies_at(targets, outcome.key))
-    out(f"stored {printable(outcome.key)} ({format_size(outcome.size)}, {copies}, version {outcome.version})")
+    out_routine(f"stored {printable(outcome.key)} ({format_size(outcome.size)}, {copies}, version {outcome.version})")

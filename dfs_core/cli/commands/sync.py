@@ -29,6 +29,7 @@ from dfs_core.cli.options import (
 )
 from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import Report, shown_job
+from dfs_core.cli.quiet import is_quiet, out_routine, quiet_option, say_routine
 from dfs_core.cli.run import NodeSelector, exit_code_of, exit_code_of_all, with_client
 from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client import Client, Problem, WatchedFolder
@@ -59,6 +60,7 @@ _REPEAT_PROBLEM_S = 3600.0  # with --watch, the same problem is reported at most
 @click.option("--checksum", is_flag=True, help="Read all files, even those that seem unchanged.")
 @click.option("--max-delete", metavar="N", type=WholeNumber(0), help="Stop if the sync would remove more than N files.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@quiet_option
 @links_option()
 @outside_links_option
 @exclude_options
@@ -184,10 +186,10 @@ class SyncReport(Report):
 
     def __init__(self, key: str, options: SyncOptions, *, as_json: bool, watch: bool) -> None:
         self.key = key
-        super().__init__()
+        super().__init__(names_special_files=watch or options.dry_run or as_json)
         self.done: ComparisonSummary | None = None  # result of the last comparison; None if none has finished
         self._dry_run, self._as_json = options.dry_run, as_json
-        self._print_each = (watch or options.dry_run) and not as_json
+        self._print_each = options.dry_run or (watch and not is_quiet())
         self._watch = watch
         self._counts, self._bytes = Counter[str](), Counter[str]()
         self._sent = 0
@@ -234,8 +236,8 @@ class SyncReport(Report):
 
     def noted(self, path: str, text: str) -> None:
         if path == self.folder:
-            self.publish(problem=text)
-        say(text)
+            self.publish(problem=str(text))  # msgspec encodes no subclass of str
+        super().noted(path, text)
 
     def begins(self, total: int, files: int) -> None:
         self.job.add_to_total(total, files)
@@ -248,7 +250,7 @@ class SyncReport(Report):
         if self._as_json:
             return
         if self._dry_run:
-            say(f"{counted(self._counts.total(), 'change')} would be made; nothing was changed")
+            say_routine(f"{counted(self._counts.total(), 'change')} would be made; nothing was changed")
             return
         parts = []
         for action, words in SYNC_ACTION_WORDS.items():
@@ -259,7 +261,8 @@ class SyncReport(Report):
         parts.append(f"{counted(result.same, 'file')} unchanged")
         if self.errors:
             parts.append(f"{counted(len(self.errors), 'file')} not synced")
-        out(f"{printable(self.key)}: {'; '.join(parts)}")
+        parts += self.skipped_parts()
+        out_routine(f"{printable(self.key)}: {'; '.join(parts)}")
 
     def compared(self) -> None:
         """Clear the collected errors after each pass of --watch.

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.sqlite_files import live_journals
 from dfs_core.client.local_files.symlink_following import target_of
+from dfs_core.client.routine_notes import Routine, SpecialFileSkipped
 from dfs_core.client.tree import Problem, SpecialFile
 from dfs_core.util.format import counted
 
@@ -24,7 +25,7 @@ class Note(NamedTuple):
 
 
 def own_data_note(path: str) -> Note:
-    return Note(path, f"skipped because it belongs to dfs itself: {path}")
+    return Note(path, Routine(f"skipped because it belongs to dfs itself: {path}"))
 
 
 def failures(problems: Iterable[Problem]) -> list[Problem]:
@@ -34,7 +35,8 @@ def failures(problems: Iterable[Problem]) -> list[Problem]:
 
 def special_file_notes(problems: Iterable[Problem]) -> list[Note]:
     """Return a note for each of a walk's `problems` that is not among its `failures`."""
-    return [Note(problem.name, f"skipped {problem.text}") for problem in problems if isinstance(problem, SpecialFile)]
+    special = [problem for problem in problems if isinstance(problem, SpecialFile)]
+    return [Note(problem.name, SpecialFileSkipped(f"skipped {problem.text}")) for problem in special]
 
 
 class CopiedLinks:
@@ -62,4 +64,4 @@ class CopiedLinks:
             what = f"the symlink {first} is stored as a copy of its file"
         else:
             what = f"{counted(len(self._paths), 'symlink')}, such as {first}, are stored as copies of their files"
-        return [*self._incomplete, Note(first, f"{what}; '--links keep' stores symlinks as symlinks")]
+        return [*self._incomplete, Note(first, Routine(f"{what}; '--links keep' stores symlinks as symlinks"))]

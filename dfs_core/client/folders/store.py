@@ -47,6 +47,7 @@ from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.local_files.found_files import Found, mtime_of
 from dfs_core.client.local_files.symlink_following import open_followed
 from dfs_core.client.local_files.upload_sources import FileSource, open_file_blocking, translate_read_errors
+from dfs_core.client.routine_notes import Routine
 from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.client.tree import FOLDER_MODE, Problem, Root, Walked, confined_to_roots, is_folder, needs_entry, walk
 from dfs_core.client.units.sqlite.sources import is_whole_by_itself, open_whole_blocking
@@ -645,7 +646,7 @@ class FolderUploader:
                 if not changes:
                     raise
                 changes -= 1
-                self._watcher.noted(found.path, f"{found.path}: changed while it was read; reading it again")
+                self._watcher.noted(found.path, Routine(f"{found.path}: changed while it was read; reading it again"))
             except PeerUnreachable as error:
                 if len(lost) == CONNECTION_RETRIES_MAX:
                     raise
@@ -661,9 +662,8 @@ class FolderUploader:
                 raise
             moved.reset()
         if source.grown:
-            self._watcher.noted(
-                found.path, f"{found.path}: grew while it was read; only its first {source.size:,} bytes were stored"
-            )
+            text = f"{found.path}: grew while it was read; only its first {source.size:,} bytes were stored"
+            self._watcher.noted(found.path, Routine(text))
         self._remember(found, outcome.version, source)
         await self._report(found, outcome)
 

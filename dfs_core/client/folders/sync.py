@@ -49,6 +49,7 @@ from dfs_core.client.folders.transfer_queue import Batch
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.routine_notes import Routine
 from dfs_core.client.tree import Problem, Root, identity_of, is_partial, root_of
 from dfs_core.encoding.control_messages import NodeStatus
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
@@ -76,7 +77,7 @@ class Synchroniser:
         else:
             self.root = Root(str(folder), key, folder=True)
             if options.policy.direction is Direction.BOTH:  # the name may be mistyped
-                watcher.noted("", f"{folder} does not exist yet and will be created")
+                watcher.noted("", Routine(f"{folder} does not exist yet and will be created"))
         self._identity: tuple[int, int] | None = None  # the directory's device and inode at the last full comparison
         self.comparison: ComparisonSummary | None = None  # of the last run, even if that ended with Unconfirmed
         self.exclusions: dict[str, str] = {}  # those of `PassReport.exclusions` that are still in force

@@ -22,6 +22,7 @@ class StoreWatcher(Protocol):
     Four more methods are optional: `started(key)` reports that a file is being uploaded on its own (not in a batch),
     `noted(path, text)` receives remarks such as a skipped socket, `left_out(path)` reports dfs's own data, which is
     never stored, and `stored_folder(found, outcome)` reports an uploaded folder entry (the key of a directory).
+    A remark that needs no attention is a `routine_notes.Routine`.
     """
 
     def stored(self, found: Found, outcome: FileStored) -> None: ...

@@ -349,7 +349,7 @@ class FolderWorker:
         if is_ignore_file(path):
             self._ignore_file_notes.setdefault(path, set()).add(text)
         if path in self._root_paths or is_ignore_file(path):
-            self._set(notes=(text, *self.state.notes))
+            self._set(notes=(str(text), *self.state.notes))  # msgspec encodes no subclass of str
 
     def begins(self, total: int, files: int) -> None:
         self._bytes_left = total

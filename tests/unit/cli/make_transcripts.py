@@ -35,6 +35,7 @@ MASKS = {
     r"\bdfs1-\w+": "dfs1-INVITATION",
     r"(?<=cluster )[0-9a-f]{32}": "CLUSTER",
     r'(?<="node": ")[0-9a-f]{64}': "NODE",
+    r"(?<=\.conflict-)\d\S+": "TIME-MACHINE",
     r"SPACE +home\n(.+\n)+\n": "THE ACCOUNT\n",  # its sizes depend on the file system
 }
 

@@ -179,6 +179,7 @@ HABITS = {
     "purge --dry-run dfs:Docs": ["would remove Docs/cv.pdf"],
     "scp new.txt :Docs/a4.txt": ["Docs/a4.txt<./new.txt"],
     "rsync -av trip/ dfs:rs/": [trip("rs")],
+    "rsync -qa trip/ dfs:rs/": [trip("rs")],
     "rsync -az trip host:rs": [trip("rs/trip")],
     "rsync -avn trip/ dfs:rs/": [re.compile("would")],
     "rsync -a dfs:Pics/2024/ copy": [year("./copy")],
