@@ -134,6 +134,7 @@ class PeerApi:
     @answers(CopyChunks)
     async def _copy_chunks(self, exchange: Exchange, request: CopyChunks) -> None:
         addresses = _batch_addresses(request)
+        self._arrivals.note_upload(exchange.link.peer)
         async with self._admit(exchange, addresses, request, self.copy_window):
             parts = await fetch_from_source(self._context.peers, request, addresses)
             if parts is not None:
@@ -168,6 +169,7 @@ class PeerApi:
     ) -> AsyncIterator[memoryview]:
         """Yield the bytes that follow `request`. They stay valid after the block only with `request.keep`."""
         size = request.size
+        self._context.peers.expect_load(size)
         async with self._admit(exchange, addresses, request, self.window):
             buffer = nullcontext(memoryview(bytearray(size))) if request.keep else self._buffers.borrow(size)
             with buffer as data:

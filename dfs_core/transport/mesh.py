@@ -499,13 +499,14 @@ class Mesh:
         the data was sent; sending may take any time as long as it makes progress. The peer may reply early (it has the
         chunk, or its disk is full), and the rest is then not sent. Raises the same errors as `call`.
         """
-        self._expect_load(len(data))
+        self.expect_load(len(data))
         async with self._lane(node, request) as lane:
             if lane is not None:
                 return await lane.send_request(request, data, timeout_s=timeout_s)
         return await send_bytes(self._live(node), request, data, timeout_s=timeout_s)
 
-    def _expect_load(self, size_bytes: int) -> None:
+    def expect_load(self, size_bytes: int) -> None:
+        """Record that a transfer of this size passes this node's port, in either direction, and may delay pings."""
         if size_bytes >= CHUNK_BYTES_MIN:  # less fills no queue
             for link in filter(None, map(self.link, self.alive())):
                 link.connection.deadlines.trips.expect_load()
@@ -531,6 +532,7 @@ class Mesh:
         RemoteProtocolError if the size is not within 0 … `size_max` or the stream has another length, and otherwise the
         same errors as `call`.
         """
+        self.expect_load(size_max)
         async with self._lane(node, request) as lane:
             if lane is not None:
                 return await lane.fetch(request, size_max=size_max, timeout_s=timeout_s)

@@ -88,6 +88,35 @@ def test_single_chunks_do_not_wait_for_the_slower_holder(tmp_path, slow):
     simulated(tmp_path, work, always_chains=True)
 
 
+@pytest.mark.parametrize("slow", [1, 2])
+def test_a_slower_holder_does_not_start_chains_because_no_quorum_waits_for_it(tmp_path, slow):
+    async def work(cluster: SimCluster) -> None:
+        first, fast = cluster.nodes[0], cluster.nodes[3 - slow]
+        fast.store.slow_s, cluster.nodes[slow].store.slow_s = 0.01, 0.09  # too little to count as late or slow
+        await store(cluster, "earlier", CONTENT[1 : CHUNK_BYTES_MIN + 1])
+        await asyncio.sleep(1)
+        before = times_sent([first], [fast])
+        await store(cluster, "large")
+        assert times_sent([first], [fast]) - before == ONCE
+
+    simulated(tmp_path, work, always_chains=True)
+
+
+@pytest.mark.parametrize("delay_s", [0.0, 2.0], ids=["prompt", "full port"])
+def test_a_holder_fetches_its_missing_copies_from_a_node_that_is_not_uploading(tmp_path, delay_s):
+    async def work(cluster: SimCluster) -> None:
+        first, second, third = cluster.nodes
+        await store_all_copies(cluster)
+        before = times_sent([first], [third])
+        second.store.slow_s = delay_s
+        fetcher = third.ready.chunk_service.chunks.fetcher
+        for address in list(third.store.chunks)[:20]:
+            await cluster.ask(third, fetcher.fetch(address, remote_only=True))
+        assert times_sent([first], [third]) - before == NEVER
+
+    simulated(tmp_path, work, always_chains=True)
+
+
 @pytest.mark.parametrize(("nodes", "slow_nodes"), [(3, 1), (4, 1), (5, 2)])
 def test_slow_holders_get_their_copies_from_the_others_until_they_are_fast_again(tmp_path, nodes, slow_nodes):
     async def work(cluster: SimCluster) -> None:
@@ -157,6 +186,25 @@ def test_a_chunk_travels_to_a_distant_site_once_and_never_back(tmp_path, near):
         assert times_sent(there, here) == NEVER
 
     simulated(tmp_path, work, always_chains=True, nodes=near + 2, copies=near + 2)
+
+
+@pytest.mark.parametrize("how", ["sent", "fetched"])
+def test_arriving_chunks_do_not_make_peers_seem_distant(tmp_path, how):
+    async def work(cluster: SimCluster) -> None:
+        first, second = cluster.nodes
+        chunks = second.ready.chunk_service.chunks
+        await store(cluster, "large")
+        await asyncio.sleep(3)  # the nodes measure their distances
+        add_delay(cluster, [first], [second], 0.025)
+        for seed, address in enumerate(list(first.store.chunks)):
+            if how == "sent":
+                await store(cluster, "one", Random(seed).randbytes(CHUNK_BYTES_MIN))
+            else:
+                await cluster.ask(second, chunks.fetcher.fetch(address, remote_only=True))
+            await asyncio.sleep(1)
+        assert chunks.distance(first.node_id) == 0
+
+    simulated(tmp_path, work, nodes=2, copies=2)
 
 
 def test_the_queue_of_a_full_port_does_not_end_the_chain(tmp_path):

@@ -25,6 +25,8 @@ _log = logging.getLogger(__name__)
 
 CLAIM_S = 30.0  # as long as a fetch waits for its response
 
+UPLOADING_S = 60.0  # a node counts as uploading for this long, since a slow holder sees few of its chunks
+
 OFFERS_MAX = 65_536  # claims of peers that are remembered; further offers are accepted without a claim
 
 UNWRITTEN_BYTES_MAX = 64 * MIB  # if the disk is slower than the readers, further chunks are left to repair
@@ -46,6 +48,15 @@ class Arrivals:
     def __init__(self, alive: Callable[[], frozenset[NodeId]]) -> None:
         self._alive = alive
         self._claims: dict[Address, Claim] = {}
+        self._uploading_until: dict[NodeId | None, float] = {}
+
+    def note_upload(self, node: NodeId | None) -> None:
+        """Record that `node` has made this node part of an upload's chain."""
+        self._uploading_until[node] = asyncio.get_running_loop().time() + UPLOADING_S
+
+    def is_uploading(self, node: NodeId) -> bool:
+        """Return whether uploads of `node` have needed its port recently."""
+        return asyncio.get_running_loop().time() < self._uploading_until.get(node, 0.0)
 
     def get(self, address: Address) -> Claim | None:
         """Return the valid claim on a chunk, or None if there is none."""

@@ -98,9 +98,9 @@ class ChunkFetcher:
         """Return an encrypted chunk, from the local chunk store if possible and otherwise from another node.
 
         The chunk's holders are tried first, then all other nodes. Damaged copies are skipped, and holders with a
-        damaged or missing copy are notified. With `remote_only`, the local chunk store is skipped. If `verify` is
-        false, this node does not check the data against its address (a remote holder still does). That is for callers
-        that decrypt the chunk immediately, which detects any corruption.
+        damaged or missing copy are notified. Repair sets `remote_only`, which skips the local chunk store. If `verify`
+        is false, this node does not check the data against its address (a remote holder still does). That is for
+        callers that decrypt the chunk immediately, which detects any corruption.
 
         Raises ChunkNotFound if all nodes responded that they have no copy, PeerError if some did not respond so that
         the chunk may still exist, and ChunkCorrupt if only damaged copies were found.
@@ -300,7 +300,7 @@ class ChunkFetcher:
         to_try = [
             node for node in order if node in reachable and not ((remote_only or missing_here) and node == self._node)
         ]
-        async with aclosing(self._hedged_requests(to_try, address, verify)) as responses:
+        async with aclosing(self._hedged_requests(to_try, address, verify, is_patient=remote_only)) as responses:
             async for node, response in responses:
                 try:
                     data = await response
@@ -333,13 +333,14 @@ class ChunkFetcher:
         raise ChunkNotFound(str(address))
 
     async def _hedged_requests(
-        self, order: Sequence[NodeId], address: Address, verify: bool
+        self, order: Sequence[NodeId], address: Address, verify: bool, *, is_patient: bool
     ) -> AsyncGenerator[tuple[NodeId, Awaitable[bytes | bytearray]], None]:
         """Request the chunk from the nodes in `order`, one after another, and yield each node with its awaitable
         response.
 
         Requests are hedged: if a node is slow to respond, the next one is queried as well. If that one responds first,
-        the slow node is avoided for a while.
+        the slow node is avoided for a while. Repair `is_patient`: its requests wait for each other at this node's own
+        port, where a second one would only add to the delay.
         """
         left, pending = deque(order), dict[asyncio.Task[bytes | bytearray], NodeId]()
         is_overdue = False
@@ -351,6 +352,8 @@ class ChunkFetcher:
                 delay_s = self._hedge_delay_s(pending.values(), left[0]) if left else None
                 if left and len(pending) > 1:  # two disks rarely hang together, and a slow link gains nothing
                     delay_s = None if any(map(self._distance, pending.values())) else HEDGE_NEAR_TO_FAR_S
+                if is_patient and delay_s is not None:
+                    delay_s = HEDGE_FAR_S
                 done, _ = await asyncio.wait(pending, timeout=delay_s, return_when=asyncio.FIRST_COMPLETED)
                 is_overdue = not done
                 for response in [each for each in pending if each in done]:
@@ -391,13 +394,13 @@ class ChunkFetcher:
 
         This node comes first, unless its disk is slow. Then come the chunk's holders, nearest first and recently slow
         ones last; the nodes that substitute for unreachable holders, in placement order; and all other nodes that may
-        have a copy. A node whose storage has failed is tried last.
+        have a copy. A node whose storage has failed is tried last. Of equally near holders, one that is uploading comes
+        last, because its port limits the upload.
         """
         layout, now = self._members.layout, asyncio.get_running_loop().time()
         order, count = ranked(address.digest, layout, copies), layout.target_copies(copies)
-        near_first = sorted(
-            order[:count], key=lambda node: (self._slow_until.get(node, now) > now, self._distance(node))
-        )
+        idle_first = sorted(order[:count], key=self._arrivals.is_uploading)
+        near_first = sorted(idle_first, key=lambda node: (self._slow_until.get(node, now) > now, self._distance(node)))
         others = sorted(self._peers.alive() | layout.possible_holders)
         nodes = [node for node in dict.fromkeys((*near_first, *order[count:], *others)) if node != self._node]
         nodes.insert(count if self._avoids_own_disk() else 0, self._node)

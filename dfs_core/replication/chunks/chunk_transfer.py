@@ -622,15 +622,16 @@ class _Replication:
             for part in self._batches_for(step.node, transfers):
                 self._start(step.node, part, self._chunks.patience.request(step.node, partial(self._put, step, part)))
 
-    def _position_in_chain(self, node: NodeId) -> tuple[int, bool, bool, tuple[bool, int], float]:
+    def _position_in_chain(self, node: NodeId) -> tuple[int, bool, bool, bool, float, int]:
         """Return the sort key of a holder. One that cannot follow another comes first, and a slow or busy one last."""
         chunks = self._chunks
         return (
             chunks.distance(node),
             node in self._slow,
             chunks.routes.can_follow(node),
-            chunks.lagging.load(node),
-            chunks.speeds.pace(node),
+            chunks.lagging.is_late(node),
+            chunks.speeds.finish_s(node, self._size_bytes),
+            chunks.speeds.open_bytes(node),  # decides among holders that have not been measured yet
         )
 
     def _allows_step(self, source: NodeId, node: NodeId) -> bool:

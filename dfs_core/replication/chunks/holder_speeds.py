@@ -91,6 +91,14 @@ class HolderSpeeds:
         """Return the seconds that `node` needs for a byte, or infinity if it has stored nothing yet."""
         return self._speeds.get(node, _SpeedMeter()).pace
 
+    def open_bytes(self, node: NodeId) -> int:
+        """Return the bytes that `node` still has to store, including copies that no write quorum waits for."""
+        return self._speeds.get(node, _SpeedMeter()).open_bytes
+
+    def finish_s(self, node: NodeId, size_bytes: int) -> float:
+        """Return the seconds that `node` would need for its open requests and this many bytes more."""
+        return (self.open_bytes(node) + size_bytes) * self.pace(node)
+
     def slow_nodes(self) -> frozenset[NodeId]:
         """Return the nearby nodes that are slow."""
         speeds = {node: self._speeds[node] for node in self._nearby() if node in self._speeds}

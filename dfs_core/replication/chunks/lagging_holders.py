@@ -79,12 +79,6 @@ class LaggingHolders:
         others_s = max(now - began, self._response_s_of_others(node, self._reachable(), now))
         return took_s > PATIENCE_S + LATE_FACTOR * others_s
 
-    def load(self, node: NodeId) -> tuple[bool, int]:
-        """Return whether `node` was late last time, and for how many of its responses write quorums are waiting."""
-        holder = self._holders.get(node, _Holder())
-        awaited = sum(request.need() > Urgency.EXTRA for request in holder.requests.values())
-        return self.is_late(node), awaited
-
     def track(self, node: NodeId, request: asyncio.Task[Any], need: Callable[[], Urgency]) -> None:
         """Watch a request to `node` until it ends. The caller may abandon it: its error is not logged."""
         loop = asyncio.get_running_loop()
