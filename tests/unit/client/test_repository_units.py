@@ -9,6 +9,7 @@ from dfs_core.client import IfExists, Root
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders import retrieve
 from dfs_core.client.folders.store import FolderUploader, files_to_store
+from dfs_core.client.routine_notes import Routine
 from dfs_core.encoding.control_messages import FileFollows
 from dfs_core.errors import FileThere, Unconfirmed
 from tests.sync_model.commands import run_command
@@ -192,6 +193,7 @@ async def test_store_and_its_dry_run_report_removals(world, a):
     assert [one async for one in files_to_store(world.client, roots, planned, keep_links=False, excluded=Excluded())]
     text = f"what the repository no longer has: {MAIN}, 1 object file"
     assert planned.notes == [f"{world.key('k/.git')}: would remove {text}"]
+    assert isinstance(planned.notes[0], Routine)
     assert (await store_all(world, a)).notes == [f"{world.key('k/.git')}: removed {text}"]
 
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from dfs_core.client.filename_key_mapping import folders_above, to_nfc
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.conflict_names import rename_to_conflict_copy
+from dfs_core.client.routine_notes import Routine
 from dfs_core.client.units.git.leftovers import leftover_names, leftover_notes
 from dfs_core.client.units.git.names import CONFIG, is_operation, is_table_list
 from dfs_core.client.units.git.rescue import rescue_notes, rescue_on_disk
@@ -93,7 +94,9 @@ class RepositoryDownload:
     async def _delete(self, names: set[str]) -> None:
         if names:
             await asyncio.to_thread(self._unlink, names)
-            self._note(f"{self._path}: deleted what the stored repository does not have: {', '.join(sorted(names))}")
+            self._note(
+                Routine(f"{self._path}: deleted what the stored repository does not have: {', '.join(sorted(names))}")
+            )
             self._surplus = self._surplus - names
 
     def _unlink(self, names: set[str]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
+from dfs_core.client.routine_notes import Routine
 from dfs_core.client.units.git.names import HEAD, PACKED_REFS, Role, role_of
 from dfs_core.client.units.git.state import Read, logged_tips, packed_refs, tip_in
 from dfs_core.encoding.control_messages import KeyEntry
@@ -26,7 +27,9 @@ async def leftover_names(files: Mapping[str, KeyEntry], read: Read) -> set[str]:
 def leftover_notes(repository: str, names: Iterable[str]) -> Iterator[str]:
     """Yield the sentence that reports the leftovers, apart from locks, that a download omits."""
     if state := sorted(name for name in names if role_of(name) is Role.STATE):
-        yield f"{repository}: not downloaded, because git had deleted them before the last upload: {', '.join(state)}"
+        yield Routine(
+            f"{repository}: not downloaded, because git had deleted them before the last upload: {', '.join(state)}"
+        )
 
 
 def _is_before(entry: KeyEntry, other: KeyEntry | None) -> bool:

@@ -9,6 +9,7 @@ import msgspec
 
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.routine_notes import Routine
 from dfs_core.client.units.git.leftovers import leftover_names
 from dfs_core.client.units.git.names import Role, holds_refs, is_git_directory, path_of, role_of
 from dfs_core.client.units.git.rescue import rescue_notes
@@ -30,13 +31,13 @@ class UploadPlan(msgspec.Struct):
     def notes(self, *, is_dry_run: bool) -> Iterator[str]:
         yield from rescue_notes(self.key, self.kept)
         if self.foreign_refs:
-            yield f"{self.key}: keeps what another directory has stored: {', '.join(self.foreign_refs)}"
+            yield Routine(f"{self.key}: keeps what another directory has stored: {', '.join(self.foreign_refs)}")
         removed = [entry.key[len(self.key) + 1 :] for entry in self.state if not is_folder_key(entry.key)]
         if count := sum(not is_folder_key(entry.key) for entry in self.objects):
             removed.append(counted(count, "object file"))
         if removed:
             verb = "would remove" if is_dry_run else "removed"
-            yield f"{self.key}: {verb} what the repository no longer has: {', '.join(removed)}"
+            yield Routine(f"{self.key}: {verb} what the repository no longer has: {', '.join(removed)}")
 
 
 async def plan_upload(
