@@ -4,6 +4,9 @@ Patterns come from the caller and from `.dfsignore` files, each of which applies
 matching pattern wins. Files in deeper directories come after those in their parents, and the caller's patterns come
 last. Everything inside an excluded directory is excluded, except for what the caller explicitly includes.
 
+Inside a git directory, a pattern from outside applies only if it names that directory: `logs` and `build/` are not
+meant for reflogs and branches. In a work tree that lies in a git directory, all patterns apply again.
+
 `sync` makes two kinds of copies of a `.dfsignore` file, and both apply next to it: conflict copies, and "kept" copies
 of rules that no user removed (`folders.ignore_file_changes`). Kept copies are themselves always excluded. No pattern
 excludes any other ignore file, because the machines that lack it would upload the files that it names.
@@ -29,6 +32,7 @@ MOVED_PREFIX = f"{KEPT_PREFIX}moved-"  # a kept copy of the patterns that applie
 _COPY_PREFIXES = (IGNORE_NAME + CONFLICT_MARK, KEPT_PREFIX)
 IGNORE_BYTES_MAX = 1024 * 1024
 CACHE_NAME = "CACHEDIR.TAG"
+_GIT = ".git"
 _CACHE_SIGNATURE = b"Signature: 8a477f597d28d172789f06886806bc55"  # https://bford.info/cachedir/
 
 
@@ -84,6 +88,12 @@ class _Patterns(NamedTuple):
         below = to_nfc(folder[len(self.folder) :].strip("/"))
         return below.split("/") if below else []
 
+    def for_git_directory(self, folder: str) -> _Patterns:
+        """Return those of these patterns that apply inside the git directory `folder`."""
+        names = self.names_to(folder)
+        naming = [one for one in self.patterns if not names or f"{_GIT}/" in one.text or _leads_through(one, names)]
+        return self._replace(patterns=naming)
+
 
 class _IgnoreFiles(NamedTuple):
     """The patterns of all ignore files of one directory, by path. A path is excluded if any of them excludes it."""
@@ -114,6 +124,7 @@ class Rules(NamedTuple):
     included: _Patterns | None = None
     left_out: bool = False  # this directory is excluded, so only files that match `included` are uploaded
     top: str = ""  # the directory of the whole tree
+    outside_git: Rules | None = None  # in a git directory: the rules of its parent
 
     @classmethod
     def of(cls, folder: str, excluded: Excluded) -> Rules:
@@ -139,19 +150,40 @@ class Rules(NamedTuple):
         left_out = self.leave_out(folder, is_folder=True)
         if not left_out and self.caches and CACHE_NAME in names:
             left_out = _has_cache_signature(os.path.join(folder, CACHE_NAME))
+        if left_out and self.included is None:
+            return None
+        rules = self._with_git_boundary(folder, names)
         if left_out:
-            return None if self.included is None else self._replace(left_out=True)
-        rules = self._replace(left_out=False) if self.left_out else self
+            return rules._replace(left_out=True)
+        if rules.left_out:
+            rules = rules._replace(left_out=False)
         paths = [os.path.join(folder, name) for name in names if IGNORE_NAME in name and is_ignore_file(name)]
         if not paths:
             return rules
         files = {path: _Patterns(folder, _read_patterns(path)) for path in sorted(paths)}
         moved = {path: files.pop(path) for path in paths if path.rpartition("/")[2].startswith(MOVED_PREFIX)}
         if files:
-            rules = rules._replace(patterns=(*self.patterns, _IgnoreFiles(files)))
+            rules = rules._replace(patterns=(*rules.patterns, _IgnoreFiles(files)))
         for path, one in moved.items():
             rules = rules.with_moved(folder, one.patterns[::-1], path)
         return rules
+
+    def _with_git_boundary(self, folder: str, names: Collection[str]) -> Rules:
+        """Return the rules with fewer patterns if `folder` is a git directory, and with all if it is a work tree."""
+        outside = self.outside_git
+        if outside is not None:
+            if _GIT not in names:
+                return self
+            return outside._replace(patterns=(*outside.patterns, *self.patterns[len(outside.patterns) :]))
+        if not _is_git_directory(folder, names):
+            return self
+        levels = ({path: one.for_git_directory(folder) for path, one in level.files.items()} for level in self.patterns)
+        return self._replace(
+            patterns=tuple(map(_IgnoreFiles, levels)),
+            own=tuple(one.for_git_directory(folder) for one in self.own),
+            included=self.included and self.included.for_git_directory(folder),
+            outside_git=self,
+        )
 
     def with_moved(self, folder: str, patterns: Sequence[Pattern], path: str = MOVED_PREFIX) -> Rules:
         """Add patterns that moved here with `folder`, whose rules these are. Its own ignore files take precedence."""
@@ -214,6 +246,14 @@ class Rules(NamedTuple):
         """Return whether a walk can skip this path: an excluded file, or a directory whose whole tree is excluded."""
         return not (is_folder and self.included is not None) and self.leave_out(path, is_folder=is_folder)
 
+    def leave_out_below(self, folder: str, path: str) -> bool:
+        """Return whether the file `path` or a directory above it is excluded, given the rules inside `folder`."""
+        rules: Rules | None = self
+        for name in path[len(folder) + 1 :].split("/")[:-1]:
+            folder = f"{folder}/{name}"
+            rules = rules and rules.entering(folder, ())
+        return rules is None or rules.leave_out(path, is_folder=False)
+
     def leave_out(self, path: str, *, is_folder: bool) -> bool:
         """Return whether this file or directory itself is excluded.
 
@@ -235,6 +275,13 @@ class Rules(NamedTuple):
             if decided is not None:
                 return decided
         return False
+
+
+def _is_git_directory(folder: str, names: Collection[str]) -> bool:
+    """Return whether `folder` is a git directory. Its name decides if it has no entries, as before a download."""
+    if folder.endswith(f"/{_GIT}") or (not names and folder.endswith(_GIT)):
+        return True
+    return "HEAD" in names and "objects" in names and "refs" in names and _GIT not in names
 
 
 def _leads_through(pattern: Pattern, names: Sequence[str]) -> bool:

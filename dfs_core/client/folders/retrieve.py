@@ -395,6 +395,8 @@ class _TreeDownloader:
                 raise FileUnusable(str(path), "this git repository was not changed, because some of its files failed")
             if replaces:
                 await download.begin_replacing()
+            else:
+                await download.keep_housekeeping()
             await self._download_files(as_async(download.wanted.values()))
             if replaces and not self._has_failed_below(stored.key):
                 await download.finish_replacing()

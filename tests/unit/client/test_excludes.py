@@ -27,6 +27,18 @@ def stored(folder, *patterns, caches=False):
     return [item.key.removeprefix("t/") for item in items if isinstance(item, Found)]
 
 
+@pytest.mark.parametrize("git", ["p/.git", "p/.git/modules/build", "p/bare"])
+@pytest.mark.parametrize("as_option", [False, True])
+def test_a_pattern_applies_inside_a_git_directory_only_if_it_names_it(tmp_path, git, as_option):
+    own = [f"{git}/{name}" for name in ("HEAD", "logs/HEAD", "objects/pack/a.pack", "refs/heads/build/a", "tree/.git")]
+    fill(tmp_path, *own, "p/logs/a", "p/build/a", f"{git}/tree/build/a", f"{git}/hooks/a", f"{git}/lfs/a")
+    patterns = ["logs", "build/", "*.pack", "p/**/HEAD", f"{git}/hooks", "**/.git/**/lfs", "**/bare/lfs"]
+    if not as_option:
+        write(tmp_path / ".dfsignore", "\n".join(patterns))
+    assert [name for name in stored(tmp_path, *patterns * as_option) if name != ".dfsignore"] == own
+    assert stored(tmp_path / "p", ".git", "bare", "a") == []
+
+
 def test_dfsignore_files_apply_to_their_folder_and_options_override_them(tmp_path):
     fill(tmp_path, "a.log", "x/a.log", "x/b.txt", "y/b.txt")
     write(tmp_path / ".dfsignore", "*.log\n")

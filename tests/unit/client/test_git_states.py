@@ -9,6 +9,9 @@ import pytest
 
 from tests.sync_model.commands import run_command
 
+from .conftest import fill, on_disk
+from .test_change_detection import check
+
 pytestmark = pytest.mark.needs("git")
 
 _FUNCTIONS = """
@@ -45,6 +48,29 @@ WAYS = {
     "put": ("b: store", "a: store", "a: store", "c: retrieve"),
     "get": ("a: store", "b: retrieve --replace", "b: retrieve --replace"),
 }
+# What git does to tidy up, whether the repository is a year old, and how many other files the folder has. An old one
+# loses its reflogs and its unreachable objects, and in a small folder git's files are the majority.
+HOUSEKEEPING = [
+    ("git gc -q", "young", 0),
+    ("git gc -q", "old", 0),
+    ("git gc -q", "old", 40),
+    ("git prune", "young", 0),
+    ("git prune", "old", 40),
+    ("git pack-refs --all", "young", 40),
+    ("git pack-refs --all", "old", 0),
+    ("git reflog expire --expire=now --all", "young", 40),
+    ("git reflog expire --all", "old", 0),
+    ("git repack -qd", "young", 40),
+    ("git repack -qad", "old", 0),
+]
+# How `a` uploads and `b` downloads.
+PAIRS = [
+    ("store", "retrieve --replace"),
+    ("sync up", "sync down"),
+    ("sync up --delete", "sync down --delete"),
+    ("sync both", "sync both"),
+    ("sync both --delete", "sync both --delete"),
+]
 
 
 def shell(folder: Path, script: str) -> str:
@@ -69,6 +95,38 @@ def project(tmp_path_factory):
     folder = tmp_path_factory.mktemp("project")
     shell(folder, "git init -q --template= -b main; commit first; git branch old; git gc -q; commit second")
     return folder
+
+
+@pytest.fixture(scope="module")
+def untidy(tmp_path_factory):
+    """A young and an old repository with a pack, loose objects and refs, reflogs, and an unreachable object."""
+    folder = tmp_path_factory.mktemp("untidy")
+    script = """
+    git init -q --template= -b main; commit first; git gc -q; commit first; git branch one; git branch two; git tag v1
+    echo large | git hash-object -w --stdin
+    """
+    for age in ("young", "old"):
+        (folder / age).mkdir()
+    shell(folder / "young", script)
+    shell(
+        folder / "old", f"export GIT_COMMITTER_DATE=2020-01-01T00:00:00 {script} find . | xargs touch -t 202001010000"
+    )
+    return folder
+
+
+@pytest.fixture
+def quietly(world, tmp_path):
+    """Run commands that must have nothing to report."""
+    (tmp_path / "b").mkdir()
+
+    async def run(*lines: str) -> None:
+        for line in lines:
+            name, command = line.split(": ")
+            watcher = await run_command(world.client, command, tmp_path / name, world.key("k"))
+            assert ([problem.text for problem in watcher.problems], watcher.notes) == ([], []), line
+            assert list((tmp_path / name).rglob("*.conflict-*")) == []
+
+    return run
 
 
 @pytest.fixture
@@ -117,3 +175,80 @@ async def test_work_on_different_branches_is_no_conflict(run):
         shell(a, "git for-each-ref --format='%(refname:short) %(subject)'; git remote")
         == "main a\nold aside\norigin/old aside\norigin\n"
     )
+
+
+@pytest.mark.parametrize(("up", "down"), PAIRS)
+@pytest.mark.parametrize(("command", "age", "files"), HOUSEKEEPING)
+async def test_housekeeping_is_silent_and_is_not_undone(
+    world, quietly, untidy, tmp_path, command, age, files, up, down
+):
+    a, b = shutil.copytree(untidy / age, tmp_path / "a"), tmp_path / "b"
+    fill(a, *map(str, range(files)))
+    await quietly(f"a: {up}", f"b: {down}")
+    before = on_disk(a)
+    shell(a, command)
+    tidy = on_disk(a)
+    assert tidy != before
+
+    await quietly(f"a: {up}", f"b: {down}", f"a: {up}")
+
+    assert on_disk(a) == tidy
+    assert on_disk(b) == tidy if up == down else on_disk(b).items() >= tidy.items()
+    assert not (await check(world.client, a, world.key("k"))).differs.called
+
+
+@pytest.mark.parametrize("down", ["retrieve", "retrieve --replace", "sync down", "sync down --delete"])
+@pytest.mark.parametrize("where", "ab")
+async def test_housekeeping_on_either_side_does_not_disturb_a_download(quietly, untidy, tmp_path, where, down):
+    a = shutil.copytree(untidy / "old", tmp_path / "a")
+    await quietly("a: store", f"b: {down}")
+    shell(tmp_path / where, "git gc -q")
+    await quietly("a: store", f"b: {down}")
+    show = "git fsck --no-dangling; git for-each-ref"
+    assert shell(tmp_path / "b", show) == shell(a, show)
+
+
+@pytest.mark.parametrize("order", ["aba", "bab"])
+@pytest.mark.parametrize(
+    ("removal", "meanwhile"),
+    [
+        ("git prune", "prompt"),
+        ("git prune", "git pack-refs --all"),
+        ("git commit -q --amend -m new; git reflog expire --expire=now --all; git gc -q --prune=now", "prompt"),
+        ("rm -rf .git; git init -q --template= -b main; commit new", "true"),
+        ("rm -rf .git", "git gc -q"),
+    ],
+)
+async def test_a_machine_without_work_brings_nothing_back(quietly, untidy, tmp_path, removal, meanwhile, order):
+    a, b = shutil.copytree(untidy / "young", tmp_path / "a"), tmp_path / "b"
+    fill(a, *"cdefghijk")
+    await quietly("a: sync both --delete", "b: sync both --delete")
+    shell(a, removal)
+    shell(b, meanwhile)
+    objects = on_disk(a / ".git/objects")
+    await quietly(*(f"{name}: sync both --delete" for name in order))
+    assert on_disk(a / ".git/objects") == objects
+    assert on_disk(a) == on_disk(b)
+
+
+@pytest.mark.parametrize("order", ["aba", "bab"])
+@pytest.mark.parametrize(
+    "use", ["git tag used $(echo large | git hash-object --stdin)", "echo large >first; git add first"]
+)
+async def test_a_pruned_object_returns_if_the_other_machine_has_used_it(quietly, untidy, tmp_path, use, order):
+    a = shutil.copytree(untidy / "old", tmp_path / "a")
+    await quietly("a: sync both", "b: sync both")
+    shell(a, "git prune")
+    shell(tmp_path / "b", use)
+    await quietly(*(f"{name}: sync both" for name in order))
+    assert shell(a, "git fsck; git cat-file -p $(echo large | git hash-object --stdin)") == "large\n"
+
+
+async def test_stashes_whose_log_was_excluded_survive_the_state_of_the_other_side(run, tmp_path):
+    """Before 0.13.0, the pattern "logs" excluded it too."""
+    a = tmp_path / "a"
+    shell(a, "echo .git/logs >.dfsignore; stage a; git stash -q; stage b; git stash -q")
+    b = await run("a: sync both --delete", "b: sync both --delete")
+    shell(b, "echo logs >.dfsignore; commit c")
+    await run("b: sync both --delete", "b: sync both --delete", "a: sync both --delete", *WAYS["sync"])
+    assert [shell(one, "git stash list").count("stash@") for one in (a, b)] == [2, 2]

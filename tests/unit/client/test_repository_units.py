@@ -16,7 +16,7 @@ from tests.sync_model.commands import run_command
 
 from .conftest import Watcher, damage, fill, on_disk, retrieve_all, store_all, store_singly, write
 from .test_change_detection import check
-from .test_folder_sync import DOWN, synchronise
+from .test_folder_sync import DOWN, UP, in_store, synchronise
 
 OLD, NEW, OTHER = "1" * 40, "2" * 40, "3" * 40
 MAIN = "refs/heads/main"
@@ -109,9 +109,10 @@ async def test_retrieve_replaces_the_whole_state_or_nothing(world, a):
     collect(a)
     (problem,) = (await retrieve_all(world, a)).problems
     assert (type(problem.error), tips(a)) == (FileThere, [NEW])
+    write(a / ".git/MERGE_HEAD", f"{OTHER}\n")
     notes = (await retrieve_all(world, a, IfExists.REPLACE)).notes
     assert tips(a) == [OLD, NEW]
-    assert notes[-1].endswith("deleted what the stored repository does not have: packed-refs")
+    assert notes[-1].endswith("deleted what the stored repository does not have: MERGE_HEAD, 1 other file")
 
 
 @pytest.mark.parametrize("if_exists", [IfExists.FAIL, IfExists.NUMBER, IfExists.SKIP])
@@ -129,8 +130,8 @@ async def test_a_repository_that_is_not_replaced_gets_its_lost_objects_and_no_co
     assert len(watcher.problems + watcher.notes) == differs
 
 
-@pytest.mark.parametrize("command", ["store", "sync up --delete", "sync both --delete"])
-async def test_a_lost_object_stays_in_the_cluster(world, run, a, b, command):
+@pytest.mark.parametrize("command", ["store", "sync up --delete"])
+async def test_a_lost_object_stays_in_a_backup(world, run, a, b, command):
     collect(a)
     commit(a, NEW)
     await run(command, a)
@@ -186,12 +187,14 @@ async def test_only_the_names_of_git_are_state(world, run, a, b):
 
 
 async def test_store_and_its_dry_run_report_removals(world, a):
+    write(topic := a / ".git/refs/heads/topic", f"{OTHER}\n")
     await store_all(world, a)
+    topic.unlink()
     collect(a)
     planned = Watcher()
     roots = [Root(str(a), world.key("k"), folder=True)]
     assert [one async for one in files_to_store(world.client, roots, planned, keep_links=False, excluded=Excluded())]
-    text = f"what the repository no longer has: {MAIN}, 1 object file"
+    text = "what the repository no longer has: refs/heads/topic, 2 other files"
     assert planned.notes == [f"{world.key('k/.git')}: would remove {text}"]
     assert isinstance(planned.notes[0], Routine)
     assert (await store_all(world, a)).notes == [f"{world.key('k/.git')}: removed {text}"]
@@ -210,18 +213,38 @@ async def test_a_new_clone_removes_only_what_would_falsify_its_state(run, a, b, 
 
 
 @pytest.mark.parametrize("down", ["retrieve --replace", "sync down", "sync both --delete"])
-@pytest.mark.parametrize("is_new_clone", [False, True])
-async def test_a_branch_that_was_checked_out_goes_only_if_the_uploader_knew_it(run, a, b, down, is_new_clone):
+async def test_a_branch_goes_even_if_the_reflog_of_the_uploader_has_forgotten_it(run, a, b, down):
     write(a / ".git/logs/HEAD", f"{OLD} {OTHER} somebody\n")
     write(a / ".git/refs/heads/mine", f"{OTHER}\n")
     await run("store", a)
     await run(down, b)
     (a / ".git/refs/heads/mine").unlink()
-    if is_new_clone:
-        write(a / ".git/logs/HEAD", f"{OLD} {OLD} somebody\n")
+    write(a / ".git/logs/HEAD", "")
     await run("store", a)
     await run(down, b, b)
-    assert tips(b) == ([OLD, OTHER] if is_new_clone else [OLD])
+    assert tips(b) == [OLD]
+
+
+async def test_packed_objects_do_not_count_for_the_limit_on_deletions(world, a):
+    await synchronise(world, a, UP, delete=True)
+    collect(a)
+    await synchronise(world, a, UP, delete=True, max_delete=0)
+    assert await in_store(world) == on_disk(a)
+
+
+async def test_files_of_git_that_are_no_longer_excluded_are_synced_without_a_question(run, a, b):
+    """Before 0.13.0, patterns such as "logs" excluded them too."""
+    await run("sync both --delete", a, b)
+    write(a / ".dfsignore", ".git/logs\n.git/refs/heads/main\n")
+    await run("sync both --delete", a, b, a, b)
+    commit(a, NEW)
+    collect(a)
+    await run("sync both --delete", a)
+    write(a / ".dfsignore", "logs\nmain\n")
+    before = on_disk(a)
+    for folder in (a, a, b, b, a):
+        assert not (await run("sync both --delete", folder)).problems
+    assert on_disk(a) == on_disk(b) == before
 
 
 @pytest.mark.parametrize("order", ["aba", "bab"])

@@ -16,7 +16,7 @@ from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.guard_evidence import PassChanges
 from dfs_core.client.folders.plan.guard_rules import Evidence, decide, mass_deletion
 from dfs_core.client.folders.plan.ignore_file_changes import drops_rules, excluded_in_cluster
-from dfs_core.client.folders.plan.losses import Loss, SpoiledFiles, in_history, replaces_synced_version
+from dfs_core.client.folders.plan.losses import Loss, SpoiledFiles, in_history, is_tidied_up, replaces_synced_version
 from dfs_core.client.folders.plan.questions import excluded_question, question_about
 from dfs_core.client.folders.plan.steps import (
     REMOVALS,
@@ -58,7 +58,8 @@ class Verdict:
 
 def hold_formerly_excluded(seen: Observation, plan: Plan) -> None:
     """Hold the removals of files that were excluded at the last sync. They may have been deleted only to save space."""
-    keys = [step.pair.key for step in plan.steps if step.action in REMOVALS and step.base and step.base.was_excluded]
+    removals = [step for step in plan.steps if step.action in REMOVALS and step.base and step.base.was_excluded]
+    keys = [step.pair.key for step in removals if not is_tidied_up(seen, step)]
     if keys and not seen.options.confirmed and not seen.options.confirmation.covers(keys):
         question = excluded_question(seen, keys)
         plan.problems.append(Problem(question.path, question))

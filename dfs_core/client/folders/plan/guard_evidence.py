@@ -17,6 +17,7 @@ from dfs_core.client.folders.plan.losses import (
     Loss,
     SpoiledFiles,
     is_symlink,
+    is_tidied_up,
     net_deletions,
     new_files,
     replaces_synced_version,
@@ -61,6 +62,7 @@ class PassChanges:
     async def evidence(self, spoiled_files: SpoiledFiles) -> Evidence:
         suspects = {key for key, loss in self._waiting.items() if not loss.is_deletion}
         replacing = [step for step in self.uploads if replaces_synced_version(step)]
+        replacing = [step for step in replacing if step.size or not step.repository]  # git empties expired reflogs
         found = await spoiled_files.find(self.seen, replacing, suspects)
         lost = await without_moved_contents([step for step in replacing if step.pair.key in found], self.uploads)
         spoiled = {step.pair.key: found[step.pair.key] for step in lost}
@@ -92,7 +94,7 @@ class PassChanges:
         )
 
     def _checked_out(self, set_back: Sequence[Step]) -> set[str]:
-        """Return the keys of those files that lie in a git work tree and have a new mtime. Does blocking I/O.
+        """Return the keys of those files that git may have written, and have a new mtime. Does blocking I/O.
 
         A checkout can set back any share of a folder, but unlike most restores it never sets back an mtime.
         """
@@ -103,7 +105,8 @@ class PassChanges:
         ]
         folders = {above for key in keys for above in folders_above(key) if len(above) >= len(self.seen.root.key)}
         work_trees = {folder for folder in folders if disk.lexists(self.seen.disk_path(f"{folder}/.git"))}
-        return {key for key in keys if is_at_or_below(key, work_trees)}
+        repositories = {step.repository for step in set_back if step.repository}
+        return {key for key in keys if is_at_or_below(key, work_trees | repositories)}
 
     def _below_symlinks(self, removals: Sequence[Step]) -> tuple[list[str], list[str]]:
         """Return `Evidence.below_symlinks` and `Evidence.behind_symlinks`. Does blocking I/O."""
@@ -126,16 +129,16 @@ class PassChanges:
         versions = {step.pair.key: step.base.version for step in steps if step.base}
         confirmed = await self.seen.cluster.confirmed_deletions(versions)
         others = [step for step in steps if step.pair.key not in confirmed]
-        return replace(await self._deletions(others), keys=gone.keys)
+        return replace(await self._deletions(others), keys=gone.keys, tidied=gone.tidied)
 
     async def _deletions(self, steps: Sequence[Step], spoiled: Collection[str] = ()) -> Deletions:
         """Describe the deletions of one side, on which the `spoiled` files count as gone too."""
         overlap = self.seen.overlap
         keys = [step.pair.key for step in steps]
-        # A repository that stays loses nearly all its files whenever git packs them.
-        gone = [step for step in steps if not (step.repository and overlap.has_common_files_below(step.repository))]
+        gone = [step for step in steps if not is_tidied_up(self.seen, step)]
+        tidied = len(steps) - len(gone)
         if not gone:
-            return Deletions(keys)
+            return Deletions(keys, tidied=tidied)
         counted = [step.pair.key for step in gone]
         is_local = gone[0].intended is SyncAction.REMOVE
         new = new_files(self.steps, SyncAction.STORE if is_local else SyncAction.RETRIEVE)
@@ -147,9 +150,10 @@ class PassChanges:
             were_synced=all(step.base and step.base.shared for step in gone),
             were_never_stored=not is_local and all(step.base is None for step in gone),
             are_replaced=len(gone) <= len(new) and not any(step.never_shared for step in gone),
+            tidied=tidied,
         )
         if not mass_deletion(worst_case):  # this saves counting the other files
-            return Deletions(keys, counted)
+            return Deletions(keys, counted, tidied=tidied)
         if self.seen.is_whole:
             renamed = sum(step.action in RENAMES for step in self.steps)
             hardly_any_left = overlap.hardly_any_left(counted, on_disk=is_local, spoiled=len(spoiled), renamed=renamed)

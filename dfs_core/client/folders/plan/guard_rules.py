@@ -33,6 +33,7 @@ class Deletions:
     were_synced: bool = True  # a two-way sync has seen each of them on both sides
     were_never_stored: bool = False  # such local files are kept anyway
     are_replaced: bool = False  # that side has at least as many new files
+    tidied: int = 0  # how many of `keys` git has tidied up
 
 
 @dataclass(frozen=True)
@@ -92,7 +93,7 @@ def mass_deletion(gone: Deletions) -> Collection[str]:
 def _deletions_to_confirm(gone: Deletions, max_delete: int | None) -> Collection[str]:
     if max_delete is None:
         return mass_deletion(gone)
-    return gone.keys if len(gone.keys) > max_delete else ()
+    return gone.keys if len(gone.keys) - gone.tidied > max_delete else ()
 
 
 def _is_disaster(count: int, files: int) -> bool:

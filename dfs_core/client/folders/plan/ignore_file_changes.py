@@ -184,12 +184,7 @@ async def excluded_in_cluster(seen: Observation, steps: Sequence[Step], keys: Co
             with seen.per_file_errors(seen.disk_path(key)), contextlib.suppress(TypingMistake):
                 content = await seen.cluster.content(entry)
                 rules = Rules.of_file(seen.disk_path(top), parse_ignore_file(content, seen.disk_path(top)))
-                below = {
-                    one
-                    for one in below
-                    for part in (one, *folders_above(one))
-                    if is_below(part, top) and rules.leave_out(seen.disk_path(part), is_folder=part != one)
-                }
+                below = {one for one in below if rules.leave_out_below(seen.disk_path(top), seen.disk_path(one))}
         excluded |= below
     return excluded
 

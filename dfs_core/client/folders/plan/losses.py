@@ -89,6 +89,11 @@ def replaces_synced_version(step: Step) -> bool:
     return base.version > 0 and base.has_content_of(entry)
 
 
+def is_tidied_up(seen: Observation, removal: Step) -> bool:
+    """Return whether git has deleted this file in a repository that stays. Packing deletes nearly all of them."""
+    return bool(removal.repository) and seen.overlap.has_common_files_below(removal.repository)
+
+
 def _is_emptied(step: Step) -> bool:
     has_journal = step.database is not None and bool(step.database.journals)
     return not step.size and step.pair.entry is not None and step.pair.entry.size > 0 and not has_journal

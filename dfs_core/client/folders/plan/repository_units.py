@@ -1,7 +1,8 @@
 """Turn the decisions of `units.git.rules` into the steps for git's own files.
 
 - The state that the winner lacks goes on the other side too, even if the sync deletes nothing else.
-- An object goes only after a repack, and only if the side that still has it has no work that may need it.
+- So does a deleted object in a two-way sync, unless the side that still has it may need it. A backup keeps an object
+  until git has repacked.
 - A repository that one side has deleted goes whole, or stays whole if the other side has worked in it.
 - Locks, and the leftovers of earlier releases, are never downloaded.
 - Objects are transferred first, then the state, and removals come last (`Step.wave`).
@@ -34,11 +35,20 @@ from dfs_core.client.units.git.names import (
     is_git_directory,
     is_index,
     is_pack,
+    is_table_list,
     name_in,
     possible_git_folders,
     role_of,
 )
-from dfs_core.client.units.git.rules import WHOLE_COPY, Work, emptied_problem, falsifying, survivors, work_of
+from dfs_core.client.units.git.rules import (
+    WHOLE_COPY,
+    Work,
+    emptied_problem,
+    falsifying,
+    may_need_more_objects,
+    survivors,
+    work_of,
+)
 from dfs_core.client.units.git.state import Base, State, own_entries, own_files
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
@@ -177,10 +187,8 @@ class _Unit:
         """Plan a repository that both sides have."""
         is_two_way = self._seen.is_two_way
         names = [name for name in self._steps if self._follows_winner(name)]
-        for name in names:
-            step = self._steps[name]
-            if is_two_way and step.base is not None and None in (step.pair.found, step.pair.entry):
-                self._change(name, _one_sided_action(step.pair, step.base))
+        if is_two_way:
+            self._follow_deletions([*names, *(name for name in self._steps if role_of(name) is Role.OBJECT)])
         local = await State.on_disk(self._files)
         stored = await State.in_cluster(self._stored, self._read, local)
         base = Base.of_rows(self._key, self._rows, self._read)
@@ -195,17 +203,34 @@ class _Unit:
             unasked = self._names([SyncAction.KEEP], Role.STATE)
             foreign = {name for name in unasked if not await base.has_file(stored, name)}
             foreign -= falsifying(foreign, local)
-        self._plan_objects(disk_wins=disk_wins, has_survivors=bool(kept) or any(map(holds_refs, foreign)))
+            self._remove_only_repacked()
+        going = self._names(REMOVALS, Role.OBJECT)
+        if kept or any(map(holds_refs, foreign)):
+            self._keep(going)
+        else:
+            self._keep(name for name in going if self._steps[name].base is None)
+            await self._keep_needed_objects(winner, loser, base, names)
         for name in set(names) - foreign:
             self._take(name, from_disk=loser.is_local if kept.has(name) else disk_wins)
         for ref in kept.refs:
             self._steps.pop(ref.name, None)  # it may replace a leftover
 
+    def _follow_deletions(self, names: Iterable[str]) -> None:
+        """Plan the files among `names` that one side has deleted, with or without `--delete`."""
+        for name in names:
+            step = self._steps[name]
+            is_one_sided = None in (step.pair.found, step.pair.entry)
+            if is_one_sided and step.base is not None and not step.never_shared and not self._is_undone(step):
+                self._change(name, _one_sided_action(step.pair, step.base))
+
+    def _is_undone(self, step: Step) -> bool:
+        return step.base is not None and step.base.was_unconfirmed and self._seen.options.brings_back
+
     def _follows_winner(self, name: str) -> bool:
         step = self._steps[name]
         if role_of(name) is not Role.STATE or name in self._leftovers or step.action is SyncAction.AGREE:
             return False
-        if step.base is not None and step.base.was_unconfirmed and self._seen.options.brings_back:
+        if self._is_undone(step):
             return False
         return name != CONFIG  # it is valid with either state, and is synced like any file
 
@@ -223,27 +248,30 @@ class _Unit:
 
     async def _work(self, side: State, other: State, base: Base) -> Work:
         written = self._names((SyncAction.STORE if side.is_local else SyncAction.RETRIEVE, SyncAction.CONFLICT))
-        # Without `--delete`, the objects that the other side has repacked are transferred again.
+        # git touches an object that it uses again.
         written = [name for name in written if role_of(name) is Role.STATE or self._steps[name].base is None]
         is_restaged = any(self._is_restaged(name, on_disk=side.is_local) for name in written)
         return await work_of(side, other, base, written, is_restaged=is_restaged)
 
-    def _plan_objects(self, *, disk_wins: bool, has_survivors: bool) -> None:
-        """Let only those objects go that both sides had, and that a later pack of the winner has replaced."""
+    async def _keep_needed_objects(self, winner: State, loser: State, base: Base, differing: list[str]) -> None:
+        """Undo the loser's deletions of objects, if the state that it gets may need them."""
+        deleted = self._names([SyncAction.DELETE if winner.is_local else SyncAction.REMOVE], Role.OBJECT)
+        if not deleted or not self._changes(on_disk=winner.is_local):
+            return
+        works = [await self._work(winner, loser, base), await self._work(loser, winner, base)]
+        if any(work.staged for work in works) or await may_need_more_objects(winner, loser, differing):
+            self._keep(deleted)
+
+    def _remove_only_repacked(self) -> None:
+        """Let a backup remove only the objects that a later pack has replaced. Any other may be the last copy."""
         new_packs = list(filter(is_pack, self._names([SyncAction.STORE])))
-        if new_packs and self._direction is Direction.UP:
+        if new_packs:
             for name in self._names([SyncAction.KEEP], Role.OBJECT):
                 self._change(name, SyncAction.REMOVE)
         going = self._names(REMOVALS, Role.OBJECT)
         packs = {*new_packs, *filter(is_pack, self._stored)}.difference(going)
         packed_ns = max(map(self._mtime_ns, packs), default=0)
-        losers_removal = SyncAction.DELETE if disk_wins else SyncAction.REMOVE
-        winner_has_changed = bool(self._changes(on_disk=disk_wins))
-        for name in going:
-            step = self._steps[name]
-            may_be_needed = has_survivors or (winner_has_changed and step.action is losers_removal)
-            if may_be_needed or step.base is None or self._mtime_ns(name) > packed_ns:
-                self._keep([name])
+        self._keep(name for name in going if self._mtime_ns(name) > packed_ns)
 
     def _mtime_ns(self, name: str) -> int:
         found = self._steps[name].pair.found if name in self._steps else None
@@ -257,8 +285,7 @@ class _Unit:
         on_disk = head.pair.found is not None
         removals = [name for name, step in self._steps.items() if step.action in REMOVALS]
         if self._seen.is_two_way:
-            changed = self._names((SyncAction.STORE if on_disk else SyncAction.RETRIEVE,))
-            if any(_is_work(name) or self._is_restaged(name, on_disk=on_disk) for name in changed):
+            if await self._has_worked(on_disk=on_disk):
                 self._keep(name for name in removals if role_of(name) is not Role.TRANSIENT)
             elif head.action in REMOVALS:
                 for name, step in self._steps.items():
@@ -275,6 +302,18 @@ class _Unit:
                 self._keep(removals)
                 text = "was not deleted: it has work that is not in the cluster. Store it, or delete it yourself"
                 self._steps[HEAD] = head.held(HoldReason.ERROR, Problem(self._path, FileUnusable(self._path, text)))
+
+    async def _has_worked(self, *, on_disk: bool) -> bool:
+        """Return whether the side that still has a deleted repository has changed it. Packing refs is no change."""
+        changed = self._names((SyncAction.STORE if on_disk else SyncAction.RETRIEVE,))
+        if any(name == CONFIG or is_table_list(name) or self._is_restaged(name, on_disk=on_disk) for name in changed):
+            return True
+        if not any(map(_is_work, changed)):
+            return False
+        local = await State.on_disk(self._files)
+        side = local if on_disk else await State.in_cluster(self._stored, self._read, local)
+        base = Base.of_rows(self._key, self._rows, self._read)
+        return not all([await base.has_ref(side, name) for name in side.refs if not is_fetched(name)])
 
     def _in_waves(self) -> list[Step]:
         added = {name for name, one in self._steps.items() if one.action not in (*REMOVALS, *_IDLE)}
@@ -295,7 +334,7 @@ def _is_work(name: str) -> bool:
 
 
 def _one_sided_action(pair: Pair, base: SyncBaseEntry) -> SyncAction:
-    """Choose the action of a two-way sync for a state file that one side has, and that was transferred before.
+    """Choose the action of a two-way sync for a file of git that one side has, and that was transferred before.
 
     git often writes a file again with the same content, so only the very same version counts as deleted.
     """

@@ -18,9 +18,9 @@ from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.conflict_names import rename_to_conflict_copy
 from dfs_core.client.routine_notes import Routine
 from dfs_core.client.units.git.leftovers import leftover_names, leftover_notes
-from dfs_core.client.units.git.names import CONFIG, is_operation, is_table_list
+from dfs_core.client.units.git.names import CONFIG, holds_refs, is_index, is_operation, is_table_list
 from dfs_core.client.units.git.rescue import rescue_notes, rescue_on_disk
-from dfs_core.client.units.git.rules import survivors
+from dfs_core.client.units.git.rules import removal_summary, survivors
 from dfs_core.client.units.git.state import Base, State, own_files, read_version
 from dfs_core.errors import KeyNotFound
 
@@ -59,6 +59,15 @@ class RepositoryDownload:
             return True
         return await self._differs([name for name in self._files if is_operation(name) or is_table_list(name)])
 
+    async def keep_housekeeping(self) -> None:
+        """If both sides have the same refs, stop wanting the files that differ only because git has tidied up."""
+        if not self._files or self._local.refs != self._stored.refs:
+            return
+        for name, entry in list(self.wanted.items()):
+            may_be_tidied = name != CONFIG and not is_index(name) and (name in self._files or holds_refs(name))
+            if may_be_tidied and entry.hash != await self._local.hash(name) and await self._differs([name]):
+                del self.wanted[name]
+
     async def would_change(self, among: Callable[[os.stat_result], bool]) -> bool:
         return await self._differs([name for name, found in self._files.items() if among(found.facts)])
 
@@ -94,9 +103,8 @@ class RepositoryDownload:
     async def _delete(self, names: set[str]) -> None:
         if names:
             await asyncio.to_thread(self._unlink, names)
-            self._note(
-                Routine(f"{self._path}: deleted what the stored repository does not have: {', '.join(sorted(names))}")
-            )
+            if deleted := removal_summary(names, self._stored.refs):
+                self._note(Routine(f"{self._path}: deleted what the stored repository does not have: {deleted}"))
             self._surplus = self._surplus - names
 
     def _unlink(self, names: set[str]) -> None:

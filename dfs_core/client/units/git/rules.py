@@ -10,14 +10,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Container, Iterable
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 from blake3 import blake3
 
-from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above
+from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above, is_folder_key
 from dfs_core.client.local_files.conflict_names import conflict_name
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.safe_renames import numbered
@@ -36,6 +36,7 @@ from dfs_core.client.units.git.names import (
 from dfs_core.client.units.git.state import Base, State, logged_tips
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
+from dfs_core.util.format import counted
 
 WHOLE_COPY = f"repository{CONFLICT_MARK}"  # how the name of a copied repository begins
 _STASH = "refs/stash"
@@ -83,6 +84,30 @@ def falsifying(names: set[str], local: State) -> set[str]:
     folders = {above for name in taken for above in folders_above(name)}
     in_the_way = {name for name in names if name in folders or not taken.isdisjoint((name, *folders_above(name)))}
     return in_the_way | set(filter(is_operation, names)) | {"shallow"}
+
+
+async def may_need_more_objects(winner: State, loser: State, differing: Iterable[str]) -> bool:
+    """Return whether the winner may refer to an object that the loser does not. Their indexes are not compared."""
+    if winner.refs.items() - loser.refs.items():
+        return True
+    for name in differing:
+        own_name = name.removeprefix(work_tree_of(name))
+        keeps_objects = own_name.startswith(("logs/", "shallow")) or is_operation(own_name) or is_table_list(name)
+        if keeps_objects and await winner.content(name) != await loser.content(name):
+            return True
+    return False
+
+
+def removal_summary(removed: Iterable[str], refs: Container[str]) -> str:
+    """Name the refs and the unfinished merge that go with the files `removed`, if `refs` stay, and count the rest.
+
+    Returns "" if git has only tidied up.
+    """
+    files = sorted(name for name in removed if not is_folder_key(name))
+    named = [name for name in files if is_operation(name) or (name.startswith("refs/") and name not in refs)]
+    if named and len(files) > len(named):
+        named.append(counted(len(files) - len(named), "other file"))
+    return ", ".join(named)
 
 
 def emptied_problem(name: str, found: Found | None, stored: KeyEntry | None) -> Problem | None:
@@ -142,8 +167,7 @@ class _Replacement(msgspec.Struct):
                 if await self._keeps_fetch(name):
                     kept.files |= {name, f"logs/{name}"}.intersection(loser.names)
             elif await self.base.has_ref(loser, name):
-                if await self._is_forgotten(name):
-                    endangered.append((name, tip))
+                continue  # the winner has moved or deleted it, and the cluster's history has it
             elif await self._keeps_name(name):
                 kept.files |= {name, f"logs/{name}"}.intersection(loser.names)
                 reachable.add(tip)
@@ -151,22 +175,24 @@ class _Replacement(msgspec.Struct):
                     kept.refs.append(SavedRef(name, tip, name))
             else:
                 endangered.append((name, tip))
-                if name == _STASH:  # the older stashes are only in its log
-                    endangered += [(name, one) for one in logged_tips(await loser.content(f"logs/{name}"))]
+        endangered += [(_STASH, tip) for tip in await self._older_stashes(kept)]
         for name, tip in endangered:
             if tip not in reachable and not await self.winner.has_been_at(name, tip):
                 reachable.add(tip)
                 kept.refs.append(SavedRef(self._conflict_name(name, kept), tip, name))
         return kept
 
-    async def _is_forgotten(self, name: str) -> bool:
-        """Return whether a local branch was checked out here, and the winner's reflog knows nothing of that.
-
-        The winner is then a new clone or a restored backup. Unlike the cluster, the disk has no history.
-        """
-        if not self.loser.is_local or not name.startswith("refs/heads/") or f"logs/{HEAD}" not in self.winner.names:
-            return False
-        return await self.loser.has_been_at(HEAD, self.loser.tip(name))
+    async def _older_stashes(self, kept: Survivors) -> list[str]:
+        """Add the loser's own log of stashes to `kept` if it fits, or else return its commits. No ref names them."""
+        loser, winner, log = self.loser, self.winner, f"logs/{_STASH}"
+        if _STASH not in loser.refs or log not in loser.names:
+            return []
+        if log in kept.files or await self.base.has_file(loser, log):
+            return []
+        if log not in winner.names and loser.tip(_STASH) == winner.tip(_STASH):  # the log was excluded until now
+            kept.files.add(log)
+            return []
+        return logged_tips(await loser.content(log))
 
     async def _keeps_fetch(self, name: str) -> bool:
         """Return whether only the loser has fetched this ref. Otherwise it goes, since git can fetch it again."""

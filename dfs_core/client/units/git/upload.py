@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 
 import msgspec
 
@@ -11,12 +11,11 @@ from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.routine_notes import Routine
 from dfs_core.client.units.git.leftovers import leftover_names
-from dfs_core.client.units.git.names import Role, holds_refs, is_git_directory, path_of, role_of
+from dfs_core.client.units.git.names import Role, holds_refs, is_git_directory, name_in, path_of, role_of
 from dfs_core.client.units.git.rescue import rescue_notes
-from dfs_core.client.units.git.rules import Survivors, falsifying, survivors
+from dfs_core.client.units.git.rules import Survivors, falsifying, removal_summary, survivors
 from dfs_core.client.units.git.state import Base, Read, State, own_files
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.util.format import counted
 
 
 class UploadPlan(msgspec.Struct):
@@ -27,25 +26,25 @@ class UploadPlan(msgspec.Struct):
     state: list[KeyEntry] = msgspec.field(default_factory=list)
     objects: list[KeyEntry] = msgspec.field(default_factory=list)
     foreign_refs: list[str] = msgspec.field(default_factory=list)  # those of another directory, which stay
+    local_refs: Container[str] = ()
 
     def notes(self, *, is_dry_run: bool) -> Iterator[str]:
         yield from rescue_notes(self.key, self.kept)
         if self.foreign_refs:
             yield Routine(f"{self.key}: keeps what another directory has stored: {', '.join(self.foreign_refs)}")
-        removed = [entry.key[len(self.key) + 1 :] for entry in self.state if not is_folder_key(entry.key)]
-        if count := sum(not is_folder_key(entry.key) for entry in self.objects):
-            removed.append(counted(count, "object file"))
-        if removed:
+        names = (name_in(self.key, entry.key) for entry in (*self.state, *self.objects))
+        if removed := removal_summary(names, self.local_refs):
             verb = "would remove" if is_dry_run else "removed"
-            yield Routine(f"{self.key}: {verb} what the repository no longer has: {', '.join(removed)}")
+            yield Routine(f"{self.key}: {verb} what the repository no longer has: {removed}")
 
 
 async def plan_upload(
     path: str, base: Base, stored: Mapping[str, KeyEntry], read: Read, *, is_repacked: bool
 ) -> UploadPlan:
     """Plan the upload of the git directory `path` over git's `stored` files. `is_repacked` says that a pack is new."""
-    plan = UploadPlan(base.key)
     files = {found.key: found for found in await asyncio.to_thread(list, own_files(path))}
+    local = await State.on_disk(files)
+    plan = UploadPlan(base.key, local_refs=local.refs)
     # Without a new pack, a missing object was lost, and the stored one may be the last copy.
     examined = [name for name in stored if is_repacked or role_of(name) is not Role.OBJECT]
     gone = await asyncio.to_thread(_missing, path, [name for name in examined if name not in files])
@@ -53,7 +52,6 @@ async def plan_upload(
     foreign = {name for name in foreign if not is_folder_key(name) and role_of(name) is not Role.TRANSIENT}
     if any(role_of(name) is Role.STATE for name in foreign):
         leftovers = await leftover_names(stored, read)
-        local = await State.on_disk(files)
         valid = {name: entry for name, entry in stored.items() if name not in leftovers}
         plan.kept = await survivors(await State.in_cluster(valid, read, local), local, base)
         foreign -= leftovers | falsifying(foreign, local)
