@@ -12,6 +12,7 @@ import os
 import stat
 import struct
 import sys
+import time
 from pathlib import Path
 
 from dfs_core.client.local_files import confined_disk as disk
@@ -118,7 +119,11 @@ def _start_time(pid: int) -> float:
     import psutil  # imported late: few commands get here
 
     with contextlib.suppress(psutil.Error, ValueError):
-        return float(psutil.Process(pid).create_time())
+        started = float(psutil.Process(pid).create_time())
+        if sys.platform == "linux":
+            # psutil counts from a boot time in whole seconds. A restarted program would get its predecessor's writes.
+            started += time.time() - time.clock_gettime(time.CLOCK_BOOTTIME) - psutil.boot_time()
+        return started
     return 0.0
 
 
