@@ -30,10 +30,13 @@ def with_commands(error: Error, commands: Mapping[str, str]) -> Error:
     return error
 
 
-def advise_numbered_download(error: Exception, *arguments: str, options: Sequence[str] = ()) -> None:
+def advise_stale_download(error: Exception, *arguments: str, is_folder: bool, options: Sequence[str] = ()) -> None:
     """Add the `get` command that works without a majority, because it replaces no file, to the error of a download."""
-    command = retyped(*arguments, command="get", add=(*options, "--if-exists", "number"))
-    with_commands(error, {"download without a majority, and save changed files as NAME-2": command})
+    if is_folder:  # numbering would duplicate every file
+        policy, purpose = "skip", "download only the missing files (all, into an empty directory) without a majority"
+    else:
+        policy, purpose = "number", "download as NAME-2 without a majority"
+    with_commands(error, {purpose: retyped(*arguments, command="get", add=(*options, "--if-exists", policy))})
 
 
 def is_marked_remote(text: str) -> bool:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.cli.command_hints import advise_numbered_download, plain_key, retyped, with_commands
+from dfs_core.cli.command_hints import advise_stale_download, plain_key, retyped, with_commands
 from dfs_core.cli.missing_key_hints import refuse_folders, warn_if_expired
 from dfs_core.cli.options import (
     KEY,
@@ -146,7 +146,7 @@ def retrieve(
     try:
         return with_client(where, run)
     except NoMajority as error:  # only replacing a file needs one
-        advise_numbered_download(error, *names)
+        advise_stale_download(error, *names, is_folder=recursive)
         raise
 
 

@@ -14,7 +14,7 @@ from typing import NoReturn
 
 import click
 
-from dfs_core.cli.command_hints import advise_numbered_download
+from dfs_core.cli.command_hints import advise_stale_download
 from dfs_core.cli.copy_arguments import refuse_marked_folder, refuse_remote_directory
 from dfs_core.cli.options import (
     KEY,
@@ -135,7 +135,7 @@ def sync(
         return with_client(where, partial(run, options=options._replace(confirmed=error.count)), long_running=watch)
     except NoMajority as error:
         if down:
-            advise_numbered_download(error, key, options=("-r", "-o", str(folder)))
+            advise_stale_download(error, key, is_folder=True, options=("-r", "-o", str(folder)))
         raise
 
 

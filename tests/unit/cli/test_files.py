@@ -94,24 +94,28 @@ async def test_store_says_if_more_copies_follow(own_world):
 
 
 @pytest.mark.parametrize(
-    "command",
+    ("command", "added"),
     [
-        "get d/a -o here/a",
-        "get d/* here --if-exists replace",
-        "get -r d -o here --if-exists=replace",
-        "sync here d --down",
+        ("get d/a -o here/a", {"a-2": b"new"}),
+        ("get d/* here --if-exists replace", {"a-2": b"new", "b": b"b"}),
+        ("get -r d -o here --if-exists=replace", {"b": b"b"}),
+        ("sync here d --down", {"b": b"b"}),
     ],
 )
-async def test_a_download_that_needs_a_majority_names_one_that_does_not(at, world, tmp_path, monkeypatch, command):
+async def test_a_download_that_needs_a_majority_names_one_that_does_not(
+    at, world, tmp_path, monkeypatch, command, added
+):
     monkeypatch.chdir(tmp_path)
     await world.client.store("d/a", b"old")
     assert (await at("sync", "here", "d", "--down")).code == 0
     await world.client.store("d/a", b"new")
+    await world.client.store("d/b", b"b")
     with world.without_leader():
         refused = await at(*command.split())
         assert refused.code == 7
-        advised = await at(*shlex.split(refused.err.partition("NAME-2: dfs-core ")[2]))
+        Path("here/b").unlink(missing_ok=True)
+        advised = await at(*shlex.split(refused.err.partition("without a majority: dfs-core ")[2]))
         assert advised.code == 0, advised.err
-    assert {path.name: path.read_bytes() for path in Path("here").iterdir()} == {"a": b"old", "a-2": b"new"}
+    assert {path.name: path.read_bytes() for path in Path("here").iterdir()} == {"a": b"old"} | added
     assert (await at(*command.split())).code == 0
     assert Path("here/a").read_bytes() == b"new"
