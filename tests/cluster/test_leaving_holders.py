@@ -49,9 +49,22 @@ async def store_film(world, node, meanwhile):
         await world.client.store_stream(blocks(), "film", size=len(FILM))
 
 
-async def test_a_running_upload_moves_its_chunks_off_a_draining_node(own_world, old):
+async def test_an_upload_that_ends_during_a_drain_moves_its_chunks(own_world, old):
     await store_film(own_world, old, drain)
     await remove(own_world, old)
+    assert await own_world.client.retrieve("film") == FILM
+
+
+async def test_an_upload_that_goes_on_moves_its_chunks_before_the_drained_node_is_removed(own_world, old):
+    async def blocks():
+        for number, start in enumerate(range(0, len(FILM), CHUNK)):
+            yield FILM[start : start + CHUNK]
+            await settle()
+            if step := {18: drain, 22: remove}.get(number):
+                await step(own_world, old)
+
+    with patch.object(writer, "BATCH_BYTES", CHUNK):
+        await own_world.client.store_stream(blocks(), "film", size=len(FILM))
     assert await own_world.client.retrieve("film") == FILM
 
 

@@ -210,6 +210,7 @@ class Upload:
         self._open_batch: ChunkBatch | None = None
         self._page: list[ChunkBatch] = []
         self._unreferenced: list[ChunkBatch] = []  # batches whose chunks the log does not reference yet
+        self._uncounted: set[ChunkBatch] = set()  # batches that are not in `counted` yet
         self._pages = 0
         self._in_flight: dict[Address, ChunkBatch] = {}
         self._sending: set[asyncio.Task[None]] = set()
@@ -280,6 +281,7 @@ class Upload:
             raise self._failure
         if self._open_batch is not None:
             return self._open_batch
+        await self.counted.restore_quorum()  # now, while a draining node still runs
         in_page = sum(len(batch.refs) for batch in self._page)
         if in_page == PAGE_CHUNKS_MAX:
             await self._refer()
@@ -308,6 +310,7 @@ class Upload:
         batch, self._open_batch = self._open_batch, None
         self._page.append(batch)
         self._unreferenced.append(batch)
+        self._uncounted.add(batch)
         sending = batch.send()
         self._sending.add(sending)
         sending.add_done_callback(lambda _: self._on_sent(sending, batch))
@@ -320,6 +323,13 @@ class Upload:
     def _on_sent(self, sending: asyncio.Task[None], batch: ChunkBatch) -> None:
         self._sending.discard(sending)
         self._failure = self._failure or next(iter(batch.errors().values()), None)
+        self._count(batch)
+
+    def _count(self, batch: ChunkBatch) -> None:
+        """Record the holders of a batch once: when its sends have ended, or earlier if its page is complete."""
+        if batch in self._uncounted:
+            self._uncounted.remove(batch)
+            self.counted.add(batch.counted_placements())
 
     async def _refer(self) -> None:
         """Start a task that records the current, full manifest page in the log once its chunks are durable.
@@ -367,8 +377,7 @@ class Upload:
         await asyncio.gather(*(batch.wait_durable() for batch in batches))
         for batch in batches:
             self.stats.add(len(batch.refs), batch.counted_placements())
-            self.counted.add(batch.counted_placements())
-        await self.counted.restore_quorum()  # a long upload should not find out at its end that it has lost a chunk
+            self._count(batch)
         refs = [ref for batch in batches for ref in batch.refs]
         return await asyncio.to_thread(self._writer.seal_page, refs, number, self._request, self._epoch)
 
