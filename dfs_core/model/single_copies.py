@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from dfs_core.advice import MORE_COPIES
 from dfs_core.model.health_finding import HealthFinding, finding
@@ -16,25 +16,33 @@ _USUAL_COPIES = 3
 
 def single_copy_findings(layout: Layout, folder_copies: Mapping[str, int]) -> Iterator[HealthFinding]:
     """Yield the findings for `health`. `folder_copies` has the folders with their own number of copies."""
-    nodes = len(layout.without_intermittent.storing())
-    if layout.copies == 1 and nodes > 1:
-        yield _spread_finding("is", nodes, folder_copies)
+    roles = _storing_roles(layout)
+    if layout.copies == 1 and len(roles) > 1:
+        yield _setting_finding("is", roles, folder_copies)
     if names := _single_copy_folders(folder_copies):
         yield finding(f"these folders are set to 1 copy, so a disk failure loses files: {names}")
 
 
-def findings_before_join(layout: Layout, folder_copies: Mapping[str, int]) -> Iterator[HealthFinding]:
-    """Yield what the owner must know before one more node stores chunks."""
+def findings_before_join(layout: Layout, folder_copies: Mapping[str, int], role: str) -> Iterator[HealthFinding]:
+    """Yield what the owner must know before one more node with this role stores chunks."""
     if layout.copies == 1:
-        yield _spread_finding("will be", len(layout.without_intermittent.storing()) + 1, folder_copies)
+        yield _setting_finding("will be", [*_storing_roles(layout), role], folder_copies)
     if names := _single_copy_folders(folder_copies):
         yield finding(f"these folders are set to 1 copy, and will also depend on the disk of the new node: {names}")
 
 
-def _spread_finding(verb: str, nodes: int, folder_copies: Mapping[str, int]) -> HealthFinding:
+def _storing_roles(layout: Layout) -> list[str]:
+    return [member.role for member in layout.without_intermittent.storing()]
+
+
+def _setting_finding(verb: str, roles: Sequence[str], folder_copies: Mapping[str, int]) -> HealthFinding:
     unless = " (unless its folder has more)" if max(folder_copies.values(), default=1) > 1 else ""
-    problem = f"each file has 1 copy{unless}, which {verb} spread over {nodes} nodes, so losing any of them loses files"
-    return finding(problem, MORE_COPIES(copies=min(nodes, _USUAL_COPIES)), kind=SINGLE_COPIES)
+    if "vault" in roles:  # placement gives the vaults the first copy
+        place = "on a vault and not on a full node, so losing a vault"
+    else:
+        place = f"spread over {len(roles)} nodes, so losing any of them"
+    problem = f"each file has 1 copy{unless}, which {verb} {place} loses files"
+    return finding(problem, MORE_COPIES(copies=min(len(roles), _USUAL_COPIES)), kind=SINGLE_COPIES)
 
 
 def _single_copy_folders(folder_copies: Mapping[str, int]) -> str:

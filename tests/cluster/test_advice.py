@@ -275,6 +275,7 @@ async def test_a_single_node_grows_as_it_is_advised(own_world):
     (invite,) = await until_advice(own_world, advice.ADD_TWO, "doctor")
     async with loses_no_copies(own_world):
         await until_output(own_world, "1 copy, which will be spread over 2 nodes", *shlex.split(invite)[1:])
+        await until_output(own_world, "1 copy, which will be on a vault", "invite", "--role", "vault")
         assert "1 copy" not in await run_command(own_world, "dfs-core invite --role operator")
         await join_and_start(own_world, await run_command(own_world, invite))
         await until_output(own_world, "1 copy, which is spread over 2 nodes")
@@ -620,6 +621,19 @@ async def test_a_drain_without_a_replacement_is_advised_to_keep_fewer_copies(own
     (fewer,) = await until_advice(own_world, step, "drain", other.node_id.short, "--no-wait", copies=1)
     await run_command(own_world, fewer.replace("FOLDER", folder))
     assert "can be removed" in await run_command(own_world, f"dfs-core drain {other.node_id.short}")
+
+
+@covers(advice.START_OR_REMOVE)
+async def test_a_node_that_delays_an_erasure_is_started(own_world):
+    own_world.resume("snapshot")
+    other, _ = await own_world.join("full"), await own_world.join("full")
+    await until_all_vote(own_world)
+    await own_world.client.store("secret", b"x")
+    await own_world.end(other)
+    await run_command(own_world, "dfs-core rm --purge secret")
+    await until_advice(own_world, advice.START_OR_REMOVE, "free")
+    await own_world.start("n2")
+    await until_output(own_world, "the purged files are erased", "free")
 
 
 @covers(advice.UNDO_DRAIN)

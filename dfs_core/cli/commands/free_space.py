@@ -74,6 +74,8 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
         out_json(replace(found, unerased=freed.unerased))
     else:
         out(f"{size} will be freed in the background")
+        if any(each.unerased for each in to_free) and not freed.unerased:
+            out("the purged files are erased from the databases of all full nodes")
         for note in freed.unerased:
             say(note)
         cover = (await client.status()).vaults

@@ -184,13 +184,13 @@ class ClusterApi:
         )
         whom = {"operator": "an operator", WITNESS: "a witness"}.get(request.role, f"a {request.role} node")
         self._events.record("info", f"an invitation for {whom} was created")
-        warnings = await asyncio.to_thread(self._warnings) if request.role in ("full", "vault") else []
+        warnings = await asyncio.to_thread(self._warnings, request.role) if request.role in ("full", "vault") else []
         await exchange.respond(Invited(invitation, request.role, request.expires_s, warnings))
 
-    def _warnings(self) -> list[str]:
+    def _warnings(self, role: str) -> list[str]:
         """Return the warnings about a new node that stores chunks. Does blocking I/O."""
         folders = {escaped(path): copies for path, copies in self._catalog.copies_in_use().items() if path}
-        return [each.text for each in findings_before_join(self._catalog.layout(), folders)]
+        return [each.text for each in findings_before_join(self._catalog.layout(), folders, role)]
 
     @answers(RemoveMember)
     async def _remove_member(self, exchange: Exchange, request: RemoveMember) -> None:
