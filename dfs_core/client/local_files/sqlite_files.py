@@ -27,6 +27,7 @@ JOURNAL_MAGIC = bytes.fromhex("d9d505f920a163d7")
 _MAGIC = {WAL: bytes.fromhex("377f06"), JOURNAL: JOURNAL_MAGIC}
 _INDEX_MAGIC = struct.pack("=I", 3007000)  # the beginning of a -shm file
 _PAGE_BYTES_MIN = 512
+_MTIME_LAG_S = 0.02  # the kernel takes mtimes from a clock that advances in steps
 _LOCK_BYTE, _LOCK_BYTES = 0x40000000, 512  # SQLite locks these bytes, and the first one before it writes to the file
 if sys.platform == "linux":  # struct flock
     _FLOCK_LAYOUT = "hhqqi"
@@ -122,7 +123,8 @@ def _start_time(pid: int) -> float:
         started = float(psutil.Process(pid).create_time())
         if sys.platform == "linux":
             # psutil counts from a boot time in whole seconds. A restarted program would get its predecessor's writes.
-            started += time.time() - time.clock_gettime(time.CLOCK_BOOTTIME) - psutil.boot_time()
+            booted = time.clock_gettime(time.CLOCK_REALTIME) - time.clock_gettime(time.CLOCK_BOOTTIME)
+            started += booted - float(psutil.boot_time()) - _MTIME_LAG_S
         return started
     return 0.0
 
