@@ -134,6 +134,9 @@ async def test_an_emptied_folder_needs_confirmation_only_if_it_had_nearly_all_fi
         ("a/x/ a/y/ notes", "a", False),
         ("a/x/ a/notes", "a/x", False),
         ("a/ notes todo", "a todo", False),
+        ("a/ b/ .browser/ .mail/", "a b", True),
+        ("a/ b/ .browser/ .mail/", "a .mail", False),
+        (".browser/ .mail/", ".mail", False),
     ],
 )
 async def test_nearly_all_files_may_go_only_with_one_project(world, folder, direction, had, gone, asks):

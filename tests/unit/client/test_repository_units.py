@@ -10,6 +10,7 @@ from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders import retrieve
 from dfs_core.client.folders.store import FolderUploader, files_to_store
 from dfs_core.client.routine_notes import Routine
+from dfs_core.client.units.git.names import loose_object
 from dfs_core.encoding.control_messages import FileFollows
 from dfs_core.errors import FileThere, Unconfirmed
 from tests.sync_model.commands import run_command
@@ -130,8 +131,8 @@ async def test_a_repository_that_is_not_replaced_gets_its_lost_objects_and_no_co
     assert len(watcher.problems + watcher.notes) == differs
 
 
-@pytest.mark.parametrize("command", ["store", "sync up --delete"])
-async def test_a_lost_object_stays_in_a_backup(world, run, a, b, command):
+@pytest.mark.parametrize("command", ["store", "sync up --delete", "sync both --delete"])
+async def test_a_lost_object_stays_in_the_cluster(world, run, a, b, command):
     collect(a)
     commit(a, NEW)
     await run(command, a)
@@ -223,6 +224,34 @@ async def test_a_branch_goes_even_if_the_reflog_of_the_uploader_has_forgotten_it
     await run("store", a)
     await run(down, b, b)
     assert tips(b) == [OLD]
+
+
+async def test_a_two_way_sync_restores_the_only_pack(run, a):
+    collect(a)
+    await run("sync both --delete", a)
+    before = on_disk(a)
+    for path in (a / ".git/objects/pack").iterdir():
+        path.unlink()
+    await run("sync both --delete", a)
+    assert on_disk(a) == before
+
+
+async def test_kept_objects_keep_no_question_open_once_the_files_are_back(world, a):
+    home, away = a.parent / "home", a.parent / "away"
+    fill(home, *(f"letters/{number}" for number in range(20)))
+    commit(a, NEW)
+    project = a.rename(home / "project")
+    await synchronise(world, home, UP, delete=True)
+    (project / ".git" / loose_object(OLD)).unlink()
+    home.rename(away)
+    home.mkdir()
+    with pytest.raises(Unconfirmed):
+        await synchronise(world, home, UP, delete=True)
+    away.rename(home)
+    await synchronise(world, home, UP, delete=True)
+    shutil.rmtree(project)
+    await synchronise(world, home, UP, delete=True)
+    assert await in_store(world) == on_disk(home)
 
 
 async def test_packed_objects_do_not_count_for_the_limit_on_deletions(world, a):

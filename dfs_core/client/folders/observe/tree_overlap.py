@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.folders.merge_join import Pair
@@ -66,6 +66,13 @@ class Overlap:
         if lost <= _GONE_FRACTION * (lost + left):
             return False
         return lost - self._largest_project(gone, self._folders[0 if on_disk else 1]) >= MASS_DELETION_MIN
+
+    def only_hidden_left(self, top: str, gone: Collection[str], added: Iterable[str]) -> bool:
+        """Return whether the folder `top` looks as after `rm -rf *`, which spares most files of some homes."""
+        hidden = f"{top}/."
+        if top in self._visibly_common or not all(key.startswith(hidden) for key in added):
+            return False
+        return sum(not key.startswith(hidden) for key in gone) >= MASS_DELETION_MIN
 
     def _largest_project(self, gone: Collection[str], folders: Collection[str]) -> int:
         """Return the most files that went with one directory beside which something is left. `folders` still exist.

@@ -16,6 +16,7 @@ from dfs_core.client.folders.plan.guard_rules import Deletions, Evidence, mass_d
 from dfs_core.client.folders.plan.losses import (
     Loss,
     SpoiledFiles,
+    is_git_object,
     is_symlink,
     is_tidied_up,
     net_deletions,
@@ -142,10 +143,13 @@ class PassChanges:
         counted = [step.pair.key for step in gone]
         is_local = gone[0].intended is SyncAction.REMOVE
         new = new_files(self.steps, SyncAction.STORE if is_local else SyncAction.RETRIEVE)
+        asked_about = [step for step in gone if step.base and step.base.was_unconfirmed]
+        if all(map(is_git_object, asked_about)):  # a backup keeps objects, so these stay when all else has come back
+            asked_about = []
         worst_case = Deletions(
             keys,
             counted,
-            unconfirmed=[step.pair.key for step in gone if step.base and step.base.was_unconfirmed],
+            unconfirmed=[step.pair.key for step in asked_about],
             hardly_any_left=True,
             were_synced=all(step.base and step.base.shared for step in gone),
             were_never_stored=not is_local and all(step.base is None for step in gone),
@@ -155,8 +159,11 @@ class PassChanges:
         if not mass_deletion(worst_case):  # this saves counting the other files
             return Deletions(keys, counted, tidied=tidied)
         if self.seen.is_whole:
-            renamed = sum(step.action in RENAMES for step in self.steps)
-            hardly_any_left = overlap.hardly_any_left(counted, on_disk=is_local, spoiled=len(spoiled), renamed=renamed)
+            renames = [step for step in self.steps if step.action in RENAMES]
+            added = (step.pair.key for step in (*new, *renames))
+            hardly_any_left = overlap.only_hidden_left(self.seen.root.key, counted, added) or overlap.hardly_any_left(
+                counted, on_disk=is_local, spoiled=len(spoiled), renamed=len(renames)
+            )
         else:
             hardly_any_left = 0 < await asyncio.to_thread(self.seen.base.file_count) <= len(gone) + len(spoiled)
         return replace(worst_case, hardly_any_left=hardly_any_left)

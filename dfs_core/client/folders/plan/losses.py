@@ -20,6 +20,7 @@ from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, Step, SyncAction, basic_steps
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.units.git.names import Role, name_in, role_of
 from dfs_core.client.units.sqlite.snapshot import snapshot_hash
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT, MIB
 
@@ -87,6 +88,10 @@ def replaces_synced_version(step: Step) -> bool:
     if entry is None or base is None or step.intended is not SyncAction.STORE or step.is_folder:
         return False
     return base.version > 0 and base.has_content_of(entry)
+
+
+def is_git_object(step: Step) -> bool:
+    return bool(step.repository) and role_of(name_in(step.repository, step.pair.key)) is Role.OBJECT
 
 
 def is_tidied_up(seen: Observation, removal: Step) -> bool:

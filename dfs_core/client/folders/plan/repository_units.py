@@ -1,8 +1,8 @@
 """Turn the decisions of `units.git.rules` into the steps for git's own files.
 
 - The state that the winner lacks goes on the other side too, even if the sync deletes nothing else.
-- So does a deleted object in a two-way sync, unless the side that still has it may need it. A backup keeps an object
-  until git has repacked.
+- So does a deleted object in a two-way sync, unless the side that still has it may need it, or it was evidently
+  lost. A backup keeps an object until git has repacked.
 - A repository that one side has deleted goes whole, or stays whole if the other side has worked in it.
 - Locks, and the leftovers of earlier releases, are never downloaded.
 - Objects are transferred first, then the state, and removals come last (`Step.wave`).
@@ -36,6 +36,7 @@ from dfs_core.client.units.git.names import (
     is_index,
     is_pack,
     is_table_list,
+    loose_object,
     name_in,
     possible_git_folders,
     role_of,
@@ -49,7 +50,7 @@ from dfs_core.client.units.git.rules import (
     survivors,
     work_of,
 )
-from dfs_core.client.units.git.state import Base, State, own_entries, own_files
+from dfs_core.client.units.git.state import Base, State, own_entries, own_files, tip_in
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
 
@@ -210,6 +211,7 @@ class _Unit:
         else:
             self._keep(name for name in going if self._steps[name].base is None)
             await self._keep_needed_objects(winner, loser, base, names)
+            self._keep_lost_objects(local, stored)
         for name in set(names) - foreign:
             self._take(name, from_disk=loser.is_local if kept.has(name) else disk_wins)
         for ref in kept.refs:
@@ -262,16 +264,30 @@ class _Unit:
         if any(work.staged for work in works) or await may_need_more_objects(winner, loser, differing):
             self._keep(deleted)
 
+    def _keep_lost_objects(self, local: State, stored: State) -> None:
+        """Undo this disk's deletions of objects if git cannot have made them, so that damage does not spread.
+
+        git deletes the commit of a ref, or a pack of a history that goes on, only after it has written a later pack.
+        """
+        deleted = self._names([SyncAction.REMOVE], Role.OBJECT)
+        tips = {loose_object(tip_in(content)) for content in local.refs.values()}
+        goes_on = any(tip_in(content) for _, content in local.refs.items() & stored.refs.items())
+        needed = [name for name in deleted if name in tips or (goes_on and is_pack(name))]
+        if needed and max(map(self._mtime_ns, needed)) > self._last_packed_ns():
+            self._keep(deleted)
+
     def _remove_only_repacked(self) -> None:
         """Let a backup remove only the objects that a later pack has replaced. Any other may be the last copy."""
-        new_packs = list(filter(is_pack, self._names([SyncAction.STORE])))
-        if new_packs:
+        if any(map(is_pack, self._names([SyncAction.STORE]))):
             for name in self._names([SyncAction.KEEP], Role.OBJECT):
                 self._change(name, SyncAction.REMOVE)
-        going = self._names(REMOVALS, Role.OBJECT)
-        packs = {*new_packs, *filter(is_pack, self._stored)}.difference(going)
-        packed_ns = max(map(self._mtime_ns, packs), default=0)
-        self._keep(name for name in going if self._mtime_ns(name) > packed_ns)
+        packed_ns = self._last_packed_ns()
+        self._keep(name for name in self._names(REMOVALS, Role.OBJECT) if self._mtime_ns(name) > packed_ns)
+
+    def _last_packed_ns(self) -> int:
+        """Return the time of the newest pack that the cluster will have, or 0."""
+        packs = set(filter(is_pack, (*self._names([SyncAction.STORE]), *self._stored)))
+        return max(map(self._mtime_ns, packs.difference(self._names(REMOVALS, Role.OBJECT))), default=0)
 
     def _mtime_ns(self, name: str) -> int:
         found = self._steps[name].pair.found if name in self._steps else None

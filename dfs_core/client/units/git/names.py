@@ -120,6 +120,11 @@ def is_operation(name: str) -> bool:
     return bool(re.fullmatch(_OPERATION, name))
 
 
+def loose_object(object_id: str) -> str:
+    """Return the name of the file that has this object until git packs it."""
+    return f"objects/{object_id[:2]}/{object_id[2:]}"
+
+
 def is_pack(name: str) -> bool:
     return name.endswith(".pack") and role_of(name) is Role.OBJECT
 
