@@ -181,6 +181,7 @@ def test_a_witness_stays_a_member_of_the_forced_generation_with_its_chunks_and_v
         await cluster.until(lambda: vault.node_id in survivor.ready.voters, "it votes again", 60.0)
         newcomer = cluster.nodes[-1]
         assert newcomer.ready.full.catalog.generation().number == 1
+        await cluster.ask(newcomer, newcomer.ready.store("after the change of the voters", b""))
         await cluster.kill(survivor, silently=True)
         await cluster.until(lambda: newcomer.ready.full.consensus.leads, "two of three elect a leader", 20.0)
         await cluster.ask(newcomer, newcomer.ready.store("later", b"x" * 5000))

@@ -336,6 +336,7 @@ async def forced_node_dies(cluster: SimCluster, has_fetched: bool) -> None:
     """The forced node dies while the laptop fetches its catalog, or after that. A vault has followed it."""
     (left, dead), (laptop,) = await filled(cluster)
     vault = next(node for node in cluster.nodes if node.is_vault)
+    await cluster.until(lambda: len(laptop.ready.full.catalog.list()) == len(FILES), "the laptop lists all files", 20.0)
     await kill(cluster, left, dead, laptop)
     await cluster.force_quorum(left, [dead])
     await cluster.start(left)

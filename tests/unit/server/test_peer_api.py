@@ -128,6 +128,8 @@ async def test_chunks_are_sent_whole_and_damaged_ones_never(world, store):
     await advance_until(
         world.client.status, lambda status: status.served_bytes == served + 13
     )  # counted once it is sent
+    assert store.quarantined.pop() == (addresses[2], b"rot"), "the batch has found the damage"
+    store.chunks[addresses[2]] = b"rot"
     with pytest.raises(ChunkCorrupt):
         await fetch(world, FetchChunk(addresses[2].digest))
     assert store.quarantined == [(addresses[2], b"rot")]
