@@ -13,7 +13,8 @@ from dfs_core.encoding.commands import Commit, ManifestPage, Settle
 from dfs_core.errors import ChunkNotFound, ChunksCondemned, OutcomeUnknown
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, VersionId
-from dfs_core.replication.files import chunk_batch, reader, writer
+from dfs_core.replication.chunks.counted_copies import CountedCopies
+from dfs_core.replication.files import chunk_batch, reader
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.previous_version import CopyCounter, PreviousVersion
 from dfs_core.replication.files.writer import FileWriter, UploadRequest
@@ -151,23 +152,23 @@ def no_as_of_of_reused_chunks(patch: pytest.MonkeyPatch) -> None:
 
 def no_recount_of_reused_chunks(patch: pytest.MonkeyPatch) -> None:
     """Count only the chunks that an upload has sent when its commit was refused."""
-    reuse, recount_copies, reused = chunk_batch.ChunkBatch.reuse, writer.recount_copies, set()
+    reuse, recount, reused = chunk_batch.ChunkBatch.reuse, CountedCopies.recount, set()
 
     def remember(self: chunk_batch.ChunkBatch, placements) -> None:
         reused.update(placed.address for placed in placements)
         reuse(self, placements)
 
-    async def recount_others(addresses: Sequence[Address], *arguments, **options) -> int:
-        return await recount_copies([each for each in addresses if each not in reused], *arguments, **options)
+    async def recount_others(self: CountedCopies, addresses: Sequence[Address], **options) -> int:
+        return await recount(self, [each for each in addresses if each not in reused], **options)
 
     patch.setattr(chunk_batch.ChunkBatch, "reuse", remember)
-    for module in (writer, chunk_batch):
-        patch.setattr(module, "recount_copies", recount_others)
+    patch.setattr(CountedCopies, "recount", recount_others)
 
 
 def no_quorum_for_bases(patch: pytest.MonkeyPatch) -> None:
     init = CopyCounter.__init__
     patch.setattr(CopyCounter, "__init__", lambda self, chunks, _, copies: init(self, chunks, 1, copies))
+    patch.setattr(CountedCopies, "add", lambda *_: None)  # it would restore the quorum before the commit
 
 
 def check_needs(scenario: Callable[[RaceSteps], Awaitable[None]], *ablations: Callable[[pytest.MonkeyPatch], None]):
