@@ -18,7 +18,7 @@ PHOTOS = {f"photo {number}": Random(number).randbytes(10_000) for number in rang
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def old(own_world):
-    """A vault that gets about half of the single copies."""
+    """A node that gets the only copy of chunks."""
     vault = await own_world.join()
     await own_world.client.change_setting("copies", 1)
     await settle()
