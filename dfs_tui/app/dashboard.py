@@ -454,6 +454,11 @@ class DfsApp(BaseApp):
         """Return whether this dashboard can run the action at all, in any view. --read-only disables many actions."""
         return not self._refusal(action)
 
+    def can_do(self, action: str) -> bool:
+        """Return whether the action is available, and applies to the current selection."""
+        conditions = (getattr(part, f"can_{action}", None) for part in self.controllers)
+        return self.is_available(action) and all(applies() for applies in conditions if applies is not None)
+
     def _refusal(self, action: str) -> str:
         """Return a message that explains why the action is unavailable, or "" if it is available."""
         if action == "open" and (why := self.transfers.why_not_open()):

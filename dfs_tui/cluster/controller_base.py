@@ -53,7 +53,10 @@ def user_environment() -> dict[str, str]:
 
 
 class Controller:
-    """A component of the app with its own state. Its `do_NAME` methods implement the actions defined in `keymap`."""
+    """A component of the app with its own state. Its `do_NAME` methods implement the actions defined in `keymap`.
+
+    If an action does not always apply, a method `can_NAME` returns whether it does now. Menus omit it otherwise.
+    """
 
     def __init__(self, app: DfsApp) -> None:
         self.app = app
@@ -91,20 +94,15 @@ class Controller:
         self.show_dialog(dialog, closed, missed=missed)
 
     def menu_items(self, *actions: str) -> list[MenuItem]:
-        """Return a menu item for each of the actions with these ids. Those that --read-only forbids are disabled."""
-        table = self.app.settings.table
-        return [
-            MenuItem(
-                name,
-                table.by_id[name].label,
-                table.by_id[name].text,
-                "" if self.app.is_available(name) else "disabled by --read-only",
-            )
-            for name in actions
-        ]
+        """Return a menu item for each of the actions with these ids that can be used now."""
+        known = self.app.settings.table.by_id
+        return [MenuItem(name, known[name].label, known[name].text) for name in actions if self.app.can_do(name)]
 
     def ask_action(self, title: str, items: Sequence[MenuItem], then: Callable[[str], object]) -> None:
         """Open a menu of actions. An item has a key only if that key also runs it outside the menu."""
+        if not items:
+            self.show_message("There is nothing to do here.")
+            return
         with_keys = [replace(item, key=self._working_key(item.id)) for item in items]
         self.ask(MenuDialog(title, with_keys, self.glyphs), then)
 

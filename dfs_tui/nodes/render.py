@@ -288,27 +288,26 @@ _LOG_TONES: dict[str, Tone] = {"ERROR": "bad", "WARN": "warn", "INFO": "", "DEBU
 
 
 def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[MenuItem]:
-    """Return the action menu for `rows`. An action that applies to none of them is disabled, with the reason."""
+    """Return the action menu for `rows`. It omits the actions that apply to none of them."""
     if all(row.wish is not None for row in rows):
         return [
             MenuItem("add", "Try again", "edit its settings, then retry"),
             MenuItem("remove_node", "Discard", "it was never created"),
         ]
-    one = len(rows) == 1
     local = [row for row in rows if row.local and row.wish is None and can_run_nodes]
-    elsewhere = "" if local else "it runs elsewhere" if one else "they run elsewhere"
-    runs = "" if any(row.state in GONE for row in local) else "already running"
-    ended = "" if any(row.state not in GONE for row in local) else "not running"
-    return [
-        MenuItem("start", "Start", "its process; its copies are available again", elsewhere or runs),
-        MenuItem("stop", "Stop", "cleanly; it keeps its data", elsewhere or ended),
-        MenuItem("restart", "Restart", "stop and start", elsewhere),
-        MenuItem("kill", "Kill", "abruptly, as a crash would (SIGKILL)", elsewhere or ended),
-        MenuItem("drain", "Drain", "move all data off it, or cancel the drain"),
-        MenuItem("node_log", "Open log", "show the end of its log file", elsewhere),
-        MenuItem("remove_node", "Remove", "permanently; deletes a local node's data"),
-        MenuItem("add", "Add node", "one more on this machine", "" if can_run_nodes else "not a local cluster"),
-    ]
+    has_ended = any(row.state in GONE for row in local)
+    has_running = any(row.state not in GONE for row in local)
+    items = (
+        (has_ended, MenuItem("start", "Start", "its process; its copies are available again")),
+        (has_running, MenuItem("stop", "Stop", "cleanly; it keeps its data")),
+        (local, MenuItem("restart", "Restart", "stop and start")),
+        (has_running, MenuItem("kill", "Kill", "abruptly, as a crash would (SIGKILL)")),
+        (True, MenuItem("drain", "Drain", "move all data off it, or cancel the drain")),
+        (local, MenuItem("node_log", "Open log", "show the end of its log file")),
+        (True, MenuItem("remove_node", "Remove", "permanently; deletes a local node's data")),
+        (can_run_nodes, MenuItem("add", "Add node", "one more on this machine")),
+    )
+    return [item for applies, item in items if applies]
 
 
 def log_line(text: str) -> Cell:

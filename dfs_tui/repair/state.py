@@ -179,18 +179,18 @@ def result_message(request: WorkerRequest, chosen: Sequence[WorkerAt]) -> str:
 
 def worker_items(at: WorkerAt, *, paused: bool, nodes: int) -> list[MenuItem]:
     """Return the action menu for the worker `at`, with actions for its own node and for all `nodes` nodes."""
-    why_not_all = "" if nodes > 1 else "the dashboard is connected to only one node"
-    return [
+    items = [
         MenuItem("pause_worker", "Resume" if paused else "Pause", f"{at.worker} on {at.node}"),
         MenuItem("pace_worker", "Throttle", f"{at.worker} on {at.node}"),
-        MenuItem("pause_every", "Pause on all", f"{at.worker}, on {nodes} nodes", why_not_all),
-        MenuItem("resume_every", "Resume on all", f"{at.worker}, on {nodes} nodes", why_not_all),
-        MenuItem("pace_every", "Throttle on all", f"{at.worker}, on {nodes} nodes", why_not_all),
+        MenuItem("pause_every", "Pause on all", f"{at.worker}, on {nodes} nodes"),
+        MenuItem("resume_every", "Resume on all", f"{at.worker}, on {nodes} nodes"),
+        MenuItem("pace_every", "Throttle on all", f"{at.worker}, on {nodes} nodes"),
         MenuItem("scrub", "Scrub now", f"read and verify all chunks on {at.node}"),
-        MenuItem("scrub_every", "Scrub on all", f"read and verify all chunks on {nodes} nodes", why_not_all),
+        MenuItem("scrub_every", "Scrub on all", f"read and verify all chunks on {nodes} nodes"),
         MenuItem("collect", "Collect now", "garbage-collect unreferenced chunks"),
         MenuItem("free", "Free space", "see what can be deleted, and what you would lose"),
     ]
+    return [item for item in items if nodes > 1 or not item.id.endswith("_every")]
 
 
 def pace_items() -> list[MenuItem]:

@@ -239,10 +239,9 @@ ASCII = Glyphs(
 
 @dataclass(frozen=True, slots=True)
 class MenuItem:
-    """A menu item. `why_not` is the reason why it is disabled, or empty if it can be chosen."""
+    """A menu item. A menu has only items that can be chosen."""
 
     id: str
     label: str
     text: str = ""
-    why_not: str = ""
     key: str = ""  # set only by `Controller.ask_action`

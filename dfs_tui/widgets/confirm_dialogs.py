@@ -227,11 +227,10 @@ class MenuDialog(ListDialog[str]):
 
     def _cells(self, row: str) -> Row:
         item = self._items[row]
-        text: Cell = cell(item.why_not, "warn") if item.why_not else cell(fmt.printable(item.text), "dim")
         return {
-            "key": cell(item.key, "dim" if item.why_not else "accent"),
-            "label": cell(fmt.printable(item.label), "dim" if item.why_not else "strong"),
-            "text": text,
+            "key": cell(item.key, "accent"),
+            "label": cell(fmt.printable(item.label), "strong"),
+            "text": cell(fmt.printable(item.text), "dim"),
         }
 
     def on_key(self, event: events.Key) -> None:
@@ -242,5 +241,4 @@ class MenuDialog(ListDialog[str]):
                 return
 
     def choose(self, row: str) -> None:
-        if not self._items[row].why_not:
-            self.dismiss(row)
+        self.dismiss(row)

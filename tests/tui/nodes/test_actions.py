@@ -63,8 +63,9 @@ async def test_a_node_is_restarted_or_stopped_cleanly_and_a_disabled_action_says
     await drive.sees("○ stopped")
     await drive.press("ctrl+k")
     assert "n1 is not running" in drive.message
-    await drive.act("Stop")
-    assert "not running" in drive.text and "What to do with n1" in drive.text
+    await drive.press("a")
+    offered = {item.label for item in drive.menu_items}
+    assert "Start" in offered and not {"Stop", "Kill"} & offered
 
 
 async def test_only_nodes_of_the_local_cluster_can_be_killed(drive, monkeypatch):

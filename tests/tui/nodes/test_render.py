@@ -208,28 +208,21 @@ def test_a_change_of_several_nodes_has_a_line_for_each():
     assert text_of(preview_line("\x1bn1", "nobody answers")) == "\\x1bn1   no preview: nobody answers"
 
 
-def why_not(*rows: NodeRow, can_run_nodes: bool = True) -> dict[str, str]:
-    """The actions that are disabled, and why."""
-    return {item.id: item.why_not for item in node_items(rows, can_run_nodes=can_run_nodes) if item.why_not}
+def offered(*rows: NodeRow, can_run_nodes: bool = True) -> set[str]:
+    return {item.id for item in node_items(rows, can_run_nodes=can_run_nodes)}
 
 
 UP, ENDED = (NodeRow("n1", "n1", state, local=True) for state in (NodeState.UP, NodeState.STOPPED))
 
 
 def test_an_action_is_offered_if_it_is_possible_for_one_of_the_marked_nodes():
-    assert why_not(UP) == {"start": "already running"}
-    assert why_not(UP, UP)["start"] == "already running"
-    assert "start" not in why_not(ENDED)
-    assert why_not(ENDED)["kill"] == why_not(ENDED)["stop"] == "not running"
-    assert why_not(UP, ENDED) == {}
+    assert offered(UP, ENDED) - offered(UP) == {"start"}
+    assert offered(UP, ENDED) - offered(ENDED) == {"stop", "kill"}
 
 
 def test_a_node_on_another_machine_cannot_be_started_or_killed():
-    for found in (why_not(NodeRow("x", "x", NodeState.UP)), why_not(UP, can_run_nodes=False)):
-        assert not {"drain", "remove_node"} & found.keys(), "it is the cluster that does it, wherever the node runs"
-        found.pop("add", "")
-        assert set(found.values()) == {"it runs elsewhere"}
-    assert why_not(UP, UP, can_run_nodes=False)["kill"] == "they run elsewhere"
+    assert offered(NodeRow("x", "x", NodeState.UP)) == {"drain", "remove_node", "add"}
+    assert offered(UP, can_run_nodes=False) == {"drain", "remove_node"}
 
 
 def test_a_node_that_could_not_be_created_is_retried_or_discarded():

@@ -101,8 +101,8 @@ def test_the_result_names_workers_and_nodes_and_warns_if_repair_is_paused():
 def test_the_menu_offers_pause_or_resume_and_all_nodes_if_there_are_several():
     alone = {item.id: item for item in worker_items(SCRUB, paused=True, nodes=1)}
     assert alone["pause_worker"] == MenuItem("pause_worker", "Resume", f"{SCRUB.worker} on {SCRUB.node}")
-    assert alone["pause_every"].why_not
+    assert "pause_every" not in alone
     many = worker_items(SCRUB, paused=False, nodes=3)
-    assert all(not item.why_not for item in many)
+    assert "pause_every" in {item.id for item in many}
     for items in (many, pace_items()):
         assert len({item.id for item in items}) == len(items)

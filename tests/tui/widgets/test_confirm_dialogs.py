@@ -87,7 +87,7 @@ async def test_only_the_name_itself_confirms():
 
 
 ITEMS = (
-    MenuItem("start", "Start", "it", "already running", key="S"),
+    MenuItem("start", "Start", "it", key="S"),
     MenuItem("kill", "Kill", "abruptly", key="K"),
     MenuItem("log", "Log", key="l"),
 )
@@ -97,11 +97,8 @@ def dialog_of_menu(chosen: str = "") -> MenuDialog:
     return MenuDialog("What to do with n1", ITEMS, UNICODE, chosen=chosen)
 
 
-async def test_an_entry_is_chosen_by_its_key_or_by_enter_unless_it_is_disabled():
+async def test_an_entry_is_chosen_by_its_key_or_by_enter():
     async with shown(dialog_of_menu) as dialog:
-        assert "already running" in dialog.text
-        await dialog.press("S", "enter")
-        assert dialog.app.answers == []
         await dialog.press("K")
         assert dialog.app.answers == ["kill"]
     async with shown(lambda: dialog_of_menu("kill")) as dialog:
