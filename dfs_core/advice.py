@@ -15,13 +15,14 @@ import re
 from collections.abc import Callable
 from typing import NamedTuple
 
+from dfs_core.natural_order import sorted_naturally
+
 # Part of the error of a node without a majority. Do not reword: released gateways remove it.
 STILL_READABLE = ", but files with a reachable copy can be read"
 ARROW = " → "
 INVITE = "dfs-core invite"  # the command that adds a node, except in a local cluster
-_COMMAND_OR_ID = re.compile(
-    r"'(?:sudo )?dfs-core [^']*'|--destroyed \w+|(?<![0-9a-zA-Z])(?P<id>[0-9a-f]{12})(?:[0-9a-f]{52})?(?![0-9a-zA-Z])"
-)
+_ID = r"(?<![0-9a-zA-Z])[0-9a-f]{12}(?:[0-9a-f]{52})?(?![0-9a-zA-Z])"
+_COMMAND_OR_IDS = re.compile(rf"'(?:sudo )?dfs-core [^']*'|--destroyed \w+|(?P<ids>{_ID}(?:, {_ID})*)")
 
 
 class Advice:
@@ -269,9 +270,18 @@ def with_labels(text: str, label: Callable[[str], str | None]) -> str:
 
     The user may run a command much later, when the node has another name, or its name belongs to another node.
 
-    `label` maps a short id to a label, or to None if it is not a member's id (a chunk address, for example).
+    `label` maps a short id to a label, or to None if it is not a member's id (a chunk address, for example). A list
+    of members is put into the natural order of their labels.
     """
-    return _COMMAND_OR_ID.sub(lambda found: (found["id"] and label(found["id"])) or found[0], text)
+
+    def labelled(found: re.Match[str]) -> str:
+        if not found["ids"]:
+            return found[0]
+        ids = found["ids"].split(", ")
+        labels = [label(each[:12]) or each for each in ids]
+        return ", ".join(labels if labels == ids else sorted_naturally(labels))
+
+    return _COMMAND_OR_IDS.sub(labelled, text)
 
 
 def it(count: int) -> str:

@@ -9,6 +9,7 @@ from rich.cells import cell_len
 
 from dfs_core.client import KeyDetail, KeyEntry
 from dfs_core.client.texts.rename_text import rename_note
+from dfs_core.natural_order import natural_key
 from dfs_tui.cluster.shared_value_types import is_symlink
 from dfs_tui.cluster.state import node_names
 from dfs_tui.widgets import charts
@@ -154,7 +155,7 @@ def _holders(detail: KeyDetail, names: Mapping[str, str], view_model: ViewModel,
     lines: list[Cell] = [(("COPIES  ", "accent"), *_copies(detail, view_model))]
     if not detail.entry.chunks:
         return lines
-    for node in sorted({*detail.holders, *detail.placed}, key=lambda node: names.get(node, node)):
+    for node in sorted({*detail.holders, *detail.placed}, key=lambda node: natural_key(names.get(node, node))):
         here, placed = detail.holders.get(node, 0), detail.placed.get(node, 0)
         most = max(placed, here, 1)
         tone: Tone = "good" if here >= placed else "warn" if here else "bad"

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
+from dfs_core.natural_order import sorted_naturally
 from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.folder_rows import PARENT as PARENT
 from dfs_tui.files.folder_rows import Level, LevelRows, RowTotals, Totals
 from dfs_tui.files.key_index import KeyTable
 from dfs_tui.files.lazy_order import sorted_by
-from dfs_tui.files.natural_order import sorted_naturally
 from dfs_tui.files.render import CHANGED_COLUMN
 from dfs_tui.files.state import KeyIndex, Order, leaf_of, parent_of
 from dfs_tui.files.target_copies_lookup import TargetCopies

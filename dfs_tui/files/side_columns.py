@@ -13,10 +13,10 @@ from typing import NamedTuple
 from rich.cells import cell_len
 from textual import events
 
+from dfs_core.natural_order import sorted_naturally
 from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.folder_listing import folders_first
 from dfs_tui.files.key_index import row_in
-from dfs_tui.files.natural_order import sorted_naturally
 from dfs_tui.files.state import KeyIndex, leaf_of, parent_of
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, cell

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from enum import Flag, auto
 
 from dfs_core.client.filename_key_mapping import file_name, key_part
+from dfs_core.natural_order import sorted_naturally
 from dfs_tui.files.folder_listing import PARENT, folders_first
-from dfs_tui.files.natural_order import sorted_naturally
 from dfs_tui.files.state import KeyIndex, leaf_of, parent_of
 
 SORTS = ("key", "size", "age")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from dfs_core.natural_order import sorted_naturally
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import node_names
 from dfs_tui.logs.action_history import record_lines
@@ -30,7 +31,7 @@ def counts_section(view_model: ViewModel, width: int) -> Section:
     counts = Counter(
         (line.node, line.level) for line in view_model.log.lines.values() if line.kind == "event" and not line.mark
     )
-    nodes = sorted({node for node, _ in counts}.union(node_names(view_model.view).values()))
+    nodes = sorted_naturally({node for node, _ in counts}.union(node_names(view_model.view).values()))
     nodes.sort(key=lambda node: (-counts[node, Level.ERROR], -counts[node, Level.WARNING]))
     name_width = width - len(LEVELS) * _COUNT_WIDTH
     lines = [cell(" " * name_width + "".join(level.upper().rjust(_COUNT_WIDTH) for level in LEVELS), "dim")]

@@ -8,6 +8,7 @@ from typing import Literal
 
 import msgspec
 
+from dfs_core.natural_order import sorted_naturally
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.widgets import format as fmt
@@ -155,7 +156,7 @@ class EventLog:
     @property
     def nodes(self) -> list[str]:
         """The sorted names of all nodes that have lines in the log."""
-        return sorted({line.node for line in self.lines.values()} - {""})
+        return sorted_naturally({line.node for line in self.lines.values()} - {""})
 
     def latest(self, count: int) -> list[LogLine]:
         """Return the newest `count` events, newest first, ignoring the filters and leaving out separators."""

@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import NodeStatus
+from dfs_core.natural_order import sorted_naturally
 from dfs_core.released_texts import LoggedEvent, decode_event
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
@@ -289,7 +290,9 @@ class Timeline:
         """
         names, others = node_names(view), [live.report for live in view.live if live.report.node != row.node]
         seen = [(each.node, p.liveness, p.member_state) for each in others for p in each.peers if p.node == row.node]
-        suspecting = sorted(names.get(node, fmt.short_id(node)) for node, liveness, _ in seen if liveness == "suspect")
+        suspecting = sorted_naturally(
+            names.get(node, fmt.short_id(node)) for node, liveness, _ in seen if liveness == "suspect"
+        )
         if suspecting:
             text = f"{fmt.names_or_count(suspecting, 'nodes')} cannot reach {row.name}"
             self._add_step("suspect", "warn", text, once=f"suspect {row.node}")

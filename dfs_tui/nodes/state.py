@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import DiskReport, Load, PeerStatus, RunningDrive
+from dfs_core.natural_order import natural_key
 from dfs_core.released_texts import without_subject
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, LocalNode, NewNode, ProcessState, address_of, with_defaults
 from dfs_tui.cluster.state import ClusterView, Connection, Link, ReceivedReport
@@ -101,7 +102,7 @@ _last: tuple[ClusterView | None, list[NodeRow]] = (None, [])  # cache: one redra
 
 
 def node_rows(view: ClusterView) -> list[NodeRow]:
-    """Return a row for each node: local nodes first, each group sorted by name. Removed members are left out."""
+    """Return a row for each node, in the natural order of their names. Removed members are left out."""
     global _last
     if _last[0] is not view:
         _last = view, _rows_of(view)
@@ -111,7 +112,7 @@ def node_rows(view: ClusterView) -> list[NodeRow]:
 def _rows_of(view: ClusterView) -> list[NodeRow]:
     seen = _peer_reports(view)
     names = {local.node: name for name, local in view.local.items() if local.node}
-    local_nodes = sorted(view.local.values(), key=lambda local: (len(local.name), local.name))  # n2 before n10
+    local_nodes = view.local.values()
     rows = [_local_row(view, local, seen.get(local.node)) for local in local_nodes if not _is_removed(view, local)]
     others = {
         node: report
@@ -119,9 +120,8 @@ def _rows_of(view: ClusterView) -> list[NodeRow]:
         if node not in names and report.member_state != "removed" and not _is_being_created(view, report)
     }
     own = {found.report.node: (link, found) for link, found in view.reports.items()}
-    rows += sorted(
-        (_other_row(view, report, own.get(node)) for node, report in others.items()), key=lambda row: row.name
-    )
+    rows += [_other_row(view, report, own.get(node)) for node, report in others.items()]
+    rows.sort(key=lambda row: natural_key(row.name))
     leader, stale = view.leader, view.connection in (Connection.LOST, Connection.FAILED)
     return [replace(row, leader=row.node == leader != "" and row.state in RESPONDING, stale=stale) for row in rows]
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from functools import cache
+
 import msgspec
 
 from dfs_core.client import PeerStatus
+from dfs_core.natural_order import natural_key, sorted_naturally
 from dfs_tui.cluster.shared_value_types import address_of
 from dfs_tui.cluster.state import ClusterView, node_names
 from dfs_tui.nodes.metrics_history import Traffic
@@ -41,7 +44,8 @@ def peer_links(view: ClusterView) -> list[PeerLink]:
                 relayed = f"through {names.get(peer.via, fmt.short_id(peer.via))}" if peer.via else ""
                 address, ends = relayed or address_of(peer), (node, peer.node)
                 links.append(PeerLink(f"{seen_by}>{peer.node}", seen_by, name, address, peer, stale, ends, via))
-    return sorted(links, key=lambda link: (link.seen_by, link.name))
+    rank = cache(natural_key)  # there are far fewer names than links
+    return sorted(links, key=lambda link: (rank(link.seen_by), rank(link.name)))
 
 
 class Reachability(msgspec.Struct, frozen=True):
@@ -65,7 +69,7 @@ class Reachability(msgspec.Struct, frozen=True):
             while edge:
                 group |= edge
                 edge = {other for node in edge for other in left - group if self._linked(node, other)}
-            found.append(tuple(sorted(group)))
+            found.append(tuple(sorted_naturally(group)))
             left -= group
         return sorted(found, key=lambda part: (-len(part), part))
 
@@ -74,11 +78,12 @@ class Reachability(msgspec.Struct, frozen=True):
 
     def one_way(self) -> list[tuple[str, str]]:
         """Return the pairs of nodes in which the first reaches the second, but not the other way round."""
-        return sorted(
+        pairs = (
             (one, other)
             for (one, other), liveness in self.seen.items()
             if liveness == "up" and self.seen.get((other, one)) in ("suspect", "down")
         )
+        return sorted(pairs, key=lambda pair: [*map(natural_key, pair)])
 
 
 def reachability_of(view: ClusterView) -> Reachability:
@@ -93,4 +98,4 @@ def reachability_of(view: ClusterView) -> Reachability:
     nodes = {name for pair in seen for name in pair}
     responding = [row for row in node_rows(view) if row.state in RESPONDING]
     broken = tuple((one.name, other.name) for one, other in Pairs(view, Traffic(), 0.0).broken(responding))
-    return Reachability(tuple(sorted(nodes, key=lambda name: (len(name), name))), seen, broken)
+    return Reachability(tuple(sorted_naturally(nodes)), seen, broken)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import msgspec
 
 from dfs_core.client import WorkerStatus
+from dfs_core.natural_order import natural_key, sorted_naturally
 from dfs_tui.cluster.state import ClusterView, node_names
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, Tone, cell
@@ -39,14 +40,14 @@ def worker_rows(view: ClusterView) -> dict[str, tuple[str, WorkerStatus]]:
         name = names.get(received.report.node, link)
         found += [(f"{link}/{worker.name}", name, worker) for worker in workers.values()]
     rank = {"busy": 0, "paused": 1, "stopped": 1, "idle": 3}
-    found.sort(key=lambda row: (rank.get(row[2].state, 2), not row[2].done, row[2].name, len(row[1]), row[1]))
+    found.sort(key=lambda row: (rank.get(row[2].state, 2), not row[2].done, row[2].name, natural_key(row[1])))
     return {row: (name, worker) for row, name, worker in found}
 
 
 def worker_nodes(view: ClusterView) -> list[tuple[str, str]]:
     """Return the (link name, node name) of every node that reports its workers."""
     found = {row.rpartition("/")[0]: name for row, (name, _) in worker_rows(view).items()}
-    return sorted(found.items(), key=lambda node: (len(node[1]), node[1]))
+    return sorted(found.items(), key=lambda node: natural_key(node[1]))
 
 
 def describe_paused(view: ClusterView) -> list[str]:
@@ -166,7 +167,8 @@ def result_message(request: WorkerRequest, chosen: Sequence[WorkerAt]) -> str:
     """Return the message that confirms that `request` was applied to the workers `chosen`."""
     names = sorted({at.worker for at in chosen})
     many = len(names) > 1
-    who = f"{fmt.names_or_count(names, 'workers')} on {fmt.names_or_count(sorted({at.node for at in chosen}), 'nodes')}"
+    nodes = sorted_naturally({at.node for at in chosen})
+    who = f"{fmt.names_or_count(names, 'workers')} on {fmt.names_or_count(nodes, 'nodes')}"
     if request.action == "pace":
         verb, work = ("idle", "they work") if many else ("idles", "it works")
         return f"{who} now {verb} {request.pace:g} times as long as {work}"

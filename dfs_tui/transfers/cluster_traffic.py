@@ -10,6 +10,7 @@ from collections import defaultdict, deque
 from typing import NamedTuple
 
 from dfs_core.client import Transfer as NodeTransfer
+from dfs_core.natural_order import sorted_naturally
 from dfs_core.util.traffic_meter import ClientTraffic, TrafficMeter
 from dfs_tui.cluster.events import NodeReported
 from dfs_tui.cluster.shared_value_types import ENDED
@@ -104,4 +105,4 @@ class ClusterTraffic:
             return []
         seen = {node for node, at in self._counted_at.items() if at >= newest.at} | connected_nodes(view)
         running = (peer for peer in newest.report.peers if peer.role == "full" and peer.liveness == "up")
-        return sorted(peer.name for peer in running if peer.node not in seen)
+        return sorted_naturally(peer.name for peer in running if peer.node not in seen)

@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client.filename_key_mapping import to_nfc
+from dfs_core.natural_order import natural_key
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Row, cell, text_of
 
@@ -210,8 +211,7 @@ def _comparison(part: str) -> Test | None:
 _NUMBER = re.compile(r"([0-9][0-9,]*(?:\.[0-9]+)?) ?([A-Za-z%]*)(?:/s)?")
 _NUMBERS = re.compile(rf"(?:{_NUMBER.pattern}\s*)+")
 _SIGNS = re.compile(r"^[^\w+-]+")
-_DIGITS = re.compile(r"(\d+)")
-Rank = tuple[int, float, tuple[tuple[int, int, str], ...]]
+Rank = tuple[int, float, str]
 
 
 class Ordering(msgspec.Struct, frozen=True):
@@ -275,12 +275,11 @@ def rank(text: str) -> Rank:
     """Return the sort key of a cell's text: numbers first, then words in natural order (n2 before n10), then blanks."""
     stripped = _SIGNS.sub("", text.strip())
     if not stripped or stripped == "-":
-        return (_UNKNOWN, 0.0, ())
+        return (_UNKNOWN, 0.0, "")
     number = parse_quantity(stripped)
     if number is not None:
-        return (0, number[0], ())
-    parts = (part for part in _DIGITS.split(stripped.casefold()) if part)
-    return (1, 0.0, tuple((0, int(part), "") if part.isdecimal() else (1, 0, part) for part in parts))
+        return (0, number[0], "")
+    return (1, 0.0, natural_key(stripped))
 
 
 RowTest = Callable[[Row], bool]

@@ -49,6 +49,7 @@ from dfs_core.encoding.space_messages import Room
 from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.model.health_finding import findings_of
+from dfs_core.natural_order import natural_key
 from dfs_core.paths import local_add_command
 from dfs_core.released_texts import decode_removal_refusal
 from dfs_core.util.format import counted, format_duration, format_size, short_id
@@ -206,7 +207,7 @@ def peers(
         if only_operators:
             await _show_operators(client, as_json=as_json)
             return 0
-        found = await client.peers()
+        found = sorted(await client.peers(), key=lambda peer: natural_key(label_of(peer)))
         if action is not None and node is not None:
             chosen = find_node(found, node, "dfs-core peers", await client.operators()).node
             await _control_connection(client, action, chosen, BAN_S_DEFAULT if for_s is None else for_s)
@@ -215,6 +216,7 @@ def peers(
             out_json(*found)
         else:
             names = {peer.node: label_of(peer) for peer in found}
+            found.sort(key=_is_well)
             out_table(
                 _PEER_TITLES,
                 [_row(peer) for peer in found],
@@ -228,6 +230,12 @@ def peers(
         return 0
 
     return with_client(where, show)
+
+
+def _is_well(peer: PeerStatus) -> bool:
+    has_bad_disk = peer.storage == "failed" or any(disk.is_lost for disk in peer.disks)
+    is_working = peer.liveness in ("self", "up") and peer.member_state == "joined"
+    return peer.member_state == "removed" or (is_working and not has_bad_disk and not peer.full)
 
 
 async def _show_operators(client: Client, *, as_json: bool) -> None:

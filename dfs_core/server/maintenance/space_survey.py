@@ -44,6 +44,7 @@ from dfs_core.model.space_account import (
     SpaceAccount,
     in_order,
 )
+from dfs_core.natural_order import natural_key
 from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.chunks.pins import PIN_QUERY_CHUNKS_MAX, PIN_QUERY_TIMEOUT_S, ChunkPins
@@ -134,7 +135,7 @@ class SpaceSurvey:
         )
         known = {member.node: each for member, each in zip(members, measured, strict=True)}
         accounts = [self._account(member, known[member.node].account, census) for member in members]
-        accounts.sort(key=lambda each: each.name)
+        accounts.sort(key=lambda each: natural_key(each.name))
         held = [HeldOn(each.node, each.used[HELD]) for each in accounts if HELD in each.used]
         kinds = self._freeable(census, known, await self._expiries())
         absent = any(each.holds_secrets and each.state != "out" and each.node not in alive for each in members)

@@ -75,7 +75,7 @@ def test_a_node_that_is_being_created_is_listed_once():
     told = status_of(node=N1, name="n1", peers=(peer_of(node=N1, liveness="self"), stranger, elsewhere))
     made = (local("n1"), LocalNode("n2", "", ProcessState.STARTING, error="joining"))
     view = view_of(events.LocalNodesListed(made), events.LinkOpened("n1"), events.NodeReported("n1", told))
-    assert [r.name for r in node_rows(view)] == ["n1", "n2", "8" * 12]
+    assert [r.name for r in node_rows(view)] == ["8" * 12, "n1", "n2"]
     down = replace(told, peers=(told.peers[0], replace(stranger, liveness="down"), elsewhere))
     starting = (local("n1"), LocalNode("n2", "", ProcessState.STARTING, listen="127.0.0.1:7000"))
     slow = reduce(view, events.LocalNodesListed(starting), 1.0)

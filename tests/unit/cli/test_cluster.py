@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from dfs_core.cli import run as run_module
 from dfs_core.cli.commands.cluster import DrainRate
 from dfs_core.encoding.admin_messages import ChangeLayout, GetLayout
-from dfs_core.encoding.control_messages import GetStatus, ListPeers, OperatorStatus, RemoveMember
+from dfs_core.encoding.control_messages import GetStatus, ListPeers, OperatorStatus, PeersListed, RemoveMember
 
 from .states import ATTIC, well
 
@@ -16,7 +16,16 @@ async def test_peers_uses_a_wide_terminal(at, world, monkeypatch):
     monkeypatch.setenv("COLUMNS", "130")
     heading, row, *_ = (await at("peers", terminal=True)).out.splitlines()
     assert heading.split() == ["NODE", "ID", "ROLE", "STATE", "SEEN", "ADDRESS", "CHUNKS", "BYTES", "FREE", "RTT"]
-    assert row.split()[:2] == ["home", "abababababab"]
+    assert row.split()[:2] == ["attic", "cdcdcdcdcdcd"]
+
+
+async def test_peers_lists_the_nodes_that_need_attention_first_and_n2_before_n10(at, world):
+    (own,) = await world.client.peers()
+    states = {"n10": "up", "n11": "down", "n2": "up", "n3": "down"}
+    peers = [replace(own, node=name.encode().hex().ljust(64, "0"), name=name, liveness=states[name]) for name in states]
+    world.answers[ListPeers] = PeersListed(peers)
+    _, *rows = (await at("peers")).out.splitlines()
+    assert [row.split()[0] for row in rows if row.startswith("n")] == ["n3", "n11", "n2", "n10"]
 
 
 async def test_a_vault_does_not_report_that_there_are_no_keys_and_no_leader(at, world):

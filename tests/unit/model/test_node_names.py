@@ -94,6 +94,8 @@ def test_a_name_of_several_machines_matches_none_and_the_error_lists_them():
 
 def test_labels_replace_the_ids_of_members_in_a_text_and_nothing_else():
     labels = {ONE.short: "nas"}.get
+    numbered = {"a" * 12: "n10", "b" * 12: "n2"}
+    assert with_labels(f"down: {', '.join(numbered)}", numbered.get) == "down: n2, n10"
     assert with_labels(f"{ONE.short}: no answer; {ONE} is down", labels) == "nas: no answer; nas is down"
     for text in (f"chunk {THREE.short}", f"x{ONE.short}", f"{ONE.short}0", str(ONE)[:40]):
         assert with_labels(text, labels) == text

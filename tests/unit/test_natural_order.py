@@ -1,6 +1,6 @@
 """Names are sorted as in a file manager."""
 
-from dfs_tui.files.natural_order import sorted_naturally
+from dfs_core.natural_order import sorted_naturally
 
 IN_ORDER = [
     "9",

@@ -14,11 +14,16 @@ def sorted_naturally(names: Iterable[str], *, reverse: bool = False) -> list[str
     """Return `names` in natural order. Names that differ only in case, accents or leading zeros are in byte order."""
     listed = sorted(names, reverse=reverse)
     # Converting all names as one string is several times faster than converting each. No name contains NUL.
-    text = "\0".join(listed).casefold().replace("/", "\1")  # a folder's files precede a longer name
+    ranks = natural_key("\0".join(listed)).split("\0")
+    return [listed[at] for at in sorted(range(len(listed)), key=ranks.__getitem__, reverse=reverse)]
+
+
+def natural_key(name: str) -> str:
+    """Return the key by which `name` sorts in natural order."""
+    text = name.casefold().replace("/", "\1")  # a folder's files precede a longer name
     if not text.isascii():
         text = _ACCENTS.sub("", unicodedata.normalize("NFD", text))
-    ranks = _NUMBER.sub(_with_length, text).split("\0")
-    return [listed[at] for at in sorted(range(len(listed)), key=ranks.__getitem__, reverse=reverse)]
+    return _NUMBER.sub(_with_length, text)
 
 
 def _with_length(number: re.Match[str]) -> str:
