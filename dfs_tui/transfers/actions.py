@@ -11,22 +11,26 @@ import asyncio
 import contextlib
 import shutil
 import tempfile
-from collections.abc import Callable, Sequence
+from collections import ChainMap
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from textual.worker import Worker
 
-from dfs_core.client import IfExists, KeyEntry
+from dfs_core.client import FileUnusable, IfExists, KeyEntry
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller, TaskOrigin
 from dfs_tui.cluster.events import FinishedCleared
 from dfs_tui.cluster.shared_value_types import Level, TransferState
+from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import Connection, node_names
 from dfs_tui.files.file_types import is_binary
 from dfs_tui.nodes.state import GONE, node_rows
 from dfs_tui.transfers import open_with, scan
+from dfs_tui.transfers.opened_file import OpenedFile
 from dfs_tui.transfers.render import STATE_FILTERS, transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
 from dfs_tui.transfers.state import DownloadRequest, PendingUpload, Transfer, UploadRequest, in_order
@@ -38,6 +42,9 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.path_completion import expand, user_home
 from dfs_tui.widgets.text_dialog import TextDialog
+
+if TYPE_CHECKING:
+    from dfs_tui.transfers.store_dialog import StoreDialog
 
 MODIFIED_POLL_S = 2.0  # interval between checks whether an opened file has been modified
 
@@ -77,27 +84,32 @@ class TransferActions(Controller):
         `folder` and `excluded` are the initial values of its fields. `folder` defaults to the folder that is open in
         the Files view.
         """
-        from dfs_tui.transfers.store_dialog import StoreDialog  # imported on first use, for a faster start
-
         if why_not := self.why_not_store():
             self.show_message(why_not, Level.WARNING)
             return
         folder = folder or self.app.folders.current
         if self.bridge.keys.entries and not self.bridge.keys.is_complete(folder):
             self.show_message("The files are still being listed: this may replace some without asking.", Level.WARNING)
-        dialog = StoreDialog(
+        self.ask(self._store_dialog(paths, folder, excluded, self.bridge.keys.entries), self._store)
+
+    def _store_dialog(
+        self, paths: Sequence[str], folder: str, excluded: Excluded, existing: Mapping[str, KeyEntry], warning: str = ""
+    ) -> StoreDialog:
+        from dfs_tui.transfers.store_dialog import StoreDialog  # imported on first use, for a faster start
+
+        return StoreDialog(
             paths,
             scan=lambda *what: self.bridge.result_or_error(scan.scan(*what)),
             list_folder=local_fs.list_directory,
             dropped=self.bridge.own_transfers.dropped_paths,
-            existing=self.bridge.keys.entries,
+            existing=existing,
             free_space=self.free_space,
             glyphs=self.glyphs,
             folder=folder,
             excluded=excluded,
             practice=self._make_samples if self.app.preferences.guided else None,
+            warning=warning,
         )
-        self.ask(dialog, self._store)
 
     def why_not_store(self) -> str:
         """Return a message that explains why uploads are not possible now, or "" if they are."""
@@ -132,8 +144,8 @@ class TransferActions(Controller):
             is_temporary = self._private_dir is not None and Path(request.origin).parent == self._temp_dir()
             await self._store_all(replace(request, is_temporary=is_temporary), own, name)
 
-    async def _store_all(self, request: UploadRequest, own: OwnTransfers, name: str = "") -> None:
-        """Upload the requested files.
+    async def _store_all(self, request: UploadRequest, own: OwnTransfers, name: str = "") -> bool:
+        """Upload the requested files, and return whether all of them were stored.
 
         Some may be temporary copies that the user opened from the dashboard and edited. After a successful upload,
         these are marked as stored, so that cleanup may delete them.
@@ -144,9 +156,10 @@ class TransferActions(Controller):
                 Path(file.path) for file in request.plan.files if file.path.startswith(f"{self._private_dir.path}/")
             )
             states = {path: mtime_ns(path) for path in paths if path.exists()}
-        if await own.store(request, name=name):
+        if is_stored := await own.store(request, name=name):
             for path, at in states.items():
                 mark_stored(path, at)
+        return is_stored
 
     def free_space(self, key: str) -> tuple[int, int]:
         """Return the target number of copies for `key`, and the cluster's raw free space in bytes (-1 if unknown).
@@ -358,19 +371,44 @@ class TransferActions(Controller):
         )
         if not path:
             return
-        seen = mtime_ns(Path(path))
-        mark_opened(Path(path), seen)
+        opened = OpenedFile(path, entry.key, entry.version, mtime_ns(Path(path)))
+        mark_opened(Path(path), opened.offered_ns)
+        await opened.remember_content()
         await self._open_in(editor, path)
         while True:
             origin = TaskOrigin(self.bridge, self.app.last_key_at, None)
             TASK_ORIGIN.set(origin)  # open the dialog only if the user has typed nothing since the last check
             await asyncio.sleep(MODIFIED_POLL_S)
-            with contextlib.suppress(OSError):  # some editors replace the file, so it may be missing briefly
+            # Some editors replace the file, so it may be missing briefly. The next check asks the node again.
+            with contextlib.suppress(OSError, SourceError):
                 now = mtime_ns(Path(path))
-                here = self.app.clusters.shown == cluster and self.bridge.view.can_store
-                if now != seen and here and not self.is_typing(origin):
-                    seen = now
-                    self.open_store((path,), entry.key)
+                if now == opened.offered_ns or self.app.clusters.shown != cluster or self.why_not_store():
+                    continue
+                current = await self.bridge.source.call(opened.current)
+                if not self.is_typing(origin):
+                    opened.offered_ns = now
+                    self._offer_edit(opened, current)
+
+    def _offer_edit(self, opened: OpenedFile, current: KeyEntry | None) -> None:
+        """Ask whether to store the changes to `opened`. The upload replaces no other version than `current`."""
+        existing = ChainMap({opened.key: current} if current else {}, self.bridge.keys.entries)  # the list may lag
+        dialog = self._store_dialog((opened.path,), opened.key, NO_EXCLUDES, existing, opened.warning(current))
+        self.ask(dialog, lambda confirmed: self.run(self._store_edit(opened, current, confirmed), "store", "transfers"))
+
+    async def _store_edit(
+        self, opened: OpenedFile, current: KeyEntry | None, confirmed: UploadRequest | PendingUpload
+    ) -> None:
+        own = self.bridge.own_transfers
+        name = own.new_id()
+        request = await own.wait_for_scan(confirmed, name) if isinstance(confirmed, PendingUpload) else confirmed
+        if request is None:
+            return
+        expected = {opened.key: current.version if current else 0}
+        opened.key = next((file.key for file in request.plan.files if file.path == opened.path), opened.key)
+        with contextlib.suppress(OSError, FileUnusable):  # the upload reports it
+            await opened.remember_content()
+        if not await self._store_all(replace(request, expected=expected), own, name) and name not in own.jobs:
+            opened.offered_ns = 0  # it was skipped, because the file has changed while the dialog was open
 
     @property
     def unstored(self) -> list[Path]:

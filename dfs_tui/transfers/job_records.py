@@ -1,9 +1,9 @@
 """Keep the dashboard's unfinished jobs on disk, so that the next start can offer to continue them.
 
-A record is written when its job begins, because the dashboard may be killed, and is deleted when the job is done. It
-has one JSON object per line, and later lines override earlier ones, except that the `versions` of an upload add up. A
-dashboard locks the records that it shows, so that no other one offers them. Methods do blocking I/O and ignore its
-errors: a full disk must not prevent an upload.
+A record is written when its job begins, because the dashboard may be killed, and is deleted when the job is done or
+cancelled. It has one JSON object per line, and later lines override earlier ones, except that the `versions` of an
+upload add up. A dashboard locks the records that it shows, so that no other one offers them. Methods do blocking I/O
+and ignore its errors: a full disk must not prevent an upload.
 """
 
 from __future__ import annotations
@@ -58,20 +58,25 @@ class JobRecord:
         with suppress(OSError, ValueError):  # ValueError: the record was closed meanwhile
             self._file.write(line)
 
-    def read(self) -> RecordedJob:
-        """Raises ValueError if the record is damaged."""
+    def read(self) -> RecordedJob | None:
+        """Return None if the user has cancelled the job. Raises ValueError if the record is damaged."""
         fields: dict[str, Any] = {}
         history = UploadHistory()
+        is_of_0_11 = False
         for line in self._file.read().splitlines():
             with suppress(ValueError, TypeError, LookupError):
                 added = dict(json.loads(line))
                 fields |= added
+                is_of_0_11 |= "upload" in added or ("downloads" in added and "done" not in added)
                 if "download" in fields:
                     fields["downloads"][fields["index"]] = fields.pop("download")
                 history = _updated(history, added)
         job = msgspec.convert(fields.get("job"), Job)
         done = msgspec.convert(fields.get("done") or {}, dict[str, int])
         work: Work = msgspec.convert(fields.get("downloads"), list[DownloadRequest] | None)
+        # Release 0.12.0 kept cancelled jobs. In 0.11.0, those that ended with the dashboard were "cancelled" too.
+        if job.state == "cancelled" and not is_of_0_11:
+            return None
         if "request" in fields:
             work = msgspec.convert(fields["request"], UploadRequest)
         elif fields.get("upload"):  # of release 0.11.0
@@ -144,7 +149,11 @@ class JobRecords:
                 with suppress(OSError):
                     record = JobRecord(path)
                     try:
-                        found.append((record, record.read()))
+                        content = record.read()
                     except ValueError:
+                        content = None
+                    if content is None:
                         record.delete()
+                    else:
+                        found.append((record, content))
         return found

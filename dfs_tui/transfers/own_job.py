@@ -46,8 +46,14 @@ class OwnJob:
         return self.earlier or self.job.snapshot()
 
     def save(self, **fields: object) -> None:
+        if (record := self.record) is not None:
+            record.write(**fields)
+
+    def delete_record(self) -> None:
+        """Keep later dashboards from offering the job."""
         if self.record is not None:
-            self.record.write(**fields)
+            self.record.delete()
+            self.record = None
 
     def save_work(self) -> None:
         """Record what another dashboard needs to continue the job."""

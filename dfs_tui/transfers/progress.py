@@ -95,6 +95,7 @@ class UploadTracker:
         self.over: dict[str, int] = {}  # the versions that they replace
         self._names = names
         self._excluded = request.excluded
+        self._expected = request.expected
         self._own = own
         self._job = own.job
         self._history = own.history
@@ -170,20 +171,25 @@ class UploadTracker:
             prefix = os.path.commonprefix([key for _, key in files])  # noqa: RUF071 - keys below a prefix are listed
             with confirmed_reads():
                 await self._history.note_removals(client, prefix)
+        may_write = self._may_write if is_repeated else self._is_expected if self._expected else None
         with track_uploads(self._save):
             await store_named(
                 client,
                 files,
                 self,
-                compare=self.plan.compare or is_repeated,
+                compare=self.plan.compare or may_write is not None,
                 turn=self.turn,
                 roots=self.plan.roots,
                 excluded=self._excluded,
-                may_write=self._may_write if is_repeated else None,
+                may_write=may_write,
             )
 
+    def _is_expected(self, key: str, current: KeyEntry | None) -> bool:
+        version = current.version if current else 0
+        return self._expected.get(key, version) == version or (current is not None and self._history.is_own(current))
+
     def _may_write(self, key: str, current: KeyEntry | None) -> bool:
-        if self._history.is_changed_by_others(key, current):
+        if self._history.is_changed_by_others(key, current) or not self._is_expected(key, current):
             return False
         if current is None:
             return True

@@ -475,7 +475,8 @@ class UploadRequest(msgspec.Struct, frozen=True):
     """An upload that the user has requested.
 
     `origin` is the local path that was chosen, or "" if there were several. `folder` is the destination as typed. If
-    `is_temporary` is set, its files are deleted when the dashboard exits.
+    `is_temporary` is set, its files are deleted when the dashboard exits. A key in `expected` is stored only if it
+    still has that version, or with 0, if it does not exist.
     """
 
     plan: Plan
@@ -483,6 +484,7 @@ class UploadRequest(msgspec.Struct, frozen=True):
     folder: str = ""
     excluded: Excluded = NO_EXCLUDES
     is_temporary: bool = False
+    expected: dict[str, int] = {}
 
 
 class PendingUpload(msgspec.Struct, frozen=True):

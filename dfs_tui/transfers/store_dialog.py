@@ -63,7 +63,8 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
     the exclude patterns.
 
     `free_space(key)` returns the target number of copies for a key and the free bytes (-1 if unknown). `practice`, if
-    given, creates a directory of sample files to upload when the user types no path.
+    given, creates a directory of sample files to upload when the user types no path. A `warning` about the existing
+    file is shown, and makes renaming the default.
     """
 
     heading = "Store"
@@ -88,6 +89,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         folder: str = "",
         excluded: Excluded = NO_EXCLUDES,
         practice: Callable[[], Path] | None = None,
+        warning: str = "",
     ) -> None:
         super().__init__(glyphs)
         self._practice = practice
@@ -99,7 +101,8 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._existing = existing
         self._free_space = free_space
         self._space_shown = free_space(folder)
-        self._conflict = Conflict.SAME
+        self._warning = warning
+        self._conflict = Conflict.RENAME if warning else Conflict.SAME
         self._left_out: frozenset[str] = frozenset()
         self._shown_plan: Plan | None = None  # the plan on screen
         self._scan: Scan | None = None
@@ -383,7 +386,9 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
     def _draw_scan(self) -> None:
         self._about.set_lines([*self._root_lines(), ()])
         lines = [cell("reading ...", "accent")]
-        if self._existing:  # enter may be pressed before the plan shows which files exist
+        if self._warning:
+            lines.append(cell(self._warning, "warn"))
+        elif self._existing:  # enter may be pressed before the plan shows which files exist
             lines += [
                 cell("Existing files get a new version, unless you choose rename:", "dim"),
                 self._conflict_choice(),
@@ -465,6 +470,8 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         lines += space_lines(made, *self._space_shown, self.glyphs)
         if self._patterns_row.display:
             lines.append((("        ", ""), *option_line("ctrl+g", _CACHES, int(self._excluded.caches))))
+        if self._warning:
+            lines.append(cell(f"        {self._warning}", "warn"))
         if made.existing:
             lines.append(conflict_line(made, self.glyphs.ellipsis))
             lines.append(self._conflict_choice())

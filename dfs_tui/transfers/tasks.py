@@ -1,4 +1,4 @@
-"""Run the dashboard's jobs. Every job ends with an event, and is remembered unless it is done.
+"""Run the dashboard's jobs. Every job ends with an event, and is recorded unless it is done or cancelled.
 
 The number of files in flight is limited across all jobs. A failed file does not stop the others, but an error that
 affects all of them (no majority, no free space) does. A job that continues repeats its request: it looks for its files
@@ -149,6 +149,7 @@ class OwnTransfers:
             return False
         if not own.is_cancelled:
             own.is_cancelled = True
+            own.delete_record()  # at once, because the dashboard may be killed while the job settles
             # Until the job has pushed its step, z would undo the one before.
             busy = self.bridge.steps.running(f"{own.job.name} is still being cancelled; press z when that is done.")
             own.until_end.enter_context(busy)
@@ -190,8 +191,7 @@ class OwnTransfers:
             if before.task is not None:  # R was pressed twice
                 raise asyncio.CancelledError
             own.take_over(before)
-            if before.record is not None:
-                before.record.delete()
+            before.delete_record()
         own.row, own.task = own.row or self.new_id(), task
         self.jobs[own.row] = own
         self.show(own)
@@ -245,8 +245,7 @@ class OwnTransfers:
 
     def _drop(self, own: OwnJob) -> None:
         del self.jobs[own.row]
-        if own.record is not None:
-            own.record.delete()
+        own.delete_record()
 
     def adopt(self, found: Iterable[tuple[JobRecord, RecordedJob]]) -> list[OwnJob]:
         """List the unfinished jobs of earlier dashboards, and return them."""

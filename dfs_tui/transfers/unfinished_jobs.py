@@ -46,17 +46,19 @@ class UnfinishedJobs(Controller):
         lines = [f"T{fmt.printable(describe(each))[1:]}" for each in found[:LISTED_MAX]]
         lines += [f"and {fmt.count(len(found) - LISTED_MAX)} more"] * (len(found) > LISTED_MAX)
         rows = [each.row for each in found]
+        may_be_unwanted = any(each.state.state == "cancelled" for each in found)  # see `JobRecord.read`
         self.confirm(
             f"Continue {what}?",
             [*lines, "", "Only what is missing is transferred. What others have changed since is kept."],
-            Answer("Continue", lambda: self.app.transfers.continue_jobs(rows), harmless=True),
+            Answer("Continue", lambda: self.app.transfers.continue_jobs(rows), harmless=not may_be_unwanted),
             Answer("Forget", lambda: own.forget(rows)),
             missed=f"{what}: {found[0].state.name}. R in Transfers (5) continues.",
         )
 
     def last_lines(self) -> list[str]:
         """Return a line for each unfinished job, to print at the exit."""
-        jobs = [job for own in self._by_cluster.values() for job in own.jobs.values() if not job.is_temporary]
+        every = (job for own in self._by_cluster.values() for job in own.jobs.values())
+        jobs = [job for job in every if not (job.is_temporary or job.is_cancelled)]
         lines = [f"dfs-tui: {escaped(describe(job))}" for job in jobs]
         if any(job.record is not None and job.work is not None for job in jobs):
             lines.append(f"dfs-tui: the next start offers to continue {'it' if len(jobs) == 1 else 'them'}")
@@ -74,5 +76,6 @@ def describe(own: OwnJob) -> str:
     first = next((f"{one.name}: {one.why}" for one in job.problems if not one.skipped), "")
     if job.files_failed > 1:
         first = f"{fmt.plural(job.files_failed, 'file')} failed, such as {first}"
-    outcome = f"the {what} of {job.name} {'failed' if job.state == 'failed' else 'stopped'}{amount}"
+    ended = {"failed": "failed", "cancelled": "was cancelled or stopped"}.get(job.state, "stopped")
+    outcome = f"the {what} of {job.name} {ended}{amount}"
     return ": ".join(filter(None, (outcome, job.error or first)))

@@ -7,6 +7,7 @@ import sqlite3
 from contextlib import closing
 
 import pytest
+from msgspec.structs import replace
 
 from dfs_core.client import Client, IfExists
 from dfs_core.client.folders import retrieve
@@ -142,7 +143,22 @@ async def test_the_count_and_the_undo_of_a_cancelled_upload_include_the_batch_in
     assert (row_of(bridge).state, row_of(bridge).files_done) == (TransferState.CANCELLED, 2)
     await bridge.steps.undo()
     assert await world.names() == []
-    assert not list((tmp_path / "jobs").iterdir()), "an upload that was undone is not offered again"
+    assert not bridge.own_transfers.jobs, "an upload that was undone cannot be continued"
+
+
+@pytest.mark.parametrize("left_by", ["a kill right after the key", "release 0.12.0"])
+async def test_a_cancelled_job_is_not_offered_again(world, tmp_path, monkeypatch, left_by):
+    bridge = started(world, tmp_path)
+    task = await in_flight(world, bridge, await upload_of(world, tmp_path / "card", "1", "2"), monkeypatch)
+    ((row, own),) = bridge.own_transfers.jobs.items()
+    if left_by == "release 0.12.0":
+        own.save(job=replace(own.state, state="cancelled"))
+    else:
+        bridge.own_transfers.cancel(row)
+    shutil.copytree(tmp_path / "jobs", tmp_path / "next/jobs")
+    await bridge.own_transfers.close()
+    assert task.done() and not started(world, tmp_path / "next").own_transfers.jobs
+    assert not list((tmp_path / "next/jobs").iterdir())
 
 
 async def test_the_count_of_a_paused_sync_includes_the_batch_in_flight(world, tmp_path, monkeypatch):
