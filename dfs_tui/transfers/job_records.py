@@ -67,7 +67,7 @@ class JobRecord:
             with suppress(ValueError, TypeError, LookupError):
                 added = dict(json.loads(line))
                 fields |= added
-                is_of_0_11 |= "upload" in added or ("downloads" in added and "done" not in added)
+                is_of_0_11 |= "job" in added and "node" not in added["job"]
                 if "download" in fields:
                     fields["downloads"][fields["index"]] = fields.pop("download")
                 history = _updated(history, added)
