@@ -14,12 +14,10 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.home.health import HEALTH_TONES
 from dfs_tui.logs.state import LEVELS
-from dfs_tui.nodes.state import GONE, RESPONDING, UNRESPONSIVE, NodeState, node_rows
+from dfs_tui.nodes.state import GONE, HEALTH_LAG_S, RESPONDING, UNRESPONSIVE, NodeState, node_rows
 from dfs_tui.transfers.state import summarise
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of, wrap_cell
-
-HEALTH_LAG_S = 10.0  # how long the leader may take to notice a lost node and report it
 
 
 def headline(view_model: ViewModel, width: int, *, frozen: bool = False, on_home: bool = False) -> Cell:

@@ -7,6 +7,7 @@ import msgspec
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.nodes.state import GONE, NodeState, is_creating_nodes, node_rows
+from dfs_tui.repair.render import is_unreadable
 from dfs_tui.transfers.state import Transfer
 from dfs_tui.widgets.cells import Cell
 
@@ -69,7 +70,7 @@ class Guide(msgspec.Struct, frozen=True):
         if self.step in _VIEWS and view not in _VIEWS[self.step]:
             return "Press 1 to go back to Home."
         report = cluster.reference
-        if self.step == CLOSING and report is not None and (report.absent_chunks or report.lost_chunks):
+        if self.step == CLOSING and report is not None and is_unreadable(report):
             return "Some data cannot be read now. :repair shows which files."
         return GUIDE_TEXTS[self.step]
 

@@ -1,8 +1,8 @@
 """The Home view (shortcut 1): health, the map of nodes, the newest files, transfers, traffic and events.
 
 The boxes form one grid, so that their frames line up. While the cluster recovers from the loss of a node, the timeline
-of the incident and the under-replicated files take the places of the events and the storage. In a large window,
-the files have a column of their own.
+of the incident and the under-replicated files take the places of the events and the storage. The transfers always
+stay. In a large window, the files have a column of their own.
 """
 
 from __future__ import annotations
@@ -72,18 +72,11 @@ def large_row_heights(height: int, nodes: int, *, transfers: bool) -> list[int]:
 
 def _for_home(lines: Sequence[LogLine]) -> list[LogLine]:
     """Return `lines` without those about connections and invitations, and with each change of health once."""
-    kept: list[LogLine] = []
-    state = ""
-    for line in lines:
-        if says_invited(line.text):
-            continue
-        event = decode_event(line.text)
-        if event is None:
-            kept.append(line)
-        elif event.state and event.state != state:
-            kept.append(line)
-            state = event.state
-    return kept
+    return [
+        line
+        for line in lines
+        if not line.is_repeated and not says_invited(line.text) and (line.health or decode_event(line.text) is None)
+    ]
 
 
 class ClusterPane(Pane):
@@ -149,7 +142,7 @@ class ClusterPane(Pane):
         if self.storage.display:
             self.storage.set_title("Storage")
             self.storage.set_lines(storage_lines(view_model, *self.storage.size))
-        if incident is not None:
+        if self.events.display and incident is not None:
             self._show_incident(view_model, incident)
         elif self.events.display:
             self._show_events(view_model)
@@ -158,11 +151,8 @@ class ClusterPane(Pane):
         """Choose the boxes that fit and the height of each row, and lay them out at once if that changes anything."""
         width, height = self.size
         three = height >= THREE_ROWS_MIN
-        running = any(not transfer.ended for transfer in view_model.transfers.values())
-        recovery = view_model.incident is not None and not running and not self.transfers.has_focus
-        second: Widget = self.events if recovery and not three and width >= TWO_COLUMNS_MIN else self.transfers
-        boxes: list[Widget] = [self.table, self.files, second]
-        if width >= TWO_COLUMNS_MIN and second is self.transfers:
+        boxes: list[Widget] = [self.table, self.files, self.transfers]
+        if width >= TWO_COLUMNS_MIN:
             boxes += [self.traffic, *((self.events, self.weak if weak else self.storage) if three else ())]
         stacked = width < TWO_COLUMNS_MIN
         large, nodes = width >= LARGE_MIN[0] and height >= LARGE_MIN[1], len(node_rows(view_model.view))
@@ -187,7 +177,6 @@ class ClusterPane(Pane):
         self._grid.set_class(stacked, "-stacked")
         self._grid.set_class(large, "-large")
         self.files.set_class(large and not weak, "-whole")
-        self.events.set_class(second is self.events, "-across")
         self._grid.styles.grid_rows = " ".join(map(str, rows))
         self.health.styles.height = health_height
         self.lay_out()
@@ -203,7 +192,7 @@ class ClusterPane(Pane):
         dot = f" {view_model.glyphs.dot} "
         while len(parts) > bool(full) and cell_len(dot.join(parts)) > self.table.size.width - 4:
             parts.pop()
-        self.table.set_title("Cluster", marked or dot.join(parts))
+        self.table.set_title("Cluster", marked or self.table.unseen_note() or dot.join(parts))
 
     def _show_transfers(self, view_model: ViewModel) -> None:
         summary = summarise(view_model.transfers.values(), view_model.now)

@@ -17,6 +17,7 @@ from textual.widget import Widget
 from dfs_core.client import FreeableFound
 from dfs_tui.cluster.empty_view_placeholders import brief, why_empty
 from dfs_tui.cluster.pane_base import Pane
+from dfs_tui.logs.detail import node_event_lines
 from dfs_tui.nodes.load_graphs import (
     height_for,
     load_lines,
@@ -27,7 +28,8 @@ from dfs_tui.nodes.load_graphs import (
     running,
 )
 from dfs_tui.nodes.render import NODE_COLUMNS_WIDE, fit_names, node_cells, node_detail, nodes_empty, operator_lines
-from dfs_tui.nodes.state import NAME_MAX, NodeRow, node_rows, row_id, shared_disk_note
+from dfs_tui.nodes.state import NAME_MAX, NodeRow, attention_first, node_rows, row_id, shared_disk_note
+from dfs_tui.nodes.table import NodeTable
 from dfs_tui.peers.render import PEER_COLUMNS, link_detail, link_graphs, reachability_lines
 from dfs_tui.peers.state import PeerLink, peer_links, reachability_of
 from dfs_tui.peers.view import list_peers
@@ -68,11 +70,10 @@ class NodesPane(Pane):
     view = "nodes"
     lists_nodes = True
     app: DfsApp
+    table: NodeTable
 
     def __init__(self) -> None:
-        super().__init__(
-            VirtualTable("nodes", NODE_COLUMNS_WIDE, sorts="rows", noun="node"), Lines("node-detail", classes="panel")
-        )
+        super().__init__(NodeTable("nodes", NODE_COLUMNS_WIDE), Lines("node-detail", classes="panel"))
         self.peers = VirtualTable("peers", PEER_COLUMNS, sorts="rows", noun="connection")
         self.repair, self.space = Lines("repair-summary", "panel"), Lines("space-summary", "panel")
         self.workers_table = VirtualTable("workers", WORKER_COLUMNS, sorts="rows", noun="worker")
@@ -135,12 +136,11 @@ class NodesPane(Pane):
 
     def show(self, view_model: ViewModel) -> None:
         view = view_model.view
-        rows = {row.id: row for row in node_rows(view)}
+        rows = {row.id: row for row in attention_first(node_rows(view))}
         measured = view.space if self.part == "space" else None
         found = with_inline_content(measured.found) if measured and not isinstance(measured.found, str) else None
         self.nodes_by_row = {}
         self._show_nodes(view_model, rows, found)
-        self._arrange(view_model, [*rows.values()])
         link = self._show_peers(view_model, rows.get(self.table.cursor_id))
         self._show_repair(view_model)
         self._show_space(view_model, found)
@@ -169,6 +169,9 @@ class NodesPane(Pane):
 
         short = size > 0 or (height < _LOW and part != "nodes")
         most = 6 if short else height - 2 * _BOX_MIN if size < 0 else max(height * 2 // 5, 6)
+        if part == "nodes" and not size:  # the details give way to the nodes that need attention
+            troubled = sum(row.needs_attention for row in rows)
+            most = max(most, min(troubled + 2 + _FRAME, height - 3 * _BOX_MIN))  # with the heading and the cursor's row
         has_top = height >= _TINY or part == "nodes" or self.screen.focused is self.table
         top = min(self.table.full_height + _FRAME, most) if has_top else 0
         repair = max(len(repair_lines(view_model, self._weakest, width)), 1) + _FRAME
@@ -233,8 +236,10 @@ class NodesPane(Pane):
         self.table.set_columns(
             ACCOUNT_COLUMNS if accounts else fit_names(NODE_COLUMNS_WIDE, [*rows.values()], NAME_MAX)
         )
-        self.table.set_rows(list(rows), cells, empty=nodes_empty(view_model))
-        self.table.set_title("Nodes", marked or overload_summary([*rows.values()]) or shared_disk_note(view_model.view))
+        self.table.set_nodes([*rows.values()], cells, nodes_empty(view_model))
+        self._arrange(view_model, [*rows.values()])
+        remark = overload_summary([*rows.values()]) or shared_disk_note(view_model.view)
+        self.table.set_title("Nodes", marked or self.table.unseen_note() or remark)
 
     def _show_node(self, view_model: ViewModel, chosen: NodeRow | None) -> None:
         self.detail.set_title(chosen.name if chosen is not None else "")
@@ -250,11 +255,15 @@ class NodesPane(Pane):
             self.graphs.set_lines(graphs or ())
         height = self.detail.size.height
         below = operator_lines(view_model.view.operators, height - len(lines)) if height > _DETAIL_MIN else []
+        if chosen is not None:
+            spare = height - len(lines) - len(below)
+            below += node_event_lines(view_model.log, chosen.name, self.detail.size.width, spare)
         self.detail.set_lines([*lines[: max(height - len(below), 0)], *below])
 
     def _show_peers(self, view_model: ViewModel, node: NodeRow | None) -> PeerLink | None:
         """List the connections of `node` and all broken ones, or all while the box is selected. Returns the chosen."""
-        links = {link.id: link for link in peer_links(view_model.view)}
+        broken_first = sorted(peer_links(view_model.view), key=lambda link: link.peer.liveness == "up")
+        links = {link.id: link for link in broken_first}
         marked = self.show_marks(self.peers, view_model, links, "peers")
         if self.part == "peers":
             ends = {name: reversed(link.nodes) for name, link in links.items()}

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING
 
-from dfs_core.client import KeyDetail
+from dfs_core.client import KeyDetail, findings_of
 from dfs_core.client.texts.missing_space import small_file_copies_max
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.cluster.trends import CounterId, CounterTrends
@@ -131,8 +131,17 @@ class ViewModel(ClusterData):
     @property
     def starting(self) -> bool:
         """True if nodes are starting normally, rather than after an outage. Silent nodes are then no problem."""
-        starting = any(row.state is NodeState.STARTING for row in node_rows(self.view))
+        starting = any(row.state is NodeState.STARTING for row in node_rows(self.view)) or self._awaits_first_count
         return is_creating_nodes(self.view) or (starting and self.incident is None)
+
+    @property
+    def _awaits_first_count(self) -> bool:
+        """True if all nodes are up, but one for so short a time that the leader's report does not include it yet."""
+        report, rows = self.view.reference, node_rows(self.view)
+        if report is None or report.under_chunks or not any(row.has_just_started for row in rows):
+            return False
+        is_pending = all(each.kind in ("counting", "unreachable") for each in findings_of(report))
+        return all(row.state is NodeState.UP for row in rows) and (is_pending or report.health_age_s < 0)
 
     def direction(self, count: CounterId) -> int:
         """Return 1 if the counter has just risen, -1 if it has just fallen, and 0 otherwise."""

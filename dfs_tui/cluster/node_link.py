@@ -36,6 +36,7 @@ from dfs_core.client import (
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.progress.job_progress import JobReported
 from dfs_core.clock import awake_timeout
+from dfs_core.released_texts import in_plain_words
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.events import JobReported as ReportedJob
 from dfs_tui.cluster.events import (
@@ -229,7 +230,7 @@ class NodeLink:
             case KeyChanged(entry=entry):
                 self._emit(KeyStored(entry))
             case EventRecorded():
-                text = self._resolve_names(event.text)
+                text = in_plain_words(self._resolve_names(event.text))
                 self._emit(Noted(_LEVELS.get(event.level, Level.WARNING), text, self.name, event.wall_ms / 1000))
             case EventsDropped():
                 self._events_dropped()

@@ -95,7 +95,7 @@ class Supervisor:
             if node.name in self._killed:
                 state = ProcessState.KILLED
             else:
-                _, error = self._failed.get(node.name, (None, "exited unexpectedly; see Log (6) and its log file"))
+                _, error = self._failed.get(node.name, (None, "exited unexpectedly"))
             if node.name in self._steps:
                 state, error = ProcessState.STARTING, self._steps[node.name]
         elif state is ProcessState.STOPPED and node.name in self._steps:

@@ -75,8 +75,8 @@ def _contents(row: NodeRow, width: int, height: int, glyphs: Glyphs) -> list[Cel
         state = (*state, (stored.rjust(width - len(text_of(state))), quiet or "strong"))
     elif up or row.state is NodeState.DRAINING:
         state = ((sign, tone), (stored.rjust(width - 1), quiet or "strong"))
-    if row.note and not row.stale:
-        note = fmt.wrap_to(row.note, width, height - 1, glyphs.ellipsis)
+    note = fmt.wrap(row.note, width) if row.note and not row.stale else []
+    if 0 < len(note) < height:  # a part of a note says nothing; the details of the node have all of it
         note_tone: Tone = "good" if row.safe else "dim" if row.state is NodeState.STARTING else "warn"
         return [state, *(cell(text, note_tone) for text in note)]
     lines = [state, fill_bar(row, width, glyphs)]

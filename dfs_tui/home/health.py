@@ -6,6 +6,7 @@ files is in the headline, and is not repeated.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -14,11 +15,21 @@ from rich.cells import cell_len
 from dfs_core.client import HealthFinding, NodeStatus, UnfinishedMove, findings_of
 from dfs_core.client.texts.practice_cluster import needs_recovery_sheet
 from dfs_core.client.texts.unfinished_move_text import finish_advice
+from dfs_core.released_texts import in_plain_words
 from dfs_tui.cluster.empty_view_placeholders import brief, opening
 from dfs_tui.cluster.state import Connection
 from dfs_tui.home.storage import room_text
 from dfs_tui.nodes.load_graphs import overload_summary
-from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, node_rows
+from dfs_tui.nodes.state import (
+    GONE,
+    HEALTH_LAG_S,
+    RESPONDING,
+    UNRESPONSIVE,
+    NodeRow,
+    NodeState,
+    count_writable,
+    node_rows,
+)
 from dfs_tui.peers.render import describe_bans
 from dfs_tui.repair.render import UnderReplicatedKeys, lacks_nodes, outlook, readability, repair_progress
 from dfs_tui.repair.state import describe_paused
@@ -79,7 +90,8 @@ def _problems(
         problems = [[cell(f"{glyphs.starting} Nodes are starting.", "accent")]]
     else:
         findings = _in_files(view_model, report, weak)
-        if view_model.incident is not None and lacks_nodes(view_model):  # the outlook says it, with the keys to press
+        # The outlook says it, with the keys to press, and knows earlier than the leader that a node is back.
+        if view_model.incident is not None and (lacks_nodes(view_model) or _has_enough(view_model, report)):
             findings = [each for each in findings if each.kind != "few_nodes"]
         texts = [each.text if advised else each.problem for each in findings]
         reasons = [wrapped(text, "warn" if tone == "good" else tone) for text in texts]
@@ -94,6 +106,13 @@ def _problems(
     return [*filter(None, problems), *map(wrapped, _warnings(view_model, report))]
 
 
+def _has_enough(view_model: ViewModel, report: NodeStatus) -> bool:
+    """Return whether enough nodes for all copies are up or starting."""
+    rows = node_rows(view_model.view)
+    starting = sum(row.state is NodeState.STARTING for row in rows)
+    return count_writable(rows) + starting >= (report.wanted_copies or report.copies)
+
+
 def _in_files(view_model: ViewModel, report: NodeStatus, weak: UnderReplicatedKeys) -> list[HealthFinding]:
     """Return the findings, with a sentence about files in the place of those that count chunks.
 
@@ -103,7 +122,9 @@ def _in_files(view_model: ViewModel, report: NodeStatus, weak: UnderReplicatedKe
         "counting": "Copies are being counted",
         "few_nodes": f"Too few nodes for {report.wanted_copies or report.copies} copies of each file",
     }
-    findings = [replace(each, problem=reworded.get(each.kind, each.problem)) for each in findings_of(report)]
+    findings = [
+        replace(each, problem=reworded.get(each.kind, each.problem)).map(in_plain_words) for each in findings_of(report)
+    ]
     counts = [each for each in findings if each.kind == "copies"]
     is_down = health_tone(view_model) != "good"  # otherwise the nodes are only offline as expected
     down = next((each for each in findings if is_down and each.kind == "unreachable" and report.leader), None)
@@ -117,19 +138,38 @@ def _in_files(view_model: ViewModel, report: NodeStatus, weak: UnderReplicatedKe
     if down is None:
         return [HealthFinding(files, advice)] * bool(counts) + others
     down = others.pop(others.index(_with_own_advice(down, view_model)))
-    names = [row.name for row in node_rows(view_model.view) if row.node and row.node.startswith(tuple(down.nodes))]
-    problem = down.problem
-    if names and len(names) == len(down.nodes):
-        problem = f"{fmt.printable(fmt.names_or_count(names, 'nodes'))} {'is' if len(names) == 1 else 'are'} down"
-    return [HealthFinding(f"{problem}. {files}" if files else problem, advice or down.advice), *others]
+    down = _as_it_is_now(down, view_model, report)
+    return [HealthFinding(f"{down.problem}. {files}" if files else down.problem, advice or down.advice), *others]
+
+
+def _as_it_is_now(down: HealthFinding, view_model: ViewModel, report: NodeStatus) -> HealthFinding:
+    """Return the leader's finding about unreachable nodes, corrected by their rows, which are newer."""
+    rows = [row for row in node_rows(view_model.view) if row.node and row.node.startswith(tuple(down.nodes))]
+    if not rows or len(rows) != len(down.nodes):
+        return down
+    reached = {peer.node for peer in report.peers if peer.liveness in ("self", "up")}
+    starting = [row for row in rows if row.state is NodeState.STARTING]
+    if absent := [row for row in rows if row.state not in RESPONDING and row not in starting]:
+        return HealthFinding(f"{_subject(absent)} down", down.advice)
+    if starting:
+        return HealthFinding(f"{_subject(starting)} starting")
+    incident = view_model.incident
+    is_settled = incident is None or view_model.now - incident.changed_at >= HEALTH_LAG_S
+    if is_settled and (cut_off := [row for row in rows if row.node not in reached and not row.has_just_started]):
+        return HealthFinding(f"{_subject(cut_off)} running, but cut off from the others")
+    return HealthFinding(f"{_subject(rows)} back")
+
+
+def _subject(rows: Sequence[NodeRow]) -> str:
+    names = fmt.names_or_count([row.name for row in rows], "nodes")
+    return f"{fmt.printable(names)} {'is' if len(rows) == 1 else 'are'}"
 
 
 def _files_sentence(view_model: ViewModel, report: NodeStatus, weak: UnderReplicatedKeys) -> str:
     weak.rows(view_model)
     some = "at least " * bool(weak.uncounted or view_model.keys.loading)
     if report.absent_chunks or report.lost_chunks:
-        verb = "lost data" if report.lost_chunks else "cannot be read now"
-        counted = f"{some}{fmt.plural(weak.unreadable, 'file')} {verb}" if weak.unreadable else readability(report)
+        counted = some * bool(weak.unreadable) + readability(report, weak.unreadable)
         return counted[0].upper() + counted[1:]
     lacking = f"; {some}{fmt.plural(weak.count, 'has', 'have')} too few copies" if weak.count else ""
     return readability(report).capitalize() + (lacking or ", but copies are missing" * bool(report.under_chunks))
@@ -137,8 +177,8 @@ def _files_sentence(view_model: ViewModel, report: NodeStatus, weak: UnderReplic
 
 def _with_own_advice(finding: HealthFinding, view_model: ViewModel) -> HealthFinding:
     """Return `finding` without the advice to check the network, if the missing nodes have ended on this machine."""
-    states = {row.state for row in node_rows(view_model.view)} & (GONE | UNRESPONSIVE)
-    stopped_here = states and states <= {NodeState.KILLED, NodeState.STOPPED, NodeState.FAILED}
+    states = {row.state for row in node_rows(view_model.view)} & {*GONE, *UNRESPONSIVE, NodeState.STARTING}
+    stopped_here = states and states <= {NodeState.KILLED, NodeState.STOPPED, NodeState.FAILED, NodeState.STARTING}
     return replace(finding, advice="") if stopped_here and finding.kind == "unreachable" else finding
 
 

@@ -16,11 +16,11 @@ from dfs_tui.home.cards import card
 from dfs_tui.home.diagram import PAIR_TONES, diagram, wire
 from dfs_tui.home.layouts import Layout, lay_out
 from dfs_tui.nodes.render import NODE_COLUMNS, fill_bar, fit_names, node_cells, nodes_empty
-from dfs_tui.nodes.state import NAME_MAX, NodeRow, NodeState
+from dfs_tui.nodes.state import NAME_MAX, NodeRow, NodeState, attention_first
+from dfs_tui.nodes.table import NodeTable
 from dfs_tui.peers.pairs import Pair, Pairs, PairState
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import GAP, Cell, Column, Glyphs, Row, Span, cell
-from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import base_style, line
 
 if TYPE_CHECKING:
@@ -54,14 +54,15 @@ def _sign(pair: Pair, glyphs: Glyphs) -> str:
     return {PairState.IDLE: glyphs.linked, PairState.BROKEN: glyphs.down}.get(pair.state, "?")
 
 
-class NodeMap(VirtualTable):
+class NodeMap(NodeTable):
     """A table of nodes that draws its rows as connected cards, if they fit and no filter is set.
 
-    The cursor, marks and actions work the same in both forms.
+    The cursor, marks and actions work the same in both forms. All cards are in view, so each keeps its place; the table
+    begins with the nodes that need attention.
     """
 
     def __init__(self) -> None:
-        super().__init__("home-nodes", NODE_COLUMNS, sorts="rows", noun="node")
+        super().__init__("home-nodes", NODE_COLUMNS)
         self._cards: Layout | None = None  # None in the form of a table
         self._diagram: Sequence[Cell] = ()
         self._by_id: dict[str, NodeRow] = {}
@@ -73,6 +74,8 @@ class NodeMap(VirtualTable):
 
     def show(self, rows: Sequence[NodeRow], view_model: ViewModel) -> str:
         """Show the nodes `rows`, and return a text that says how many of their connections work."""
+        if self.filter or lay_out(len(rows), *self.size) is None:
+            rows = attention_first(rows)
         nodes = self._by_id = {row.id: row for row in rows}
         pairs = self._pairs = Pairs(view_model.view, view_model.traffic, view_model.now)
         if self._moving and view_model.now - self._frame_at >= FRAME_S:
@@ -88,8 +91,11 @@ class NodeMap(VirtualTable):
             fill = fill_bar(nodes[name], self.column_width("fill"), glyphs)
             return {**row, "fill": fill, "links": connection_strip(nodes[name], rows, pairs, width, glyphs)}
 
-        self.set_rows(list(nodes), cells, empty=nodes_empty(view_model))
+        self.set_nodes(rows, cells, nodes_empty(view_model))
         return pairs.summary(rows)
+
+    def unseen_note(self) -> str:
+        return "" if self._diagram else super().unseen_note()
 
     def _columns_for(self, rows: Sequence[NodeRow]) -> list[Column]:
         """Return the columns of the table, with as much width for the matrix as it can use and the box can spare."""

@@ -8,7 +8,7 @@ from dfs_core.advice import ADD_VAULT
 from dfs_core.client import NodeStatus
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.client.texts.space_text import saving_text
-from dfs_core.released_texts import decode_vault_summary
+from dfs_core.released_texts import decode_vault_summary, in_plain_words
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.nodes.state import GONE, node_rows
 from dfs_tui.widgets import charts
@@ -65,7 +65,7 @@ def _vault_summary(report: NodeStatus) -> str:
     if vaults.restorable:
         return f"Vaults alone can restore {answer}"
     why = "some files are on no vault" if vaults.missing_chunks else answer
-    return f"Vaults alone cannot restore everything yet: {why}"
+    return f"Vaults alone cannot restore everything yet: {in_plain_words(why)}"
 
 
 def space_of(report: NodeStatus, view: ClusterView | None = None) -> tuple[int, int]:

@@ -39,7 +39,7 @@ class LogOptions(msgspec.Struct, frozen=True):
     """The display options of the Log view: the format of timestamps, and whether long lines are wrapped."""
 
     times: Times = "clock"
-    wrapped: bool = False
+    wrapped: bool = True
 
     @property
     def columns(self) -> tuple[Column, ...]:
@@ -79,19 +79,20 @@ class LogRows:
         """
         if not options.wrapped or line.mark:
             return log_cells(line, glyphs, options.times, wall_s)
-        _, continuation, number = row.partition("+")
+        text = cell(self.piece(line, row), _text_tone(line))
+        return {**log_cells(line, glyphs, options.times, wall_s), "text": text} if row == line.id else {"text": text}
+
+    def piece(self, line: LogLine, row: str) -> str:
+        """Return the part of the text of `line` that is in the row with the id `row`."""
+        number = int(row.partition("+")[2] or 0)
         pieces = self._pieces_of(line)
-        piece = pieces[int(number)] if continuation and int(number) < len(pieces) else pieces[0]
-        tone = _text_tone(line)
-        if continuation:
-            return {"text": cell(piece, tone)}
-        return {**log_cells(line, glyphs, options.times, wall_s), "text": cell(piece, tone)}
+        return pieces[number if number < len(pieces) else 0]
 
     def _pieces_of(self, line: LogLine) -> list[str]:
         found = self._pieces.get(line.id)
         if found is None:
             text = fmt.printable(line.text)
-            found = self._pieces[line.id] = [text] if line.mark else fold(text, self._width)
+            found = self._pieces[line.id] = [text] if line.mark or not self._width else fold(text, self._width)
         return found
 
 

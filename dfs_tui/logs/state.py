@@ -7,14 +7,17 @@ from itertools import islice
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from dfs_core.natural_order import sorted_naturally
+from dfs_core.released_texts import decode_event
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.filter import Filter, split_terms
 
 LINES_MAX = 5000  # about an hour on a busy cluster; older lines are in the nodes' own logs
+SAME_CHANGE_S = 300.0  # nodes that report the same health within this time report one change
 LEVELS = tuple(Level)  # from least to most severe
 Kind = Literal["event", "incident", "action"]
 
@@ -35,7 +38,8 @@ class LogLine(msgspec.Struct, frozen=True):
     kind: Kind = "event"
     source: str = ""
     result: str = ""
-    is_repeated: bool = False  # whether an event says the same, so that only the list of its own kind shows it
+    is_repeated: bool = False  # whether an event says the same, so that only the list of its kind or node shows it
+    health: str = ""  # the cluster's new state, if the line reports a change of it
 
 
 class EventLog:
@@ -60,19 +64,22 @@ class EventLog:
 
         `wall_s` is the timestamp for notes that have none.
         """
-        before, late = self._next, False
+        before, is_arranged = self._next, True
         events = self._events() if any(note.wall_s for note in notes) else ()
         known = {(line.wall_s, line.text) for line in events}
         for note in notes:
             if (note.wall_s, note.text) in known:
                 continue  # several nodes report the same cluster-wide event
             known.add((note.wall_s or -1.0, note.text))
-            line = LogLine(self._next_id(), note.wall_s or wall_s, note.level, note.node, note.text)
-            late = late or line.wall_s < next(reversed(self.lines.values()), line).wall_s
+            health = event.state if (event := decode_event(note.text)) else ""
+            line = LogLine(self._next_id(), note.wall_s or wall_s, note.level, note.node, note.text, health=health)
+            # Nodes also send events from before the dashboard was opened.
+            is_late = line.wall_s < next(reversed(self.lines.values()), line).wall_s
+            is_arranged = is_arranged and not is_late and not health
             self._append(line)
         if self._next == before:
             return False
-        if late:  # nodes also send events from before the dashboard was opened
+        if not is_arranged:
             self._arrange(self.lines.values())
         self._trim()
         return True
@@ -88,8 +95,8 @@ class EventLog:
 
     def _arrange(self, lines: Iterable[LogLine]) -> None:
         in_order = sorted(lines, key=lambda line: (line.wall_s, line.kind != "action"))  # an action precedes its result
-        self.lines = {line.id: line for line in in_order}
-        self.visible = [line.id for line in in_order if self._matches(line)]
+        self.lines = {line.id: line for line in _with_repeats_marked(in_order)}
+        self.visible = [line.id for line in self.lines.values() if self._matches(line)]
 
     def mark(self, wall_s: float) -> None:
         """Add a separator line with the time `wall_s` after the newest line."""
@@ -164,7 +171,7 @@ class EventLog:
         return list(islice(events, max(count, 0)))
 
     def _matches(self, line: LogLine) -> bool:
-        if line.is_repeated if self.kind is None else line.kind != self.kind:
+        if (line.is_repeated and not self.node) if self.kind is None else line.kind != self.kind:
             return False
         if line.mark:
             return True
@@ -173,6 +180,17 @@ class EventLog:
         if self.node and line.node != self.node:
             return False
         return self.filter.matches_words(f"{line.node} {line.text} {line.result}".rstrip())
+
+
+def _with_repeats_marked(lines: Iterable[LogLine]) -> Iterator[LogLine]:
+    """Yield `lines`, which are in the order of time. Of the reports of one change of health, the first counts."""
+    health, reported_s = "", 0.0
+    for line in lines:
+        if not line.health:
+            yield line
+            continue
+        yield replace(line, is_repeated=line.health == health and line.wall_s - reported_s < SAME_CHANGE_S)
+        health, reported_s = line.health, line.wall_s
 
 
 def file_line(line: LogLine) -> str:

@@ -9,7 +9,7 @@ steps are shown relative to its beginning.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
@@ -23,87 +23,40 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, Connection, node_names
 from dfs_tui.logs.state import LogLine
 from dfs_tui.nodes.state import NodeRow, NodeState, count_writable, is_creating_nodes, node_rows
-from dfs_tui.repair.render import readability
+from dfs_tui.repair.render import is_unreadable, readability
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
-
-SETTLED_S = 3.0  # a count is reported once it has been stable for this long
-
-
-@dataclass(slots=True)
-class _CountsWhileOffline:
-    """The last chunk counts taken while a node was unreachable. They are used to estimate how many copies return with
-    it.
-
-    `under` is the number of under-replicated chunks, `chunks` the total, and `held` the number on each other node.
-    """
-
-    under: int
-    chunks: int
-    held: dict[str, int]
-    made: int = 0  # copies that the other nodes have received since then
-
-    def update(self, held: Mapping[str, int]) -> None:
-        for node, count in held.items():
-            self.made += max(count - self.held.get(node, count), 0)
-            self.held[node] = count
 
 
 @dataclass(slots=True)
 class IncidentTotals:
-    """The statistics of one incident (an outage and its repair), for its summary.
-
-    `recovered` counts the chunks that needed no repair because a node came back with its copy. It is an estimate: the
-    drop in under-replicated chunks since a node returned, minus the copies that other nodes received and the chunks
-    that were deleted. Copies of newly uploaded files are subtracted too, so the estimate may be too low.
-    """
+    """The statistics of one incident (an outage and its repair), for its summary."""
 
     worst_under: int = 0
     worst_bytes: int = 0  # the peak size of all missing copies, counting at least one per chunk
-    unreadable: int = 0  # the peak number of unreadable chunks
+    worst_reading: str = ""  # for the summary, if some data had no copy that counts
     blind: bool = False  # whether there was a period in which no node reported
     slowest: str = ""  # the last node that still had copies to fetch
-    recovered: int = 0
     repair_seen: bool = False  # whether a report has listed copies to make
-    _away: dict[str, _CountsWhileOffline] = field(default_factory=dict)  # by node id
-    _back: _CountsWhileOffline | None = None
-    _back_name: str = ""
-    _back_recovered: int = 0
-    _recovered_since: float = 0.0
-    _recovered_reported: bool = True
+    _away: set[str] = field(default_factory=set)  # the ids of the nodes that were unreachable and have not come back
 
-    def observe(self, report: NodeStatus, held: Mapping[str, int], away: Iterable[str], now: float) -> None:
-        """Update the totals from the newest report.
-
-        `held` is the number of chunks on each node that is up, and `away` lists the unreachable nodes, both by node id.
-        """
+    def observe(self, report: NodeStatus, away: Iterable[str]) -> None:
+        """Update the totals from the newest report. `away` are the ids of the unreachable nodes."""
         self.worst_under = max(self.worst_under, report.under_chunks)
         # Nodes count the copies left to make only periodically, so use the size of the missing ones as a lower bound.
         self.worst_bytes = max(self.worst_bytes, report.repair.left_bytes, report.under_bytes)
-        self.unreadable = max(self.unreadable, report.absent_chunks + report.lost_chunks)
+        if is_unreadable(report):
+            self.worst_reading = "some files could not be read"
+        elif report.absent_chunks and not self.worst_reading:
+            self.worst_reading = "some files had no copy on a working disk"
         self.repair_seen |= bool(report.repair.left)
-        chunks = sum(report.copies_found)
-        for node in away:
-            self._away[node] = _CountsWhileOffline(report.under_chunks, chunks, dict(held))
-        if self._back is None:
-            return
-        self._back.update(held)
-        gone = max(self._back.chunks - chunks, 0)
-        found = max(self._back.under - report.under_chunks - gone - self._back.made, 0)
-        if found != self._back_recovered:
-            self.recovered += found - self._back_recovered
-            self._back_recovered, self._recovered_since, self._recovered_reported = found, now, False
+        self._away.update(away)
 
-    def returned(self, node: str, name: str, now: float) -> bool:
-        """Record that a node is up, and start counting the copies that it brings back.
-
-        Returns False if the node was not unreachable during this incident, as with a new node.
-        """
-        self._back = self._away.pop(node, None)
-        if self._back is not None:
-            self._back.held.pop(node, None)
-        self._back_name, self._back_recovered, self._recovered_since, self._recovered_reported = name, 0, now, True
-        return self._back is not None
+    def returned(self, node: str) -> bool:
+        """Record that a node is up. Returns False if it was not unreachable during this incident, as with a new one."""
+        was_away = node in self._away
+        self._away.discard(node)
+        return was_away
 
     def note_slowest(self, waiting: Sequence[tuple[int, str]]) -> None:
         """Record the node with the longest repair queue as the slowest. `waiting` holds (queue length, node name)
@@ -113,34 +66,15 @@ class IncidentTotals:
         if longest[0] > 0:
             self.slowest = longest[1]
 
-    def take_recovered_message(self, now: float, *, over: bool = False) -> str:
-        """Return a message about the chunks that needed no repair because a node came back, or "" if none is due.
-
-        Each count is reported only once: when it has not changed for `SETTLED_S`, or when the incident is `over`.
-        """
-        if (
-            self._recovered_reported
-            or not self._back_recovered
-            or (now - self._recovered_since < SETTLED_S and not over)
-        ):
-            return ""
-        self._recovered_reported = True
-        return f"{self._share(self._back_recovered)} needed no repair: {self._back_name} still has its copies"
-
-    def _share(self, chunks: int) -> str:
-        return fmt.percent(chunks, self.worst_under, ended=chunks >= self.worst_under)
-
     def summary(self, took_s: float) -> str:
         """Return a one-line summary of the incident, which lasted `took_s` seconds."""
         if not self.worst_under:  # or they were never counted, which takes a majority and a few seconds
             return f"healthy again after {fmt.duration(took_s)}"
         readable = "no unreadable file was seen" if self.blind else "all files stayed readable"
-        if self.unreadable:
-            readable = "some files could not be read"
+        readable = self.worst_reading or readable
         if not self.repair_seen and not self._away:  # the copies were only out of reach, and their nodes are back
             return f"healthy again after {fmt.duration(took_s)}: {readable}; copies were only out of reach"
         parts = [f"{fmt.size(self.worst_bytes)} affected" if self.worst_bytes else "copies were missing"]
-        parts += [f"{self._share(self.recovered)} needed no repair"] if self.recovered else []
         parts += [f"slowest {self.slowest}"] if self.slowest else []
         return f"repaired in {fmt.duration(took_s)}: {readable}; {', '.join(parts)}"
 
@@ -270,11 +204,12 @@ class Timeline:
                     self._begin(row.name)
                 text, tone = _FIRST_STEP_TEXTS[row.state]
                 sign = "stopped" if row.state is NodeState.STOPPED else "down" if tone == "bad" else "suspect"
-                self._add_step(sign, tone, f"{row.name} {text}")
                 if was not in _AWAY:
                     self._reset_node(row.node)
+                once = f"down {row.node}" if row.state is NodeState.DOWN else ""
+                self._add_step(sign, tone, f"{row.name} {text}", once=once)
             elif row.state is NodeState.UP and self.current is not None:
-                back = self.current.totals.returned(row.node, row.name, self._now)
+                back = self.current.totals.returned(row.node)
                 status = "is up again: its copies are available" if back else "is up and accepts copies"
                 self._add_step("up", "good", f"{row.name} {status}")
                 self.current.changed_at = self._now
@@ -298,7 +233,7 @@ class Timeline:
             self._add_step("suspect", "warn", text, once=f"suspect {row.node}")
         down = sum(liveness == "down" for _, liveness, _ in seen)
         if down and 2 * down > len(seen):
-            text = f"{down} of {len(seen)} nodes see {row.name} as down"
+            text = f"{row.name} is {'cut off from the others' if row.state is NodeState.UP else 'down'}"
             self._add_step("down", "bad", text, once=f"down {row.node}")
         if any(state == "out" for _, _, state in seen):
             newest = view.freshest
@@ -334,8 +269,7 @@ class Timeline:
         fresh = counted_at >= incident.changed_at
         incident.unhealthy_seen |= bad and fresh
         totals = incident.totals
-        held = {row.node: row.chunks for row in rows if row.state is NodeState.UP and row.chunks >= 0}
-        totals.observe(report, held, [row.node for row in rows if row.state in _AWAY], self._now)
+        totals.observe(report, [row.node for row in rows if row.state in _AWAY])
         if report.under_chunks:
             self._add_step("attention", "warn", "copies are missing", once="under")
         if report.lost_chunks or report.absent_chunks:
@@ -350,8 +284,6 @@ class Timeline:
         away = any(row.state in _AWAY or row.state is NodeState.STARTING for row in rows)
         noticed = incident.unhealthy_seen or any(tag.startswith("out ") for tag in incident.reported)
         over = not bad and fresh and (noticed or not away)
-        if free := totals.take_recovered_message(self._now, over=over):
-            self._add_step("done", "good", free)
         if over:
             incident.outcome = incident.totals.summary(self._now - incident.begun_at)
             self._add_step("done", "good", incident.outcome)
@@ -387,6 +319,7 @@ class Timeline:
                 yield incident, step
 
 
+SIGN_WIDTH = 2  # of the glyph before the text of a step
 TIMELINE_COLUMNS = (Column("at", "AFTER", 12, align="right"), Column("text", "WHAT HAPPENED", 20, flex=1))
 TIMELINE_LONG_COLUMNS = (
     Column("time", "TIME", 8),
@@ -396,9 +329,9 @@ TIMELINE_LONG_COLUMNS = (
 )
 
 
-def incident_step_cells(incident: Incident, step: IncidentStep, glyphs: Glyphs) -> Row:
-    """Return the cells of a step in a list of incidents."""
-    text: Cell = ((f"{getattr(glyphs, step.sign)} ", step.tone), (fmt.printable(step.text), step.tone))
+def incident_step_cells(incident: Incident, step: IncidentStep, glyphs: Glyphs, piece: str = "") -> Row:
+    """Return the cells of a step in a list of incidents. `piece` is the first line of its text, if that is wrapped."""
+    text: Cell = ((f"{getattr(glyphs, step.sign)} ", step.tone), (piece or fmt.printable(step.text), step.tone))
     return {
         "time": cell(fmt.clock(step.wall_s), "dim"),
         "at": cell(f"+{fmt.duration(step.at - incident.begun_at)}", "dim"),

@@ -18,7 +18,7 @@ from dfs_tui.logs.action_history import ACTIVITY_COLUMNS, action_line, activity_
 from dfs_tui.logs.detail import counts_section, line_section
 from dfs_tui.logs.render import LogOptions, LogRows, kind_empty, kind_tabs, line_of
 from dfs_tui.logs.state import LINES_MAX, WINDOWS, EventLog, Kind
-from dfs_tui.logs.timeline import TIMELINE_LONG_COLUMNS, incident_step_cells, step_line
+from dfs_tui.logs.timeline import SIGN_WIDTH, TIMELINE_LONG_COLUMNS, incident_step_cells, step_line
 from dfs_tui.nodes.state import NAME_MAX, row_id
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Row, cell, text_of, widen_column
@@ -106,7 +106,8 @@ class LogsPane(Pane):
         self.tabs.set_lines([kind_tabs(log, len(view_model.timeline.incidents), len(actions))])
         names = node_names(view_model.view).values()
         self.table.set_columns(_KIND_COLUMNS.get(self.part) or widen_column(options.columns, "node", names, NAME_MAX))
-        width = self.table.column_width("text") if options.wrapped and kind is None else 0
+        width = self.table.column_width("text") if options.wrapped and kind != "action" else 0
+        width = max(width - SIGN_WIDTH, 0) if kind == "incident" else width
         self._rows.lay_out(log.lines, log.visible, width)
 
         def cells(row: str) -> Row:
@@ -114,7 +115,11 @@ class LogsPane(Pane):
             if line is None:  # dropped since the rows were set
                 return {}
             if kind == "incident":
-                return incident_step_cells(*steps[line.source], glyphs)
+                incident, step = steps[line.source]
+                piece = self._rows.piece(line, row)
+                if row != line.id:
+                    return {"text": cell(" " * SIGN_WIDTH + piece, step.tone)}
+                return incident_step_cells(incident, step, glyphs, piece)
             if kind == "action":
                 return activity_cells(actions[line.source], glyphs) if line.source in actions else {}
             drawn = self._rows.cells(line, row, options, view_model.wall_s, glyphs)

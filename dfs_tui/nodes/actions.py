@@ -130,9 +130,7 @@ class NodeActions(Controller):
         if not self.app.is_available("add"):
             self.show_message("Cannot start nodes: this dashboard was opened with --read-only.", Level.WARNING)
         elif not self.bridge.view.can_run_nodes:
-            self.show_message(
-                "The nodes of this cluster run elsewhere: start them on their own machines.", Level.WARNING
-            )
+            self.show_message("This is not the local cluster: start its nodes where they run.", Level.WARNING)
         elif not 1 <= wanted <= max(NODES_MAX, existing) or len(words) > 1:
             self.show_message(f"Give the number of nodes to run, such as ':up 5' (at most {NODES_MAX}).", Level.WARNING)
         elif running >= wanted:
@@ -387,7 +385,7 @@ class NodeActions(Controller):
 
     def _ask_undrain(self, rows: list[NodeRow], preview: Text) -> None:
         names, one = _names(rows), len(rows) == 1
-        again = "accepts new chunks again and keeps those it" if one else "accept new chunks again and keep those they"
+        again = "accepts new copies again and keeps those it" if one else "accept new copies again and keep those they"
         text: Text = [f"{names} {again} still {'holds' if one else 'hold'}.", "", *preview]
         self.confirm(
             f"Stop draining {names}?",
@@ -426,7 +424,7 @@ class NodeActions(Controller):
             text.append(f"{row.name} is draining: wait until its row says '{SAFE}'.")
         else:
             text.append("It is safer to drain it first (D) and wait until it is empty.")
-        text.append("Removal cannot be undone. It is refused if any chunk would be lost.")
+        text.append("Removal cannot be undone. It is refused if any data would be lost.")
         if rest:
             text.append(f"Next, you will be asked about {_names(rest)}.")
         self.ask(ask_name(row.name, text, self.glyphs), lambda _: self._remove(row, rest))
@@ -488,7 +486,7 @@ async def drain_node(bridge: Bridge, node: str, name: str, *, undo: bool) -> Non
     error_prefix = f"The drain of {name} was not {'cancelled' if undo else 'started'}"
     with bridge.track_action(f":node {'undrain' if undo else 'drain'} {name}", error_prefix) as action:
         await bridge.source.call(lambda client: client.change_layout(change))
-        action.message = f"{name} {'is no longer draining' if undo else 'is draining: its chunks move to the others'}"
+        action.message = f"{name} {'is no longer draining' if undo else 'is draining: its copies move to the others'}"
 
 
 async def propose_node(bridge: Bridge, new: NewNode) -> NodeProposal | str:

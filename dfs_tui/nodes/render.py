@@ -139,8 +139,11 @@ def _share(percent: int, glyphs: Glyphs, row_tone: Tone) -> Cell:
 
 
 def _speed(row: NodeRow, rates: NodeRates | None, glyphs: Glyphs, row_tone: Tone) -> Row:
-    if rates is None or row.stale or row.state in GONE:
-        return dict.fromkeys(("taken", "handed", "rtt"), cell(glyphs.dash, "dim"))
+    unknown = dict.fromkeys(("taken", "handed", "rtt"), cell(glyphs.dash, "dim"))
+    if row.stale or row.state in GONE:
+        return unknown
+    if rates is None:  # the dashboard does not watch this node, but the one that it watches measures the round trip
+        return {**unknown, "rtt": cell(fmt.milliseconds(row.rtt_ms) or glyphs.dash, row_tone)}
     return {
         "taken": _rate(rates.received.per_s),
         "handed": _rate(rates.sent.per_s),
@@ -182,7 +185,8 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
         why = fmt.wrap(row.failure, _WIDTH)
         lines += [(("          ", ""), (line, "warn")) for line in why]
     elif row.note:
-        lines.append((("          ", ""), (fmt.printable(row.note), "good" if row.safe else "warn")))
+        note = fmt.wrap(row.note, _WIDTH)
+        lines += [(("          ", ""), (line, "good" if row.safe else "warn")) for line in note]
     lines += _action_hints(row) if view_model.changeable else []
     lines += _detail_line("load", load)
     if row.capacity_bytes > 0 and row.size_bytes >= 0:
@@ -296,15 +300,16 @@ def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[MenuItem
         ]
     local = [row for row in rows if row.local and row.wish is None and can_run_nodes]
     has_ended = any(row.state in GONE for row in local)
+    is_member = any(row.node for row in rows)
     has_running = any(row.state not in GONE for row in local)
     items = (
         (has_ended, MenuItem("start", "Start", "its process; its copies are available again")),
         (has_running, MenuItem("stop", "Stop", "cleanly; it keeps its data")),
-        (local, MenuItem("restart", "Restart", "stop and start")),
+        (has_running, MenuItem("restart", "Restart", "stop and start")),
         (has_running, MenuItem("kill", "Kill", "abruptly, as a crash would (SIGKILL)")),
-        (True, MenuItem("drain", "Drain", "move all data off it, or cancel the drain")),
+        (is_member, MenuItem("drain", "Drain", "move all data off it, or cancel the drain")),
         (local, MenuItem("node_log", "Open log", "show the end of its log file")),
-        (True, MenuItem("remove_node", "Remove", "permanently; deletes a local node's data")),
+        (is_member, MenuItem("remove_node", "Remove", "permanently; deletes a local node's data")),
         (can_run_nodes, MenuItem("add", "Add node", "one more on this machine")),
     )
     return [item for applies, item in items if applies]
@@ -333,27 +338,23 @@ def consequences(view: ClusterView, *rows: NodeRow, moving: int = 0) -> Conseque
     lines: list[str] = []
     grave = False
     names = fmt.join_names([row.name for row in rows])
-    chunks = sum(max(row.chunks, 0) for row in rows)
-    if chunks:
+    if any(row.chunks > 0 for row in rows):
         size = fmt.size(sum(max(row.size_bytes, 0) for row in rows))
-        copies = "copies of chunks" if len(rows) > 1 else "chunk" if chunks == 1 else "chunks"
-        less = "will be unavailable" if len(rows) > 1 else "will have one copy fewer"
-        lines.append(f"{fmt.count(chunks)} {copies} ({size}) on {names} {less}.")
+        lines.append(f"The copies on {names} ({size}) will be unavailable.")
         alone = sum(report.copies_found[1 : len(rows) + 1])  # chunks that may have all their copies on these nodes
         if alone:
             grave = True
-            verb = "has" if alone == 1 else "have"
             few = "only one copy" if len(rows) == 1 else f"{len(rows)} copies or fewer"
             what = f"data that is {'only ' if len(rows) > 1 else ''}on {names}"
-            lines.append(f"{fmt.plural(alone, 'chunk')} {verb} {few}: {what} will be unreadable.")
+            lines.append(f"Some data has {few}: {what} will be unreadable.")
         elif report.copies_found:
-            lines.append("Every chunk has a copy elsewhere: all data stays readable.")
+            lines.append("Other nodes have copies too: all files stay readable.")
     voters = [peer for peer in report.peers if peer.voter]
     total = max(len(voters), len(report.voters))  # a node that is out or removed counts until its vote is withdrawn
     up = [peer for peer in voters if peer.liveness in ("self", "up") and peer.node not in {row.node for row in rows}]
     if total and 2 * len(up) <= total:
         grave = True
-        lines.append(f"Only {len(up)} of {total} voters would be left: nothing can be stored until one is back.")
+        lines.append("Too few nodes would be left: nothing can be stored until enough are back.")
     if moving:
         go = "it continues via other nodes or fails" if moving == 1 else "they continue via other nodes or fail"
         lines.append(f"{fmt.plural(moving, 'transfer')} in progress: {go}.")

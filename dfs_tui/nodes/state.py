@@ -16,6 +16,8 @@ from dfs_tui.cluster.state import ClusterView, Connection, Link, ReceivedReport
 from dfs_tui.cluster.trends import CounterId
 from dfs_tui.widgets import format as fmt
 
+HEALTH_LAG_S = 10.0  # how long the leader may take to notice that a node is lost or back, and to report it
+
 
 class NodeState(StrEnum):
     """A node's state as shown in the node table."""
@@ -77,6 +79,17 @@ class NodeRow(msgspec.Struct, frozen=True):
             return "witness" if self.voter else "vault"
         return "leader" if self.leader else ""
 
+    @property
+    def has_just_started(self) -> bool:
+        """Whether the node has been up for so short a time that the leader's report may not include it yet."""
+        return self.state in RESPONDING and 0 < self.up_s < HEALTH_LAG_S
+
+    @property
+    def needs_attention(self) -> bool:
+        """Whether the node is absent, is leaving, or cannot take new copies on all of its disks."""
+        has_bad_disk = self.storage_failed or any(disk.is_lost for disk in self.disks)
+        return has_bad_disk or self.full or self.state not in (NodeState.UP, NodeState.STARTING, NodeState.STOPPING)
+
 
 EDIT_HINT = "a edits it: "  # precedes the reason why creating a node failed, because the end of the row may be cut off
 _PROCESS_STATES = {
@@ -107,6 +120,11 @@ def node_rows(view: ClusterView) -> list[NodeRow]:
     if _last[0] is not view:
         _last = view, _rows_of(view)
     return [*_last[1]]
+
+
+def attention_first(rows: Iterable[NodeRow]) -> list[NodeRow]:
+    """Return `rows` with the nodes that need attention first, and otherwise in the same order."""
+    return sorted(rows, key=lambda row: not row.needs_attention)
 
 
 def _rows_of(view: ClusterView) -> list[NodeRow]:
@@ -256,7 +274,7 @@ def _other_row(view: ClusterView, peer: PeerStatus, own: tuple[str, ReceivedRepo
         name=name,
         state=state,
         node=peer.node,
-        address=address_of(peer),
+        address=address_of(peer) or (received.report.listen if received is not None else ""),
         pid=received.report.pid if received is not None else 0,
         note=note,
     )

@@ -72,11 +72,28 @@ def surplus_lines(report: NodeStatus) -> list[Cell]:
     return [((count, "warn"),), *(((line, "dim"),) for line in why.splitlines())]
 
 
-def readability(report: NodeStatus) -> str:
-    """Return whether the files can be read, according to the leader's last count of the copies."""
+def readability(report: NodeStatus, count: int = 0) -> str:
+    """Return whether the files can be read, according to the leader's last count of the copies.
+
+    `count` is the number of files without a copy, or 0 if it is not known.
+    """
+    files = fmt.plural(count, "file") if count else "some files"
+    have = "has" if count == 1 else "have"
     if report.lost_chunks:
-        return "some files have lost data"
-    return "some files cannot be read now" if report.absent_chunks else "all files are readable"
+        return f"{files} {have} lost data"
+    if is_unreadable(report):
+        return f"{files} cannot be read now"
+    return f"{files} {have} no copy on a working disk" if report.absent_chunks else "all files are readable"
+
+
+def is_unreadable(report: NodeStatus) -> bool:
+    """Return whether some data is known to be unreadable.
+
+    Copies on a failed disk are not counted, but a running node still reads them where it can, as on a read-only disk.
+    """
+    running = [peer for peer in report.peers if peer.liveness in ("self", "up")]
+    has_failed = any(peer.storage == "failed" or any(disk.state == "failed" for disk in peer.disks) for peer in running)
+    return bool(report.lost_chunks or (report.absent_chunks and not has_failed))
 
 
 def repair_progress(report: NodeStatus, glyphs: Glyphs) -> Cell:
@@ -151,6 +168,11 @@ def lacks_nodes(view_model: ViewModel) -> bool:
     return bool(newest.report.under_chunks) and count_writable(rows) < newest.report.copies
 
 
+def _lacks_majority(report: NodeStatus) -> bool:
+    reached = sum(peer.voter and peer.liveness in ("self", "up") for peer in report.peers)
+    return not report.leader and bool(report.voters) and 2 * reached <= len(report.voters)
+
+
 def outlook(view_model: ViewModel, *, unlimited: bool = True) -> list[Cell]:
     """Return the note below the repair progress.
 
@@ -161,15 +183,18 @@ def outlook(view_model: ViewModel, *, unlimited: bool = True) -> list[Cell]:
     if newest is None:
         return []
     rows, report = node_rows(view), newest.report
-    gone = [row.name for row in rows if row.state in GONE]
-    if lacks_nodes(view_model):
-        which = gone[0] if len(gone) == 1 else "one"
+    # Without a leader, only a node that votes can help.
+    missed = [row for row in rows if row.state in GONE and (view.can_store or row.voter)]
+    gone = [row.name for row in missed]
+    if gone and (lacks_nodes(view_model) or _lacks_majority(report)):
+        which = "one" if len(gone) > 1 and view.can_store else gone[0]
         has_keys = view_model.changeable and view.can_run_nodes
-        with_key = f"S starts {which}" if len(gone) == 1 else f"select {gone[0]} and press S"
-        are_local = all(row.local for row in rows if row.state in GONE)
-        advice = with_key if has_keys and are_local else f"start {which}"
-        if view.can_store:  # no node can join without a majority
-            advice += ", A adds one" if has_keys else " or add one"
+        is_only = sum(row.state in GONE for row in rows) == 1
+        with_key = f"S starts {gone[0]}" if is_only else f"select {gone[0]} and press S"
+        advice = with_key if has_keys and all(row.local for row in missed) else f"start {which}"
+        if not view.can_store:  # no node can join without a majority
+            return [cell(f"To store files again: {fmt.printable(advice)}", "warn")]
+        advice += ", A adds one" if has_keys else " or add one"
         return [cell(f"Too few nodes for more copies: {fmt.printable(advice)}", "warn")]
     limit = view.repair_limit
     to_limit = limit > 0 or (unlimited and (report.under_chunks or report.repair.left))

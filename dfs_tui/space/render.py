@@ -9,10 +9,10 @@ from dfs_core.client.texts.change_preview_text import FREEABLE
 from dfs_core.client.texts.space_text import (
     categories_in,
     count_text,
-    data_size_text,
     freed_text,
     is_known,
     notes,
+    saving_text,
     total_text,
 )
 from dfs_tui.cluster.events import SpaceMeasured
@@ -97,8 +97,11 @@ def summary_lines(found: FreeableFound | None, status: NodeStatus | None, width:
         parts.append(((freed_text(kinds), "strong"), (" freeable", "")))
     dot = cell(f"  {glyphs.dot}  ", "dim")
     line = tuple(span for part in parts for span in (*dot, *part))[1:]
-    sizes = data_size_text(status.data, fmt.size) if status else ""
-    saving: list[Cell] = [(("all versions: ", "dim"), (sizes, ""))] if sizes else []
+    saving: list[Cell] = []
+    if status is not None and (data := status.data).logical_bytes > 0:
+        name, size = "all versions: ", fmt.size(data.logical_bytes)
+        saved = f", {saving_text(data.logical_bytes, data.physical_bytes)} saved"
+        saving = [((name, "dim"), (size + saved if len(name + size + saved) <= width else size, ""))]
     if not found.accounts:
         return [line, *saving] if line else saving
     free_bytes = _free_bytes(found.accounts, status)

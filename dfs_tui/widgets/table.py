@@ -433,7 +433,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         """Return the content of screen line `y` of an empty table. A large table has its text in the middle."""
         lines, (width, height) = self._placeholder_lines(), self.size
         is_large = width >= _LARGE.width and height >= _LARGE.height
-        at = y - ((height - len(lines)) // 2 if is_large else 2)
+        at = y - ((height - len(lines)) // 2 if is_large else min(2, max(height - len(lines), 1)))
         if not 0 <= at < len(lines):
             return ()
         indent = (width - cell_len(text_of(lines[at]))) // 2 - GUTTER if is_large else 0

@@ -318,7 +318,7 @@ async def _add(drive, keep):
     why = "port 7421 is in use by another program; 7422 is free"
     failed = LocalNode("tea", "", ProcessState.FAILED, error=why, wish=request)
     drive.app.bridge.receive(events.LocalNodesListed((*drive.cluster.local_nodes().nodes, failed)))
-    await drive.press("2", "G")
+    await drive.press("2", "g")
     await keep("node-not-made", drive)
     await drive.press("enter", "down", "down")
     await drive.clear()
@@ -361,7 +361,6 @@ async def _log(drive, keep):
     drive.app.bridge.log.mark(drive.clock.wall())
     drive.app.bridge.receive(events.Noted(Level.WARNING, LONG, "n2", drive.clock.wall()))
     await drive.press("6")
-    await drive.act("Wrap")
     await drive.act("Time")
     drive.clock.time += 20
     await keep("logs-wrapped", drive)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from dfs_core.client.texts.change_preview_text import FREEABLE
@@ -32,12 +32,12 @@ def saving_text(logical_bytes: int, physical_bytes: int) -> str:
     return f"{100 * max(0, logical_bytes - physical_bytes) // max(1, logical_bytes)}%"
 
 
-def data_size_text(data: DataSize, size: Callable[[int], str] = format_size) -> str:
+def data_size_text(data: DataSize) -> str:
     """Return the logical size, the physical size and the saving, or "" if they are unknown or nothing is stored."""
     if data.logical_bytes <= 0:
         return ""
     saved = saving_text(data.logical_bytes, data.physical_bytes)
-    return f"{size(data.logical_bytes)} logical, {size(data.physical_bytes)} physical, {saved} saved"
+    return f"{format_size(data.logical_bytes)} logical, {format_size(data.physical_bytes)} physical, {saved} saved"
 
 
 def available(found: FreeableFound) -> list[Freeable]:

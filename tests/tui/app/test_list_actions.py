@@ -183,7 +183,7 @@ async def test_marked_nodes_are_stopped_after_one_question_and_only_stopped_ones
 async def test_stopping_a_majority_requires_typing_all_names(drive):
     await drive.press("v", "j", "j", "v", "ctrl+k")
     assert "Kill n1 n2 n3?" in drive.text
-    assert "Only 2 of 5 voters would be left" in drive.text
+    assert "Too few nodes would be left" in drive.text
     await drive.enter("n1 n2")
     assert len(running(drive)) == 5
     await drive.enter(" n3")
@@ -335,8 +335,6 @@ async def test_a_wrapped_log_line_is_still_one_line_and_the_log_can_be_paused():
         say(drive, LONG, "n1")
         await drive.look()
         await drive.press("6")
-        assert "word29" not in drive.text
-        await drive.act("Wrap")
         assert "word29" in drive.text
         table = drive.app.pane.main_table()
         assert table.cursor_id.endswith(("+3", "+4"))
@@ -346,6 +344,7 @@ async def test_a_wrapped_log_line_is_still_one_line_and_the_log_can_be_paused():
         assert "Copy what?" in drive.text
         await drive.press("escape")
         await drive.act("Wrap")
+        assert "word29" not in drive.text
         await drive.act("Follow")
         assert "not following" in drive.text
         here = table.cursor_id

@@ -1,12 +1,19 @@
 """The lines of health and the Storage box of the Home view."""
 
+import re
+
 import pytest
 
 from dfs_core.advice import START, with_advice
 from dfs_core.client import FreeableFound, SpaceAccount
 from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
 from dfs_core.encoding.space_messages import Room
+from dfs_core.model.health import Totals, cluster_health
 from dfs_core.model.health_finding import HealthFinding
+from dfs_core.model.ids import NodeId
+from dfs_core.model.layout import Layout
+from dfs_core.model.member import Member
+from dfs_core.released_texts import in_plain_words
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.cluster.state import reduce
@@ -25,6 +32,10 @@ COUNTED = {"keys": 20_101, "health_age_s": 0.1, "recovery_confirmed": True}
 
 def reporting(**fields):
     return reduce(healthy(), events.NodeReported("n1", replace(report("n1"), **{**COUNTED, **fields})), 1.0)
+
+
+def n2_is(state):
+    return events.LocalNodesListed((local("n1"), local("n2", state), local("n3")))
 
 
 def health(view, width=78, most=3, now=1.0):
@@ -86,8 +97,47 @@ def test_an_interrupted_folder_move_is_shown_with_its_command_and_a_running_one_
 )
 def test_a_node_that_is_down_and_what_that_means_for_the_files_take_one_line(counts, reason, said):
     down = with_advice(f"1 node cannot be reached: {IDS['n2'][:12]}", START(it="it"))
-    view = reporting(health="DEGRADED", reasons=[down, reason], **counts)
+    view = reduce(reporting(health="DEGRADED", reasons=[down, reason], **counts), n2_is(ProcessState.KILLED), 1.0)
     assert health(view, 70, most=1) == [f"! n2 is down. {said}"]
+
+
+@pytest.mark.parametrize(
+    ("liveness", "up_s", "said"),
+    [("up", 60.0, "back"), ("down", 1.0, "back"), ("down", 60.0, "running, but cut off from the others")],
+)
+def test_a_node_that_answers_is_not_called_down(liveness, up_s, said):
+    down = with_advice(f"1 node cannot be reached: {IDS['n2'][:12]}", START(it="it"))
+    reasons = [down, "9 chunks have 2 of 3 copies"]
+    view = reporting(health="DEGRADED", reasons=reasons, under_chunks=9, peers=report("n1", n2=liveness).peers)
+    view = reduce(view, events.NodeReported("n2", replace(report("n2"), up_s=up_s)), 1.0)
+    assert health(view, 200) == [f"! n2 is {said}. All files are readable, but copies are missing"]
+
+
+@pytest.mark.parametrize(("up_s", "said"), [(1.0, ": Nodes are starting."), (60.0, "! Copies are being counted")])
+def test_a_new_cluster_is_starting_until_its_first_count(up_s, said):
+    counting = HealthFinding("the leader has no list of stored chunks yet from n1", kind="counting")
+    assert health(reporting(health="DEGRADED", findings=[counting], keys=0, up_s=up_s)) == [said]
+
+
+def test_files_on_a_read_only_disk_are_not_called_unreadable():
+    *peers, last = report("n1").peers
+    counted = HealthFinding("1 chunk has no copy on working storage", kind="copies")
+    view = reporting(
+        health="AT RISK", findings=[counted], absent_chunks=1, peers=[*peers, replace(last, storage="failed")]
+    )
+    assert health(view) == ["! Some files have no copy on a working disk"]
+
+
+@pytest.mark.parametrize("uncounted", [0, 9])
+def test_the_findings_of_the_leader_have_plain_words(uncounted):
+    one, two, three = nodes = [NodeId(bytes([number]) * 32) for number in (1, 2, 3)]
+    members = tuple(Member(node, b"cert", "full", "", 1 << 40, "joined", (), 0) for node in nodes)
+    layout = Layout(1, members, 4)
+    totals = Totals(lost=3, lost_of_snapshots=1, absent=1200, by_shortfall={(2, 4): 1}, uncounted_partitions=uncounted)
+    _, findings = cluster_health(totals, layout, [one, two], [one], [one], rejected=[three], chunk_bytes=1 << 20)
+    original = "; ".join(each.text for each in findings)
+    assert original.count("chunk") > 8
+    assert not re.search("chunk|partition", in_plain_words(original))
 
 
 def test_files_are_not_called_readable_while_the_count_is_incomplete():

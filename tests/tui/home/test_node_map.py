@@ -128,3 +128,23 @@ async def test_cards_are_clicked_and_files_are_marked_retrieved_and_opened_on_th
         assert len(drive.app.screen_stack) == 1, "a key for nodes does nothing while a file is selected"
         await drive.press("enter")
         assert (drive.app.view_name, drive.app.pane.main_table().cursor_id) == ("keys", newest[2])
+
+
+@pytest.mark.parametrize("view", ["1", "2"])
+async def test_a_dead_node_comes_first_and_the_cursor_stays_on_its_node(view):
+    async with dashboard(size=(80, 24), nodes=20) as drive:
+        await drive.press(view, "j")
+        table = drive.app.pane.main_table()
+        drive.cluster.kill("n19")
+        await drive.sees("killed")
+        assert table.ids_on_screen[:4] == ["n19", "n1", "n2", "n3"]
+        assert table.cursor_id == "n2"
+        await drive.press("G")
+        await drive.sees("n19 needs attention")
+
+
+async def test_the_transfers_stay_in_a_small_window_while_a_node_is_dead():
+    async with dashboard(size=(80, 24)) as drive:
+        drive.cluster.kill("n2")
+        await drive.sees("too few copies")
+        assert "─ Transfers ─" in drive.text and "No transfer is" in drive.text

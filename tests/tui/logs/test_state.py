@@ -174,3 +174,13 @@ def test_lines_from_before_the_dashboard_was_opened_are_sorted_by_time():
     for _ in range(2):  # again after a lost link
         log.add([Noted(Level.INFO, str(ago), node, WALL_S - ago) for node in ("n1", "n2") for ago in (30, 10)], WALL_S)
     assert shown(log) == ["30", "10", "now"]
+
+
+def test_a_change_of_health_is_listed_once_although_every_node_reports_it():
+    reports = [("DEGRADED", 1), ("HEALTHY", 20), ("DEGRADED", 40), ("DEGRADED", 4000)]
+    log = EventLog()
+    for delay, node in ((0.5, "n2"), (0.0, "n1")):  # each node sends its whole history
+        log.add([Noted(Level.INFO, f"the cluster is {state}", node, at + delay) for state, at in reports], WALL_S)
+    assert [log.lines[name].wall_s for name in log.visible] == [1, 20, 40, 4000]
+    log.show_node("n2")
+    assert len(log.visible) == len(reports)

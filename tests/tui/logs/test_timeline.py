@@ -115,86 +115,25 @@ def test_lost_and_unreadable_chunks_are_reported():
     assert said(timeline) == ["copies are missing", "some files have lost data"]
 
 
-CHUNKS = 1000
-
-
-def found(totals, under, held, now, *, away=(), known=CHUNKS):
-    """The leader counts `under` chunks short of copies, and the two other nodes hold `held` more than at first."""
-    counted = replace(report("n1"), under_chunks=under, copies_found=(0, 0, under, known - under))
-    totals.observe(counted, {"a": 700 + held, "b": 700}, away, now)
-
-
-def after_return(*counts):
-    """418 were short when `c` came back; then these (short, made) were told."""
-    totals = IncidentTotals()
-    found(totals, 718, 0, 1.0, away=("c",))
-    found(totals, 418, 300, 9.0, away=("c",))
-    totals.returned("c", "n3", 10.0)
-    for second, (under, held) in enumerate(counts, 11):
-        found(totals, under, held, float(second))
-    return totals.recovered
-
-
-def test_copies_of_a_returned_node_are_distinguished_from_repaired_ones():
-    assert after_return((418, 300)) == 0
-    assert after_return((0, 300)) == 418
-    assert after_return((200, 300), (0, 300)) == 418
-    assert after_return((400, 318), (0, 318)) == 400
-    assert after_return((0, 718)) == 0
-
-
-def test_missing_or_uncounted_chunks_do_not_count_as_recovered():
-    totals = IncidentTotals()
-    found(totals, 418, 0, 1.0, away=("c",))
-    totals.returned("c", "n3", 2.0)
-    found(totals, 0, 0, 3.0, known=0)  # a new leader has counted nothing yet
-    assert totals.recovered == 0
-    found(totals, 300, 0, 4.0)
-    assert totals.recovered == 118
-    found(totals, 0, 0, 5.0, known=CHUNKS - 300)
-    assert totals.recovered == 118
-
-
-def test_returned_copies_are_reported_once():
-    totals = IncidentTotals()
-    found(totals, 418, 0, 1.0, away=("c",))
-    totals.returned("c", "n3", 2.0)
-    found(totals, 6, 0, 3.0)
-    assert totals.take_recovered_message(4.0) == ""
-    assert totals.take_recovered_message(6.0) == "98% needed no repair: n3 still has its copies"
-    assert totals.take_recovered_message(9.0) == ""
-    found(totals, 0, 0, 10.0)
-    assert totals.take_recovered_message(10.0, over=True) == "100% needed no repair: n3 still has its copies"
-
-
-def test_a_node_that_was_not_absent_returns_no_copies():
-    totals = IncidentTotals()
-    found(totals, 5, 0, 1.0)
-    totals.returned("c", "n3", 2.0)
-    found(totals, 0, 0, 3.0)
-    assert (totals.recovered, totals.take_recovered_message(9.0, over=True)) == (0, "")
-
-
 def test_a_finished_incident_is_summarised_in_one_line():
     totals = IncidentTotals()
-    found(totals, 718, 0, 1.0, away=("c",))
     left = replace(report("n1"), under_chunks=718, repair=Repair(718, 718, 3 << 30))
-    totals.observe(left, {}, (), 2.0)
+    totals.observe(left, ("c",))
     totals.note_slowest([(9, "n2"), (3, "n4")])
     totals.note_slowest([(0, "n2"), (1, "n4")])
     totals.note_slowest([(0, "n2"), (0, "n4")])
     assert totals.summary(31.2) == "repaired in 31 s: all files stayed readable; 3.00 GiB affected, slowest n4"
     totals.blind = True
     assert "no unreadable file was seen" in totals.summary(31.2)
-    totals.unreadable = 12
+    totals.observe(replace(left, absent_chunks=12), ())
     assert "some files could not be read" in totals.summary(31.2)
 
 
 def test_copies_made_before_the_first_count_have_a_size():
     totals = IncidentTotals()
     short = replace(report("n1"), under_chunks=232, under_bytes=226 << 20)
-    totals.observe(short, {}, ("c",), 1.0)
-    totals.observe(replace(short, repair=Repair(66, 66, 64 << 20)), {}, ("c",), 16.0)
+    totals.observe(short, ("c",))
+    totals.observe(replace(short, repair=Repair(66, 66, 64 << 20)), ("c",))
     assert totals.summary(19.0).endswith("; 226 MiB affected")
 
 
@@ -230,7 +169,7 @@ def test_the_exit_of_a_removed_node_is_no_incident(is_listed):
 
 def test_a_stall_in_which_nothing_was_copied_is_not_called_a_repair():
     totals = IncidentTotals()
-    totals.observe(replace(report("n1"), under_chunks=2912, under_bytes=395 << 20), {}, (), 1.0)
+    totals.observe(replace(report("n1"), under_chunks=2912, under_bytes=395 << 20), ())
     assert totals.summary(4.0) == (
         "healthy again after 4.0 s: all files stayed readable; copies were only out of reach"
     )

@@ -102,7 +102,7 @@ async def test_a_node_that_could_not_be_created_can_be_discarded_or_edited_and_r
     assert "a edits it: port 7421 is taken" in drive.text
     assert "nodes 5/5" in drive.text and "10 of 10 connections" in drive.text, "it is no node of the cluster"
     assert all(row.name != "tea" for row in node_rows(drive.app.bridge.view) if row.node), "chaos would not kill it"
-    await drive.press("G", "S")
+    await drive.press("g", "S")
     assert "tea was never created: press A to edit" in drive.message
     await drive.press("a")
     assert "Try again" in drive.text
@@ -114,7 +114,7 @@ async def test_a_node_that_could_not_be_created_can_be_discarded_or_edited_and_r
     await drive.act("Discard")
     await drive.sees("Discarded tea: it was never created")
     assert forget.await_args.args == ("tea",)
-    await drive.press("2", "G", "A")
+    await drive.press("2", "g", "A")
     assert "✖ port 7421 is taken" in drive.text
     await drive.press("enter")
     await drive.sees("nodes 6/6")

@@ -80,7 +80,7 @@ def test_a_node_that_is_being_created_is_listed_once():
     starting = (local("n1"), LocalNode("n2", "", ProcessState.STARTING, listen="127.0.0.1:7000"))
     slow = reduce(view, events.LocalNodesListed(starting), 1.0)
     slow = reduce(slow, events.NodeReported("n1", down), 1.0)
-    assert [r.name for r in node_rows(slow)] == ["n1", "n2", "8" * 12]
+    assert [r.name for r in node_rows(slow)] == ["8" * 12, "n1", "n2"]
     view = reduce(view, events.LocalNodesListed((local("n1"),)), 1.0)
     assert "9" * 12 in [r.name for r in node_rows(view)]
 
@@ -95,8 +95,16 @@ def test_the_throughput_of_a_node_is_shown_only_while_it_runs():
     cells = node_cells(row(healthy(), "n1"), ASCII, moved)
     assert [text_of(cells[name]) for name in ("taken", "handed", "rtt")] == ["2.00 KiB/s", "0 B/s", "0.7"]
     killed = reduce(healthy(), events.LocalNodesListed((local("n1", ProcessState.KILLED),)), 1.0)
-    for cells in (node_cells(row(killed, "n1"), ASCII, moved), node_cells(row(healthy(), "n1"), ASCII)):
-        assert [text_of(cells[name]) for name in ("taken", "handed", "rtt")] == ["-", "-", "-"]
+    cells = node_cells(row(killed, "n1"), ASCII, moved)
+    assert [text_of(cells[name]) for name in ("taken", "handed", "rtt")] == ["-", "-", "-"]
+
+
+def test_the_attached_node_has_an_address_and_the_others_a_round_trip():
+    told = report("n1")
+    told = replace(told, peers=[replace(told.peers[0], addresses=[]), *told.peers[1:]])
+    view = view_of(events.NodeReported("n1", told))
+    assert row(view, "n1").address == told.listen
+    assert text_of(node_cells(row(view, "2" * 12), ASCII)["rtt"]) == "0.5"
 
 
 def told(view: ClusterView, now: float, rtt_ms: float = 0.5, stored: int = 0, served: int = 0) -> ClusterView:
@@ -212,16 +220,16 @@ def offered(*rows: NodeRow, can_run_nodes: bool = True) -> set[str]:
     return {item.id for item in node_items(rows, can_run_nodes=can_run_nodes)}
 
 
-UP, ENDED = (NodeRow("n1", "n1", state, local=True) for state in (NodeState.UP, NodeState.STOPPED))
+UP, ENDED = (NodeRow("n1", "n1", state, "1" * 64, local=True) for state in (NodeState.UP, NodeState.STOPPED))
 
 
 def test_an_action_is_offered_if_it_is_possible_for_one_of_the_marked_nodes():
     assert offered(UP, ENDED) - offered(UP) == {"start"}
-    assert offered(UP, ENDED) - offered(ENDED) == {"stop", "kill"}
+    assert offered(UP, ENDED) - offered(ENDED) == {"stop", "restart", "kill"}
 
 
 def test_a_node_on_another_machine_cannot_be_started_or_killed():
-    assert offered(NodeRow("x", "x", NodeState.UP)) == {"drain", "remove_node", "add"}
+    assert offered(NodeRow("x", "x", NodeState.UP, "x")) == {"drain", "remove_node", "add"}
     assert offered(UP, can_run_nodes=False) == {"drain", "remove_node"}
 
 
@@ -242,15 +250,15 @@ def test_losing_last_copies_or_the_majority_is_dangerous():
     view = view_of(events.LinkOpened("n1"), events.NodeReported("n1", told))
     found = consequences(view, row(view, "n1"))
     assert found.grave
-    assert "7 chunks have only one copy" in found.lines[1]
-    assert "Only 1 of 3 voters" in found.lines[2]
+    assert "Some data has only one copy" in found.lines[1]
+    assert "Too few nodes would be left" in found.lines[2]
 
 
 def test_a_voter_that_is_out_still_counts_towards_the_majority():
     told = report("n1", n3="down")
     told = replace(told, peers=[*told.peers[:2], replace(told.peers[2], member_state="out")])
     view = view_of(events.LinkOpened("n1"), events.NodeReported("n1", told))
-    assert "Only 1 of 3 voters" in consequences(view, row(view, "n1")).lines[-1]
+    assert "Too few nodes would be left" in consequences(view, row(view, "n1")).lines[-1]
 
 
 def test_stopping_all_possible_holders_of_a_chunk_is_dangerous():
@@ -259,9 +267,9 @@ def test_stopping_all_possible_holders_of_a_chunk_is_dangerous():
     rows = [row(view, "n1"), *node_rows(view)[1:2]]
     found = consequences(view, *rows)
     assert found.grave
-    assert f"on {rows[0].name} and {rows[1].name} will be unavailable" in found.lines[0]
-    assert "5 chunks have 2 copies or fewer" in found.lines[1]
-    assert "Only 1 of 3 voters" in found.lines[2]
+    assert f"on {rows[0].name} and {rows[1].name} (8.00 MiB) will be unavailable" in found.lines[0]
+    assert "Some data has 2 copies or fewer" in found.lines[1]
+    assert "Too few nodes would be left" in found.lines[2]
 
 
 def test_unknown_effects_are_not_mentioned_and_running_transfers_are_counted():

@@ -188,11 +188,10 @@ async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
     await drive.press("ctrl+k", "y", "1", "t")
     await drive.sees("copies are missing")
     await drive.press("2", "S", "1", "t")
-    await drive.sees("needed no repair: n2 still has its copies")
+    await drive.sees("n2 is up again: its copies are available")
     await drive.sees("repaired in")
     await drive.until(lambda: drive.app.bridge.timeline.current is None)
     (incident,) = drive.app.bridge.timeline.incidents
-    assert "100% needed no repair" in incident.outcome, "nobody had begun to make copies"
     assert "all files stayed readable" in incident.outcome
     await drive.press("6")
     assert drive.app.bridge.log.text.count(f"n2: {incident.outcome}") == 1

@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_core.client import Repair
-from dfs_tui.cluster.events import KeyStored, LocalNodesListed, NodeReported
+from dfs_tui.cluster.events import KeyStored, LocalNodesListed, NodeReported, SourceOpened
 from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.cluster.state import reduce
 from dfs_tui.files.folder_rows import RowTotals
@@ -18,7 +18,7 @@ from dfs_tui.repair.render import (
 )
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import entry_of, replace
-from tests.tui.worlds import WALL_S, healthy, index_of, local, picture_of, report
+from tests.tui.worlds import WALL_S, healthy, index_of, local, picture_of, report, view_of
 
 SHORT = replace(
     report("n1"), copies_found=(1, 0, 30, 60, 9), under_chunks=31, repair=Repair(100, 31, 31 << 20, 1 << 20, 31.0)
@@ -71,6 +71,15 @@ def test_the_repair_limit_names_no_shortcut_where_none_works():
     assert limit_line(-1, changeable=True) == []
 
 
+def test_without_a_majority_the_advice_names_a_node_that_votes():
+    gone = LocalNodesListed((local("n1", ProcessState.KILLED), local("n2", ProcessState.KILLED), local("n3")))
+    alone = report("n3", leader="", n1="down", n2="down")
+    first, *voters = alone.peers
+    alone = replace(alone, peers=[replace(first, voter=False), *voters], voters=[peer.node for peer in voters])
+    view = view_of(SourceOpened("local", can_run_nodes=True), gone, NodeReported("n3", alone))
+    assert [*map(text_of, outlook(picture_of(view)))] == ["To store files again: select n2 and press S"]
+
+
 def test_too_few_nodes_for_the_copies_are_named_instead_of_the_limit():
     gone = LocalNodesListed((local("n1"), local("n2"), local("n3", ProcessState.KILLED)))
     short = replace(report("n1", n3="down"), under_chunks=7)
@@ -84,7 +93,7 @@ def test_too_few_nodes_for_the_copies_are_named_instead_of_the_limit():
     leaderless = view
     for name in ("n1", "n2", "n3"):
         leaderless = reduce(leaderless, NodeReported(name, replace(short, leader="")), 2.0)
-    assert said(view=leaderless) == "Too few nodes for more copies: S starts n3"
+    assert said(view=leaderless) == "To store files again: S starts n3"
     enough = NodeReported("n1", replace(short, copies=2, repair=Repair(7, 7, 7 << 20, 1e6, 7.0), repair_limit=1 << 20))
     assert said(view=reduce(view, enough, 2.0)) == "repair speed up to 1.00 MiB/s per node  :repair 80M limits it"
     assert outlook(picture_of(healthy())) == [], "there is nothing to limit"
