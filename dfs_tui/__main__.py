@@ -229,7 +229,7 @@ def _run(options: argparse.Namespace) -> int:
         recorder.close()
         if recorder.error:
             print(f"dfs-tui: the recording is incomplete: {recorder.error}", file=sys.stderr)
-    return shutdown.code or app.return_code or 0
+    return shutdown.code or app.return_code or int(bool(app.errors.lines) and not app.has_started)
 
 
 def last_message(app: DfsApp, *, list_nodes: bool) -> str:

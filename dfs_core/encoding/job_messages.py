@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Collection
+
 import msgspec
 
 from dfs_core.encoding.message_base import ClientRequest, Message
@@ -88,3 +91,17 @@ class JobReported(Message, frozen=True, tag="job_reported"):
 
     job: Job
     protocol = 14
+
+
+class PurgedNames:
+    """The keys of a purge, which no list of ended jobs may go on showing."""
+
+    def __init__(self, keys: Collection[str]) -> None:
+        self._keys = keys
+        self._folders = {key[: slash.end()] for key in keys for slash in re.finditer("/", key)}
+
+    def ends(self, job: Job) -> bool:
+        """Return whether an ended job must be forgotten. The failure of a folder stays, as its other files need it."""
+        names = {job.name, *re.sub(r" and [\d,]+ more$", "", job.name).split(", ", 1)}
+        is_settled = job.state in ("done", "cancelled")
+        return any(name in self._keys or (is_settled and name in self._folders) for name in names)

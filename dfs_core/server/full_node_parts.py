@@ -212,7 +212,7 @@ def build_full_parts(
     describer = KeyDescriber(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
     )
-    apply_listener = ApplyListener(context, describer, settings.update)
+    apply_listener = ApplyListener(context, describer, settings.update, transfers.jobs.forget_purged)
     writer, reader = _build_file_access(
         replica, chunks, settings, levels, environment.windows, aborted_uploads, later_admission, apply_listener
     )

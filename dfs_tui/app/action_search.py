@@ -55,7 +55,7 @@ SYNONYMS: Mapping[str, str] = {
     "moment": "past snapshot earlier date time",
     "sort": "order",
     "follow": "tail",
-    "copy": "copy clipboard",
+    "copy": "copy yank",
     "hold": "resume continue",
     "cancel": "abort stop",
     "transfer_detail": "info properties",

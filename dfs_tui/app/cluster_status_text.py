@@ -179,6 +179,10 @@ class Notices:
         if self._shown is not None and self._shown.level is Level.INFO:
             self._until = 0.0
 
+    def end(self) -> None:
+        """End the message on screen, because the user has turned to something else. The log keeps any error."""
+        self._shown = None
+
     def at(self, now: float) -> Noted | None:
         """Return the message to show at the time `now`, or None if the last one has expired."""
         return self._shown if now < self._until else None

@@ -258,11 +258,13 @@ class Clusters(Controller):
             then()
 
     def _ask_about_transfers(self) -> None:
-        if not (running := self.bridge.own_transfers.running):
+        if not (running := [own for own in self.bridge.own_transfers.running if not own.is_cancelled]):
             self._ask_about_nodes(self._leave)
             return
         names = fmt.printable(job_name([own.job.name for own in running]))
-        text = [f"{fmt.plural(len(running), 'transfer')} {'is' if len(running) == 1 else 'are'} running: {names}"]
+        paused = sum(own.gate.paused for own in running)
+        state = "paused" if paused == len(running) else "running or paused" if paused else "running"
+        text = [f"{fmt.plural(len(running), 'transfer')} {'is' if len(running) == 1 else 'are'} {state}: {names}"]
         if self.location != DEMO:
             text += ["", "If you quit now, the next start offers to continue, and sends only what is missing."]
         finish = partial(self._ask_about_nodes, self._finish_first)

@@ -66,7 +66,7 @@ class PromptDialog(Dialog[str]):
         self._palette = palette
         self._history_depth = 0  # how many lines back in the history
         self._rejected = ("", "")  # a rejected line and its error; shown while the field has that line
-        self._shown: list[CommandCompletion] = []
+        self._shown: dict[str, CommandCompletion] = {}  # by line, which is the id of its row
         self._offered: str | None = None  # the text that the completions are for
         self._chosen = palette  # enter takes the selected row instead of the typed text
         self._field = Field(line, id="prompt", compact=True, select_on_focus=False)
@@ -117,9 +117,8 @@ class PromptDialog(Dialog[str]):
 
     def _show(self, text: str, offers: Sequence[CommandCompletion]) -> None:
         self._offered = text
-        self._shown = list(offers)
-        rows = [str(number) for number in range(len(self._shown))]
-        self._table.set_rows(rows, self._cells, empty=self._empty_text(text))
+        self._shown = {offer.line: offer for offer in offers}
+        self._table.set_rows(list(self._shown), self._cells, empty=self._empty_text(text))
         self._table.action_edge(0)
 
     def _empty_text(self, text: str) -> list[Cell]:
@@ -128,19 +127,19 @@ class PromptDialog(Dialog[str]):
         return [cell("enter runs the line as typed", "dim")]
 
     def _cells(self, row: str) -> Row:
-        offer = self._shown[int(row)]
+        offer = self._shown[row]
         shown = offer.line.partition(" ")[2] if offer.line.startswith("!") else offer.line
         shown = offer.shown or shown
         return {"line": cell(fmt.printable(shown), "accent"), "text": cell(offer.text, "dim")}
 
     def action_complete(self) -> None:
         """Insert the common prefix of all completions, or the selected completion if that prefix adds nothing."""
-        plain = [offer for offer in self._shown if not offer.line.startswith("!")]
+        plain = [offer for offer in self._shown.values() if not offer.line.startswith("!")]
         fill = common_prefix(plain)
         if len(plain) == 1:
             fill = plain[0].line + ("" if plain[0].line.rstrip("'").endswith("/") else " ")  # a folder may continue
         elif len(fill) <= len(self._field.value.strip()) and self._chosen and self._table.cursor_id:
-            offer = self._shown[int(self._table.cursor_id)]
+            offer = self._shown[self._table.cursor_id]
             fill = "" if offer.line.startswith("!") else f"{offer.line} "
         if fill and fill != self._field.value and len(fill) >= len(self._field.value.rstrip()):
             self._set_line(fill)
@@ -149,7 +148,11 @@ class PromptDialog(Dialog[str]):
         """Select the next or previous completion. Moving up from the first one goes back through the command
         history.
         """
-        if step < 0 and not self._palette and (not self._chosen or self._table.cursor_id in ("", "0")):
+        if (
+            step < 0
+            and not self._palette
+            and (not self._chosen or self._table.cursor_id == next(iter(self._shown), ""))
+        ):
             self._recall(1)
         elif step > 0 and self._history_depth:
             self._recall(-1)
@@ -168,13 +171,13 @@ class PromptDialog(Dialog[str]):
     def on_input_submitted(self, event: Input.Submitted) -> None:
         event.stop()
         if self._chosen and self._table.cursor_id:
-            self._submit(self._shown[int(self._table.cursor_id)].line)
+            self._submit(self._table.cursor_id)
             return
         self._submit(self._field.value)
 
     def on_row_chosen(self, message: RowChosen) -> None:
         message.stop()
-        self._submit(self._shown[int(message.row)].line)
+        self._submit(message.row)  # the list may have changed since the click
 
     def _submit(self, line: str) -> None:
         if line.startswith("!"):

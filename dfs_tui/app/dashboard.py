@@ -129,9 +129,9 @@ class DfsApp(BaseApp):
         self.takes_mouse = True
         # Textual takes an attribute `key_NAME` for the handler of the key NAME, such as "at".
         self.last_key = ""
+        self.has_started = False
         self.last_key_at = 0.0  # when the last key was pressed (monotonic)
         self.ignore_keys_until = 0.0  # keys pressed before this time were not meant for the dialog that just opened
-        self._has_started = False
         self._drawn_second = 0
         self._pacer = FramePacer()
         self._last_event_at = 0.0  # when the last event arrived (monotonic)
@@ -214,16 +214,20 @@ class DfsApp(BaseApp):
         self.watch_source()  # the nodes answer while the widgets are being created
 
     def on_mount(self) -> None:
+        if not self.main_screen.children:  # an error has left nothing to show; the exit names its traceback
+            self.exit()
+            return
+        self.has_started = True
+        self.set_interval(PUMP_S, self._tick)
         self.app_resume_signal.subscribe(self, lambda _: self.screen.refresh())  # the terminal was cleared
         self.bridge.refresh_now = self.refresh_now
         if directory := self.preferences.saved_state.place:
             self.transfers.run(self.transfers.restore_download_dir(directory), "place", "place")
         self.call_after_refresh(self.preferences.apply)
         self.set_class(self.glyphs.box == "ascii", "-ascii")
-        self.enter(self.views.wanted)
+        with self.containing_errors():  # the saved view must not prevent every start
+            self.enter(self.views.wanted)
         self.refresh_now()
-        self.set_interval(PUMP_S, self._tick)
-        self._has_started = True
 
     def watch_source(self) -> None:
         """Start a worker that receives the events of the cluster on screen."""
@@ -459,6 +463,11 @@ class DfsApp(BaseApp):
         conditions = (getattr(part, f"can_{action}", None) for part in self.controllers)
         return self.is_available(action) and all(applies() for applies in conditions if applies is not None)
 
+    def label_of(self, action: str) -> str:
+        """Return the label of the action. A controller's `label_NAME` may give another for the current selection."""
+        labels = (getattr(part, f"label_{action}", str)() for part in self.controllers)
+        return next(filter(None, labels), self.settings.table.by_id[action].label)
+
     def _refusal(self, action: str) -> str:
         """Return a message that explains why the action is unavailable, or "" if it is available."""
         if action == "open" and (why := self.transfers.why_not_open()):
@@ -607,8 +616,5 @@ class DfsApp(BaseApp):
                 SourceFailed("The dashboard has stopped receiving events; quit with q and start it again.")
             )
 
-    def recover_from(self, error: Exception) -> bool:
-        """Continue after any error, except during the start: the user could neither read the message nor quit."""
-        if self._has_started:
-            self.errors.report(error)
-        return self._has_started
+    def report_error(self, error: Exception) -> None:
+        self.errors.report(error)

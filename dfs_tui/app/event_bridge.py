@@ -32,7 +32,14 @@ from dfs_tui.keymap import MACHINE, NEWEST
 from dfs_tui.nodes.state import node_counts
 from dfs_tui.transfers.cluster_traffic import connected_nodes
 from dfs_tui.transfers.render import failure_line
-from dfs_tui.transfers.state import apply_event, apply_sources, new_failure, row_of_request, stop_lost_transfers
+from dfs_tui.transfers.state import (
+    apply_event,
+    apply_sources,
+    new_failure,
+    purged_rows,
+    row_of_request,
+    stop_lost_transfers,
+)
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.transfers.traffic_graphs import SAMPLE_S, SAMPLES
 from dfs_tui.widgets import format as fmt
@@ -251,6 +258,8 @@ class Bridge(ClusterData):
                 self._apply_transfer(event, at)
             else:
                 self._apply_cluster(event, at)
+        if purged := {event.key for event in keys if isinstance(event, events.KeyRemoved) and not event.version}:
+            self._forget_purged(purged, now)
         changed = view is not self.view or transfers is not self.transfers
         if changed:
             view = self.view
@@ -271,6 +280,11 @@ class Bridge(ClusterData):
         changed |= self.client_traffic.is_moving
         self._sample(now)
         return changed
+
+    def _forget_purged(self, keys: set[str], now: float) -> None:
+        if rows := purged_rows(self.transfers, keys):
+            self.own_transfers.forget(rows)
+            self.transfers = apply_event(self.transfers, events.FinishedCleared(rows), now)
 
     def _apply_job(self, event: events.JobReported, at: float) -> list[events.Noted]:
         """Apply the report of a job, and return a line for the log if the job has failed."""

@@ -6,6 +6,8 @@ transfers itself. On shorter screens, the message line shows their progress when
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from textual.containers import Container
 
 from dfs_tui.app.cluster_status_text import (
@@ -61,7 +63,7 @@ class Status(Controller):
         view = self.bridge.view
         runs_nodes = view.can_run_nodes or not view.opened
         offered = [
-            each
+            replace(each, label=self.app.label_of(each.id))
             for each in self.app.settings.table.hints(self.app.key_context, runs_nodes=runs_nodes)
             if self.app.is_available(each.id)
         ]

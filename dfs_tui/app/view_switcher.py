@@ -40,6 +40,8 @@ class ViewSwitcher(Controller):
         view = PARTS[name][0] if name in PARTS else name
         if not self.app.is_drawn:
             return
+        if view != self.app.view_name and self.app.last_key_at:  # what the start has to say stays
+            self.app.status.notices.end()
         self.app.status.dock(view)
         self.visits.go(name)
         node = self.node

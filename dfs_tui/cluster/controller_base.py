@@ -96,7 +96,7 @@ class Controller:
     def menu_items(self, *actions: str) -> list[MenuItem]:
         """Return a menu item for each of the actions with these ids that can be used now."""
         known = self.app.settings.table.by_id
-        return [MenuItem(name, known[name].label, known[name].text) for name in actions if self.app.can_do(name)]
+        return [MenuItem(name, self.app.label_of(name), known[name].text) for name in actions if self.app.can_do(name)]
 
     def ask_action(self, title: str, items: Sequence[MenuItem], then: Callable[[str], object]) -> None:
         """Open a menu of actions. An item has a key only if that key also runs it outside the menu."""

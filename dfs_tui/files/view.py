@@ -211,7 +211,7 @@ class KeysPane(Pane):
         if view_model.cut:
             marked += f"{dot}{fmt.count(len(view_model.cut))} cut: p pastes"
         if marks.anchor:
-            marked += f"{dot}range: v ends it"
+            marked += f"{dot}marking: v ends it"
         if index.filter:
             text = fmt.clip(fmt.printable(index.filter.text), 40, view_model.glyphs.ellipsis)
             if one_folder:

@@ -63,6 +63,12 @@ class AccessActions(Controller):
             self.app.access.poll_now()
         return created
 
+    def can_revoke(self) -> bool:
+        row = self.app.main_widget(GatewaysPane, "#gateways").selected()
+        if isinstance(row, Gateway):
+            return row.own or (row.drive is not None and row.drive.by_node)
+        return row is not None
+
     def do_revoke(self) -> None:
         row = self.app.main_widget(GatewaysPane, "#gateways").selected()
         if isinstance(row, AccessEntry):

@@ -135,6 +135,15 @@ class SyncedFolders(Controller):
 
     # -- key bindings
 
+    def can_pause_folder(self) -> bool:
+        return self.pane.selected is not None
+
+    can_run_folder = can_remove_folder = can_pause_folder
+
+    def label_pause_folder(self) -> str:
+        one = self.pane.selected
+        return "Resume" if one is not None and one.state.state == "paused" else ""
+
     def do_pause_folder(self) -> None:
         if (one := self._chosen()) is not None:
             self._run_and_poll(tasks.pause(self.bridge, one))

@@ -31,6 +31,7 @@ from dfs_tui.files.file_types import is_binary
 from dfs_tui.nodes.state import GONE, node_rows
 from dfs_tui.transfers import open_with, scan
 from dfs_tui.transfers.opened_file import OpenedFile
+from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.render import STATE_FILTERS, transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
 from dfs_tui.transfers.state import DownloadRequest, PendingUpload, Transfer, UploadRequest, in_order
@@ -472,6 +473,33 @@ class TransferActions(Controller):
 
     def _selected_unfinished(self) -> list[Transfer]:
         return [transfer for transfer in self._selected() if not transfer.ended]
+
+    def _selected_own(self, *, running: bool) -> list[OwnJob]:
+        jobs = self.bridge.own_transfers.jobs
+        selected = (jobs[transfer.id] for transfer in self._selected() if transfer.id in jobs)
+        return [own for own in selected if (own.task is not None) == running]
+
+    def can_cancel(self) -> bool:
+        return bool(self._selected_own(running=True))
+
+    can_hold = can_cancel
+
+    def label_hold(self) -> str:
+        running = self._selected_own(running=True)
+        return "Resume" if running and all(own.gate.paused for own in running) else ""
+
+    def can_retry(self) -> bool:
+        return bool(self._selected_own(running=False))
+
+    def can_open(self) -> bool:
+        transfer = self.bridge.transfers.get(self.app.pane.selected_transfer())
+        return transfer is not None and bool(transfer.path)
+
+    def can_transfer_detail(self) -> bool:
+        return bool(self.app.pane.selected_transfer())
+
+    def can_clear(self) -> bool:
+        return any(transfer.ended for transfer in self.bridge.transfers.values())
 
     def do_cancel(self) -> None:
         running = self._selected_unfinished()

@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
-from urllib.parse import unquote, urlsplit
+from urllib.parse import unquote
 
 import msgspec
 
@@ -56,17 +56,18 @@ def _all_exist(paths: list[str], exists: Exists) -> list[str] | None:
 def _to_path(word: str, home: str) -> str:
     """Convert a word to a local path: strip one pair of quotes, decode a file URL, and expand a leading tilde.
 
-    Returns "" for a file URL of another host.
+    Returns "" for a file URL that names no path on this host.
     """
     if len(word) >= 2 and word[0] == word[-1] and word[0] in "'\"":
         word = word[1:-1]
     if word.startswith("file:"):
-        parts = urlsplit(word)
-        if parts.netloc in ("", "localhost"):
-            # A dropped URL is fully escaped, so any "?" or "#" is part of the file name.
-            rest = word[len("file:") :].removeprefix("//").removeprefix("localhost")
-            return unquote(rest)
-        return ""
+        # A dropped URL is fully escaped, so any "?" or "#" is part of the file name.
+        rest = word.removeprefix("file:")
+        if rest.startswith("//"):
+            host, slash, below = rest[2:].partition("/")
+            rest = slash + below if host in ("", "localhost") else ""
+        path = unquote(rest, errors="surrogateescape")
+        return "" if "\0" in path else path
     if home and (word == "~" or word.startswith("~/")):
         return home + word[1:]
     return word

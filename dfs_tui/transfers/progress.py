@@ -62,7 +62,11 @@ DOWNLOAD_ADVICE: Advice = (
     (IntegrityError, "The download was discarded; press R to retry"),
     (FileThere, "Your file is kept; to replace it, retrieve it again (r) with overwrite"),
     (FileUnusable, "Nothing was written; fix the cause and retry (R), or choose another destination (r)"),
-    ((PeerError, NoMajority), "Downloaded data is kept; start the missing nodes, then press R to resume"),
+    (
+        NoMajority,
+        'Only overwriting needs a majority: retrieve again (r) with "number", or "skip" for the missing files',
+    ),
+    (PeerError, "Downloaded data is kept; start the missing nodes, then press R to resume"),
 )
 
 

@@ -7,11 +7,12 @@ from datetime import timedelta
 from typing import TYPE_CHECKING
 
 from dfs_core.client.progress.job_progress import amount_text, has_many_files, job_name
+from dfs_core.natural_order import sorted_naturally
 from dfs_core.util.rate_estimator import format_file_rate
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.files.render import keys_empty
-from dfs_tui.transfers.state import Summary, Transfer, done_word, in_order, summarise
+from dfs_tui.transfers.state import Summary, Transfer, done_word, in_order, may_have_stored_more, summarise
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import (
@@ -46,6 +47,7 @@ TRANSFER_COLUMNS = (
     Column("left", "TIME LEFT", 12, align="right", priority=1),
     Column("place", "FROM / TO", 16, flex=2, priority=5),
 )
+INLINE_HEADINGS = {"rate": "DETAILS", "left": ""}  # without room for DONE / SIZE, these two columns also show sizes
 # The filter that each word after `:transfers` stands for. Each row has one of these texts in a hidden cell.
 STATE_FILTERS = {"all": "", **{word: f"is:{word}" for word in ("active", "queued", "done", "failed")}}
 
@@ -71,6 +73,9 @@ def transfer_cells(
     via = f" via {fmt.clip_middle(node, NODE_CELLS, glyphs.ellipsis)}" if node else ""
     whole = name = fmt.printable(transfer.name)
     if name_width:
+        if transfer.is_source and len(name + via) > name_width - 2:  # half an address says nothing
+            name = name.partition(" at ")[0]
+            via = via if len(name + via) <= name_width - 2 else ""
         name = fmt.clip_middle(name, max(name_width - 2 - len(via), 4), glyphs.ellipsis)
     head: Row = {
         "name": (
@@ -94,16 +99,21 @@ def transfer_cells(
         "size": cell(_amount(transfer), "dim"),
         "rate": cell(_rate(transfer, now)),
         "left": time_left(transfer, now, glyphs),
-        "place": cell(_acknowledged(transfer, names or {}) or _place(transfer), "dim"),
+        "place": cell(_place(transfer), "dim"),
     }
 
 
 def with_amount_inline(transfer: Transfer, row: Row) -> Row:
-    """Return `row` for a table without room for DONE / SIZE. At rest, the amount replaces the rate and the time."""
-    if transfer.state is TransferState.ACTIVE or "size" not in row:
+    """Return `row` for a table with INLINE_HEADINGS. At rest, the amount replaces the rate and the time."""
+    if "size" not in row:
         return row
+    details = row["size"]
+    if transfer.state is TransferState.ACTIVE:
+        left = row["left"]
+        unit = " left" if text_of(left)[:1].isdigit() else ""
+        details = (*row["rate"], (" " * GAP if text_of(row["rate"]) else "", ""), *left, (unit, "dim"))
     gap = " " * (BAR_CELLS + 5 + GAP - len(text_of(row["progress"])))
-    return {**row, ">progress": (*row["progress"], (gap, ""), *row["size"])}
+    return {**row, ">progress": (*row["progress"], (gap, ""), *details)}
 
 
 def _node_name(transfer: Transfer, names: Mapping[str, str]) -> str:
@@ -169,20 +179,6 @@ def _bar(transfer: Transfer, share: float, glyphs: Glyphs) -> Cell:
     return charts.stacked_bar(shares, BAR_CELLS, glyphs)
 
 
-def _acknowledged(transfer: Transfer, names: Mapping[str, str]) -> str:
-    """Return how many chunks of an upload each node has acknowledged, as in "n1,n2 12 n3 7".
-
-    Returns "" if that is unknown, or if the transfer is not the upload of a single file.
-    """
-    chunks = transfer.node_progress.chunks
-    if transfer.direction is not Direction.STORE or has_many_files(transfer.job) or not chunks:
-        return ""
-    holders: dict[int, list[str]] = {}
-    for name, count in sorted((names.get(node, fmt.short_id(node)), count) for node, count in chunks.items()):
-        holders.setdefault(count, []).append(fmt.printable(name))
-    return " ".join(f"{','.join(holders[count])} {count}" for count in sorted(holders, reverse=True))
-
-
 def _amount(transfer: Transfer) -> str:
     if has_many_files(transfer.job):
         amount = amount_text(transfer.job)
@@ -224,7 +220,7 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
     Once all bytes are transferred, an upload shows "confirming" and a download shows "checking".
     """
     if transfer.state is TransferState.PAUSED:
-        return cell("P resumes", "dim")
+        return cell("P resumes" if transfer.own else "", "dim")
     if transfer.state is TransferState.QUEUED:
         return ()
     progress = transfer.progress
@@ -294,8 +290,8 @@ def summary_line(summary: Summary, glyphs: Glyphs, width: int) -> Cell:
     """
     if not summary.under_way:
         return ()
-    rate = fmt.rate(summary.store_rate + summary.retrieve_rate)
-    parts = [*counts(summary), rate, *remaining_phrases(summary)]
+    rate = [fmt.rate(summary.store_rate + summary.retrieve_rate)] if summary.active else []
+    parts = [*counts(summary), *rate, *remaining_phrases(summary)]
     text = f"  {f' {glyphs.dot} '.join(parts)}"
     spans: Cell = ((text, ""),)
     if summary.share is not None:
@@ -334,11 +330,9 @@ def transfer_lines(
     lines += _amounts(transfer)
     lines += _timing(transfer, now, glyphs)
     if transfer.direction is Direction.STORE and transfer.node_progress.chunks:
-        found = sorted(
-            (names.get(node, fmt.short_id(node)), count) for node, count in transfer.node_progress.chunks.items()
-        )
-        of = " (of the last reported file)" if transfer.files > 1 else ""
-        lines.append(_field("chunks", ", ".join(f"{name} {fmt.count(count)}" for name, count in found) + of))
+        holders = sorted_naturally(names.get(node, fmt.short_id(node)) for node in transfer.node_progress.chunks)
+        of = " (the last reported file)" if transfer.files > 1 else ""
+        lines.append(_field("sent to", fmt.printable(", ".join(holders)) + of))
     if transfer.text:
         tone: Tone = "bad" if transfer.state is TransferState.FAILED else ""
         lines += [(), *(cell(text, tone) for text in fmt.wrap(fmt.printable(transfer.text), max(width, 20)))]
@@ -359,6 +353,8 @@ def _account(transfer: Transfer) -> str:
     done = fmt.count(job.files_done) + (f" of {fmt.count(job.files)}" if job.files >= 0 else "")
     same = f" ({fmt.count(job.files_unchanged)} unchanged)" if job.files_unchanged else ""
     left = job.files - job.files_done - job.files_failed if transfer.ended else 0
+    if left > 0 and (transfer.state is TransferState.STOPPED or may_have_stored_more(job)):
+        done, left = f"at least {done}", 0
     others = ((job.files_failed, "failed"), (left, "not reached"), (job.files_skipped, "skipped"))
     return done + same + "".join(f", {fmt.count(count)} {word}" for count, word in others if count > 0)
 
@@ -374,8 +370,8 @@ def _amounts(transfer: Transfer) -> list[Cell]:
         return [moved]
     return [
         moved,
-        _field("durable", f"{fmt.size(transfer.durable_bytes)}, on enough nodes"),
-        _field("replicated", f"{fmt.size(transfer.copied_bytes)}, with all copies"),
+        _field("safe", f"{fmt.size(transfer.durable_bytes)}, on enough nodes"),
+        _field("complete", f"{fmt.size(transfer.copied_bytes)}, with all copies"),
     ]
 
 

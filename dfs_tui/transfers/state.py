@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Awaitable, Iterable, Mapping
+from collections.abc import Awaitable, Collection, Iterable, Mapping
 from enum import StrEnum
 from operator import attrgetter
 from typing import TypeVar
@@ -22,6 +22,7 @@ from dfs_core.client import IfExists
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.progress.job_progress import NODE_LOST, REFUSED, Job, JobProgress
+from dfs_core.encoding.job_messages import PurgedNames
 from dfs_core.util.rate_estimator import Rate
 from dfs_core.util.traffic_meter import ClientTraffic
 from dfs_tui.cluster import events
@@ -275,16 +276,33 @@ def _is_continued_by(row: Transfer, job: Job) -> bool:
     return is_unfinished and is_repeated and not job.syncs and job.serial > row.job.serial
 
 
-def failure_text(job: Job) -> str:
-    """Return why a job has failed and, if it has several files, how many are missing. Returns "" for any other job."""
+def failure_text(job: Job, *, is_settled: bool = False) -> str:
+    """Return why a job has failed and, if it has several files, how many are missing. Returns "" for any other job.
+
+    `is_settled` says that the outcome of each file is known.
+    """
     first = job.error or next((problem.why for problem in job.problems if not problem.skipped), "")
     if job.state != TransferState.FAILED or job.files < 2 or job.files == job.files_done:
         return first if job.state == TransferState.FAILED else ""
-    return f"{job.files - job.files_done:,} of {job.files:,} files were not {done_word(job)}: {first}"
+    bound = "up to " if may_have_stored_more(job) and not is_settled else ""
+    return f"{bound}{job.files - job.files_done:,} of {job.files:,} files were not {done_word(job)}: {first}"
+
+
+def may_have_stored_more(job: Job) -> bool:
+    """Return whether an upload may have ended without learning the outcome of its files in flight."""
+    is_cut_off = bool(job.error) or (job.state == TransferState.CANCELLED and job.is_command)
+    return is_cut_off and job.direction == Direction.STORE and job.files > job.files_done + job.files_failed
 
 
 def done_word(job: Job) -> str:
     return "synced" if job.syncs else {"store": "stored", "retrieve": "retrieved"}.get(job.direction, "repaired")
+
+
+def purged_rows(transfers: Transfers, keys: Collection[str]) -> tuple[str, ...]:
+    """Return the finished rows that would show the names of the purged `keys`."""
+    purged = PurgedNames(keys)
+    ended = (row for row in transfers.values() if row.ended)
+    return tuple(row.id for row in ended if purged.ends(row.job) or (row.is_source and row.job.current in keys))
 
 
 def new_failure(before: Transfers, after: Transfers, job_id: str) -> Transfer | None:

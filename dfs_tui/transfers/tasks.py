@@ -11,7 +11,7 @@ import asyncio
 import posixpath
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -82,6 +82,7 @@ class OwnTransfers:
         self._small = asyncio.Semaphore(SMALL_CONCURRENCY)
         self.jobs: dict[str, OwnJob] = {}  # those that are not done, by row
         self.records: JobRecords | None = None
+        self._withdrawals: set[asyncio.Task[None]] = set()
 
     @property
     def running(self) -> list[OwnJob]:
@@ -240,7 +241,7 @@ class OwnTransfers:
                 state = TransferState.SKIPPED
         else:
             own.save(job=own.state, **({} if own.earlier else {"done": own.job.done}))
-        text = own.text or with_hint(failure_text(job), own.hint)
+        text = own.text or with_hint(failure_text(job, is_settled=not own.history.in_flight), own.hint)
         self.bridge.receive(events.TransferEnded(own.row, state, text, path=own.path, job=job))
 
     def _drop(self, own: OwnJob) -> None:
@@ -267,6 +268,22 @@ class OwnTransfers:
             self._drop(own)
         if ended:
             self.bridge.receive(events.FinishedCleared(tuple(own.row for own in ended)))
+            withdrawal = asyncio.create_task(self._withdraw([own.state.id for own in ended]))
+            self._withdrawals.add(withdrawal)
+            withdrawal.add_done_callback(self._withdrawals.discard)
+
+    async def _withdraw(self, job_ids: Sequence[str]) -> None:
+        """Tell the node to forget the jobs too, or it would list them for the next dashboard."""
+
+        async def refuse(client: Client) -> None:
+            for job_id in job_ids:
+                job = RunningJob()
+                job.id = job_id
+                job.refuse()
+                client.jobs.add(job, SOURCE)
+
+        with suppress(SourceError):
+            await self.bridge.source.call(refuse)
 
     def forget_undone(self, step: Step) -> None:
         """Give up the unfinished upload whose files the user has removed by undoing `step`."""
@@ -455,7 +472,8 @@ class OwnTransfers:
             self.bridge.note(Level.ERROR, f"{key} was not stored: {with_hint(why, tracker.hint)}")
         if job.state == TransferState.FAILED:
             action.failed = True
-            action.outcome = with_hint(failure_text(job.snapshot(None)), own.hint)
+            why = failure_text(job.snapshot(None), is_settled=not own.history.in_flight)
+            action.outcome = with_hint(why, own.hint)
             is_reported = job.files_failed == len(tracker.failures) == 1
             if job.error or not is_reported:
                 self.bridge.note(Level.ERROR, f"{job.name}: {action.outcome}")

@@ -13,6 +13,7 @@ from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.state import node_names
 from dfs_tui.transfers.render import (
+    INLINE_HEADINGS,
     TRANSFER_COLUMNS,
     activity_line,
     counts,
@@ -51,6 +52,8 @@ def list_transfers(
     """
     by_id = {transfer.id: transfer for transfer in shown}
     width, names = table.column_width("name"), node_names(view_model.view)
+    is_inline = bool(table.column_width("rate")) and not table.column_width("size")
+    table.headings = INLINE_HEADINGS if is_inline else {}
 
     details: dict[str, Cell] = {}
     ids: list[str] = []
@@ -69,9 +72,7 @@ def list_transfers(
         if row in details:
             return {">name": details[row]}
         cells = transfer_cells(by_id[row], view_model.now, view_model.glyphs, name_width=width, names=names)
-        if table.column_width("rate") and not table.column_width("size"):
-            return with_amount_inline(by_id[row], cells)
-        return cells
+        return with_amount_inline(by_id[row], cells) if is_inline else cells
 
     table.set_rows(ids, draw, empty=empty)
 
@@ -124,7 +125,7 @@ class TransfersPane(Pane):
         if marks:
             marks.keep(view_model.transfers)
         subtitle = [f"{len(marks)} marked"] if marks else []
-        subtitle += ["range: v ends it"] if marks is not None and marks.anchor else []
+        subtitle += ["marking: v ends it"] if marks is not None and marks.anchor else []
         subtitle += [*unseen_note(view_model), *self._hidden_amount(every), *counts(summary)]
         subtitle += [f"{summary.failed} failed"] if summary.failed else []
         subtitle += [f"the last {ENDED_MAX} finished"] if len(every) - summary.under_way >= ENDED_MAX else []

@@ -44,11 +44,13 @@ class Question(Dialog[Result]):
         """Return the last two lines of the dialog. `options` holds the (key, label) pairs of its switches."""
         buttons = []
         select_key = "right" if "tab" in dict(options) else "tab"
-        for position, answer in enumerate(self.answers()):
+        answers = self.answers()
+        for position, answer in enumerate(answers):
             if position == self._selected():
                 buttons.append(("enter/y" if answer.harmless else "y", answer.label))
             else:
-                buttons.append((select_key, answer.label))
+                steps = (position - self._selected() - 1) % len(answers) + 1
+                buttons.append((",".join([select_key] * steps + ["y"]), answer.label))
         return [cell(self._hint, "warn"), self.buttons([*buttons, *options, ("esc", self.cancel_label)])]
 
     def _selected(self) -> int:

@@ -11,7 +11,7 @@ change.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Sequence
+from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from functools import cache
 from typing import ClassVar, Literal
 
@@ -137,6 +137,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         self.filter = RowFilter()
         self.table = name
         self.columns = tuple(columns)
+        self.headings: Mapping[str, str] = {}  # by column, to show instead of its title
         self.follow = follow  # a cursor at this end of the list follows new rows
         self.stays_on_top = False  # whether the cursor stays on the first row until the user moves it
         self.marked: Container[str] | None = None  # the ids of the marked rows; None if rows cannot be marked
@@ -411,7 +412,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         changed.
         """
         if y == 0:
-            return (cell("header" if self.ids else "", ""), cell(f"{self.ordering}{self.margin_width}"))
+            return (cell("header" if self.ids else "", ""), cell(f"{self.ordering}{self.margin_width}{self.headings}"))
         row = self.scroll_offset.y + y - 1
         if row >= len(self.ids):
             return () if self.ids else self._placeholder_at(y)
@@ -466,7 +467,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         style = self.get_component_rich_style("table--header")
         segments = [Segment(blanks(self.margin_width), style)]
         for index, placed in enumerate(self._layout()):
-            title = placed.column.title
+            title = self.headings.get(placed.column.name, placed.column.title)
             if placed.column.name == self.ordering.column:
                 sign = self.glyphs.sort_down if self.ordering.reverse else self.glyphs.sort_up
                 title = f"{title} {sign}" if placed.column.align == "left" else f"{sign} {title}"

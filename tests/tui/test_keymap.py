@@ -76,7 +76,7 @@ async def test_the_menu_of_each_view_has_its_actions_without_a_key_and_no_keys_o
         shown = " ".join(drive.text.split())
         for action in ACTIONS:
             if action.in_menu and in_view(action, view):
-                assert f" {action.label} " in shown, view
+                assert (f" {action.label} " in shown) == drive.app.can_do(action.id), view
         for item in drive.menu_items:
             assert not item.key or DEFAULT_KEY_TABLE.action_for(parse_key(item.key), view).id == item.id
         await drive.press("a", "escape")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from itertools import islice
 from typing import NamedTuple
@@ -22,6 +22,7 @@ from dfs_core.encoding.job_messages import (
     JobProblem,
     JobReported,
     JobsNoted,
+    PurgedNames,
     ReportJobs,
 )
 from dfs_core.errors import InvalidInput
@@ -108,6 +109,12 @@ class Jobs:
                 del self._ended[next(iter(self._ended))]
         if self._watchers:
             self._events.publish(JobReported(job))
+
+    def forget_purged(self, keys: Collection[str]) -> None:
+        """Forget the ended jobs that would show the names of the purged `keys`."""
+        purged = PurgedNames(keys)
+        self._ended = {work: entry for work, entry in self._ended.items() if not purged.ends(entry[0])}
+        self._ended_to_share = {id_: entry for id_, entry in self._ended_to_share.items() if not purged.ends(entry[0])}
 
     def to_share(self) -> list[Job]:
         """Return the jobs of this node's clients for its report: those that have just ended, and the running ones."""

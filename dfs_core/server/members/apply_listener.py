@@ -27,11 +27,15 @@ class ApplyListener:
     """Propagate catalog changes to the member list, the settings and the event bus."""
 
     def __init__(
-        self, context: FullContext, describer: KeyDescriber, settings: Callable[[Mapping[str, int]], None]
+        self,
+        context: FullContext,
+        describer: KeyDescriber,
+        settings: Callable[[Mapping[str, int]], None],
+        purged: Callable[[set[str]], None],
     ) -> None:
-        """`settings` is called with the cluster's settings at startup and after each change."""
+        """`settings` is called with the cluster's settings at startup and after each change, `purged` with keys."""
         self._catalog, self._members, self._events = context.catalog, context.members, context.events
-        self._describer, self._settings = describer, settings
+        self._describer, self._settings, self._purged = describer, settings, purged
         self._keys: dict[tuple[str, int], None] = {}
         self._dropped = 0
         self._reload = True
@@ -101,6 +105,8 @@ class ApplyListener:
             since = found[-1].number
 
     async def _publish(self, keys: list[tuple[str, int]]) -> None:
+        if purged := {key for key, number in keys if not number}:
+            self._purged(purged)
         if not self._events.watched:  # reading each version back would add a tenth to the cost of storing it
             self._dropped = 0
             return

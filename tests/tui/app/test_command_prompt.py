@@ -3,7 +3,9 @@
 from dfs_tui.app.command_parser import CompletionSources, completions
 from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.widgets.cells import UNICODE
+from dfs_tui.widgets.input_events import RowChosen
 from dfs_tui.widgets.path_completion import CommandCompletion
+from dfs_tui.widgets.table import VirtualTable
 from tests.tui.dialog_host import shown
 
 KNOWN = CompletionSources(nodes=("n1", "n2"))
@@ -34,4 +36,14 @@ async def test_the_palette_selects_the_first_match():
         await dialog.write("ki")
         assert "K at once" in dialog.text
         await dialog.press("enter")
+        assert dialog.app.answers == ["!kill"]
+
+
+async def test_a_click_runs_its_row_even_if_the_list_has_changed_since():
+    async with shown(lambda: dialog_of(palette=True)) as dialog:
+        table = dialog.app.screen.query_one(VirtualTable)
+        click = RowChosen(table.table, table.ids[0])
+        await dialog.write("zzz")
+        table.post_message(click)
+        await dialog.press("z")
         assert dialog.app.answers == ["!kill"]

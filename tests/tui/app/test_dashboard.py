@@ -140,16 +140,17 @@ async def test_the_screen_is_dimmed_while_no_node_answers(drive):
     assert not drive.app.main_screen.has_class("-stale")
 
 
-async def test_a_crash_report_has_no_local_variables(capsys, monkeypatch):
+async def test_a_crash_report_has_no_local_variables(tmp_path, monkeypatch):
     def broken(_):
         passphrase = "-".join(["correct", "horse"])
         raise RuntimeError(len(passphrase))
 
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.setattr(DfsApp, "on_mount", broken)
     with pytest.raises(RuntimeError):
         async with dashboard():
             pass
-    said = capsys.readouterr().err
+    (said,) = [path.read_text() for path in tmp_path.glob("dfs-error-*")]
     assert "RuntimeError" in said
     assert "correct-horse" not in said
 

@@ -1,10 +1,13 @@
 """A bug ends neither the dashboard nor its transfers, but it fails a test."""
 
 import tempfile
+from unittest.mock import AsyncMock
 
 import pytest
 
+from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.app.help import HelpDialog
+from dfs_tui.app.view_switcher import ViewSwitcher
 from dfs_tui.files.actions import KeyActions
 from dfs_tui.files.view import KeysPane
 from dfs_tui.transfers.drop_handler import DropHandler
@@ -58,5 +61,19 @@ async def test_a_bug_is_reported_in_one_line_and_the_upload_goes_on(owner, name,
             assert str(saved) in drive.app.bridge.log.text
             await drive.press("escape", "5")
             await drive.until(lambda: "big.raw" in drive.cluster.keys)
+            has_survived = drive.app.view_name == "transfers"
+    assert has_survived
+
+
+@pytest.mark.parametrize(("owner", "name"), [(ViewSwitcher, "enter"), (Bridge, "watch")])
+async def test_a_bug_during_the_start_is_reported_like_any_other(owner, name, tmp_path, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    has_survived = False
+    with pytest.raises(KeyError, match=SECRET), monkeypatch.context() as patch:
+        patch.setattr(owner, name, broken if name == "enter" else AsyncMock(side_effect=broken))
+        async with dashboard(size=(80, 24), nodes=3, keys=2) as drive:
+            patch.undo()
+            await drive.sees("Internal error")
+            await drive.press("5")
             has_survived = drive.app.view_name == "transfers"
     assert has_survived

@@ -46,3 +46,13 @@ async def test_a_long_message_keeps_its_advice_at_80_columns():
         await drive.pass_time(NOTICE_MAX_S)
         await drive.look()
         assert drive.app.pane.size.height == height
+
+
+async def test_a_warning_ends_with_a_change_of_view_or_a_drop(tmp_path, drive):
+    (tmp_path / "a").touch()
+    for go_on in (lambda: drive.press("5"), lambda: drive.paste(str(tmp_path / "a"))):
+        await drive.paste("file://[")
+        await drive.sees("Not a file on this machine")
+        await go_on()
+        await drive.pass_time(1.0)
+        assert "Not a file" not in drive.text

@@ -35,6 +35,13 @@ async def test_an_upload_shows_durable_bytes_and_details_and_continues_after_a_p
     await drive.sees("○ paused")
     assert "1 paused" in drive.text
     assert not drive.cluster.transfers, "nothing is sent any more"
+    await drive.press("a")
+    assert drive.text.count("Resume") == 2 and "Pause" not in drive.text, "in the menu and the footer"
+    assert "retry transfers" not in drive.text and "clear the list" not in drive.text
+    await drive.press("escape", "q")
+    await drive.sees("1 transfer is paused")
+    assert "tab,y Quit now" in drive.text
+    await drive.press("escape")
     await drive.press("P")
     await drive.until(lambda: "✓ stored" in drive.text, seconds=0.5)
     assert "big.raw" in drive.cluster.keys

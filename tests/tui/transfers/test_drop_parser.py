@@ -84,6 +84,8 @@ def test_pasted_text_gives_these_paths(shape):
         "'/pics/a.raw",
         "https://example.org/pics/a.raw",
         "file://elsewhere/pics/a.raw",
+        "file://[",
+        "file://a\u2100b/pics/a.raw",
         "/pics/a.raw\0",
         "x" * (TEXT_MAX + 1),
     ],

@@ -12,7 +12,9 @@ from msgspec.structs import replace
 from dfs_core.client import Client, IfExists
 from dfs_core.client.folders import retrieve
 from dfs_core.encoding.control_messages import RetrieveFile, SettleStore, StoreFiles
+from dfs_core.encoding.job_messages import Job
 from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.cluster.events import JobReported
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock
@@ -27,7 +29,7 @@ from dfs_tui.widgets.cells import ASCII, text_of
 from tests.support.damaged_files import unlistable
 from tests.support.virtual_time import advance_until
 from tests.tui.app_driver import dashboard
-from tests.tui.worlds import RealSource
+from tests.tui.worlds import RealSource, transfers_of
 
 
 def started(world, tmp_path):
@@ -404,3 +406,58 @@ async def test_a_continued_download_begins_with_its_totals_and_its_progress(worl
     assert (row_of(second).files_done, row_of(second).files, row_of(second).done_bytes) == (2, 3, 2)
     await second.own_transfers.retrieve(request)
     assert (row_of(second).state, row_of(second).files_done, row_of(second).done_bytes) == ("done", 3, 2 + (9 << 20))
+
+
+def live_dashboard(world):
+    return dashboard(source=LiveSource(SystemClock(), "", dial=lambda: Client.connect(world.control)))
+
+
+@pytest.mark.parametrize("removal", ["undo", "purge"])
+async def test_an_undone_or_purged_upload_leaves_the_list_of_this_dashboard_and_the_next(
+    world, tmp_path, monkeypatch, removal
+):
+    def lists_it(drive):
+        return any(row.name == world.key("card/") for row in drive.app.bridge.transfers.values())
+
+    async with live_dashboard(world) as watching:
+        bridge = started(world, tmp_path)
+        task = await in_flight(world, bridge, await upload_of(world, tmp_path / "card", "1", "2"), monkeypatch)
+        bridge.own_transfers.cancel(row_of(bridge).id)
+        await asyncio.wait([task])
+        await watching.until(
+            lambda: lists_it(watching) and all(t.ended for t in watching.app.bridge.transfers.values())
+        )
+        if removal == "undo":
+            await bridge.steps.undo()
+        else:
+            await world.client.remove([world.key("card/1"), world.key("card/2")], purge=True)
+        await watching.until(lambda: not lists_it(watching))
+    async with live_dashboard(world) as later:
+        await later.pass_time(1.0)
+        assert not lists_it(later)
+
+
+async def test_a_download_that_needs_a_majority_names_the_choice_that_does_not(world, tmp_path):
+    await world.put("a", data=b"new")
+    (tmp_path / "a").write_text("old")
+    bridge = started(world, tmp_path)
+    request = DownloadRequest(world.key("a"), 3, f"{tmp_path}/", if_exists=IfExists.REPLACE)
+    with world.without_leader():
+        assert not await bridge.own_transfers.retrieve(request)
+        assert 'retrieve again (r) with "number"' in row_of(bridge).text
+        await bridge.own_transfers.retrieve(replace(request, if_exists=IfExists.NUMBER))
+    assert [(tmp_path / name).read_text() for name in ("a", "a-2")] == ["old", "new"]
+
+
+@pytest.mark.parametrize(
+    ("ending", "account"),
+    [
+        ({"state": "failed", "error": "the connection was lost"}, "at least 2 of 5"),
+        ({"state": "stopped"}, "at least 2 of 5"),
+        ({"state": "cancelled", "direction": "retrieve"}, "2 of 5, 3 not reached"),
+    ],
+)
+def test_files_are_called_not_reached_only_if_that_is_known(ending, account):
+    job = replace(Job("1", "store", "d/", files=5, files_done=2), **ending)
+    (row,) = transfers_of(JobReported("n1", job)).values()
+    assert f"files       {account}" in map(text_of, transfer_lines(row, 0.0, ASCII, {}, 80))
