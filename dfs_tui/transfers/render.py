@@ -360,13 +360,13 @@ def _account(transfer: Transfer) -> str:
 
 
 def _amounts(transfer: Transfer) -> list[Cell]:
-    """Return the detail lines for the bytes transferred and, for an upload, the durable and fully replicated bytes."""
+    """Return the detail lines for the bytes transferred and, for a running upload, the durable and replicated bytes."""
     size = fmt.size(transfer.size_bytes) if transfer.size_bytes >= 0 else "an unknown length"
     if transfer.state is TransferState.DONE or transfer.state is TransferState.QUEUED:
         return [_field("size", size)]
     moved = _field("done", f"{fmt.size(transfer.done_bytes)} of {size}")
     has_copies = transfer.own or transfer.node_progress.chunks  # nodes do not pass these figures on
-    if transfer.direction is not Direction.STORE or not has_copies:
+    if transfer.direction is not Direction.STORE or not has_copies or transfer.state is not TransferState.ACTIVE:
         return [moved]
     return [
         moved,
@@ -376,7 +376,7 @@ def _amounts(transfer: Transfer) -> list[Cell]:
 
 
 def _timing(transfer: Transfer, now: float, glyphs: Glyphs) -> list[Cell]:
-    if transfer.state is TransferState.QUEUED:
+    if transfer.state in (TransferState.QUEUED, TransferState.PAUSED):
         return []
     took = fmt.duration((transfer.ended_at or now) - transfer.begun_at)
     if transfer.ended:

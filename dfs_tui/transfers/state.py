@@ -21,8 +21,7 @@ from msgspec.structs import replace
 from dfs_core.client import IfExists
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.exclusions.excludes import Excluded
-from dfs_core.client.progress.job_progress import NODE_LOST, REFUSED, Job, JobProgress
-from dfs_core.encoding.job_messages import PurgedNames
+from dfs_core.client.progress.job_progress import NODE_LOST, REFUSED, Job, JobProgress, PurgedNames
 from dfs_core.util.rate_estimator import Rate
 from dfs_core.util.traffic_meter import ClientTraffic
 from dfs_tui.cluster import events

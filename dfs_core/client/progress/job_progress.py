@@ -13,6 +13,7 @@ from dfs_core.encoding.job_messages import RUNNING as RUNNING
 from dfs_core.encoding.job_messages import Job as Job
 from dfs_core.encoding.job_messages import JobProblem as JobProblem
 from dfs_core.encoding.job_messages import JobReported as JobReported
+from dfs_core.encoding.job_messages import PurgedNames as PurgedNames
 from dfs_core.util.format import format_size
 from dfs_core.util.rate_estimator import Rate, work, work_rate
 
