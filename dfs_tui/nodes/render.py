@@ -80,9 +80,11 @@ def fit_names(columns: Sequence[Column], rows: Sequence[NodeRow], name_max: int)
 
 
 def state_label(row: NodeRow, glyphs: Glyphs) -> tuple[str, Tone]:
-    """Return the glyph and the name of a node's state. A running node whose storage has failed does not look well."""
+    """Return the glyph and the name of a node's state. A running node that can take no copies does not look well."""
     if row.storage_failed and row.state is NodeState.UP:
         return f"{glyphs.attention} bad disk", "bad"
+    if row.full and row.state is NodeState.UP:
+        return f"{glyphs.attention} no room", "warn"
     sign, tone = STATES[row.state]
     return f"{getattr(glyphs, sign)} {row.state}", tone
 
