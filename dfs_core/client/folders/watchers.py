@@ -65,14 +65,17 @@ class FullWatcher(Generic[_Watcher]):
         self._watcher.failed(problem)
 
     def noted(self, path: str, text: str) -> None:
-        if hasattr(self._watcher, "noted"):
-            self._watcher.noted(path, text)
+        self._call_optional("noted", path, text)
+
+    def _call_optional(self, name: str, *arguments: object) -> None:
+        # A watcher that is older than the method may keep data under its name.
+        if callable(method := getattr(self._watcher, name, None)):
+            method(*arguments)
 
 
 class _FullTransferWatcher(FullWatcher[_TransferWatcher]):
     def started(self, key: str) -> None:
-        if hasattr(self._watcher, "started"):
-            self._watcher.started(key)
+        self._call_optional("started", key)
 
     def moved(self, count: int) -> None:
         self._watcher.moved(count)
@@ -85,15 +88,13 @@ class FullStoreWatcher(_FullTransferWatcher[StoreWatcher]):
         self._watcher.stored(found, outcome)
 
     def stored_folder(self, found: Found, outcome: FileStored) -> None:
-        if hasattr(self._watcher, "stored_folder"):
-            self._watcher.stored_folder(found, outcome)
+        self._call_optional("stored_folder", found, outcome)
 
     def unchanged(self, found: Found, entry: KeyEntry) -> None:
         self._watcher.unchanged(found, entry)
 
     def left_out(self, path: str) -> None:
-        if hasattr(self._watcher, "left_out"):
-            self._watcher.left_out(path)
+        self._call_optional("left_out", path)
 
 
 class FullRetrieveWatcher(_FullTransferWatcher[RetrieveWatcher]):

@@ -22,11 +22,10 @@ from dfs_core.client import Found, KeyEntry, Root, is_unchanged, retrieve_folder
 from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.client.folders import store as many
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHES_IN_FLIGHT
-from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import upload_sources
 from dfs_core.client.operations.restore import removed_below, restore_all
-from dfs_core.encoding.control_messages import GetHistory, ListKeys, StoreFile, StoreFiles, VersionPage
+from dfs_core.encoding.control_messages import GetHistory, StoreFile, StoreFiles, VersionPage
 from dfs_core.errors import FileUnusable, InvalidInput, NoMajority, NotEnoughCopies, NotFound
 from dfs_core.limits import FILES_IN_FLIGHT, MIB
 from tests.support.virtual_time import advance
@@ -401,32 +400,6 @@ async def test_an_older_node_that_lists_existing_keys_restores_none(client, put,
     assert [each async for each in removed_below(client, "d")] == []
 
 
-async def test_named_files_are_stored_unless_their_key_has_them(client, world, put, tmp_path):
-    """They are compared with one listing for each top folder."""
-    for name in ("same", "changed", "new"):
-        (tmp_path / name).write_bytes(name.encode() * 3000)
-    keys = {"same": "there/deep/same", "changed": "there/changed", "new": "new", "gone": "away/gone"}
-    files = [(str(tmp_path / name), key) for name, key in keys.items()]
-    facts = (tmp_path / "same").stat()
-    await put(keys["same"], b"same" * 3000, mtime_ns=facts.st_mtime_ns, mode=facts.st_mode & 0o777)
-    await put(keys["changed"], b"before")
-    sizes: list[int] = []
-
-    def turn(size_bytes: int) -> contextlib.AbstractAsyncContextManager[None]:
-        sizes.append(size_bytes)
-        return contextlib.nullcontext()
-
-    seen = Watcher()
-    await store_named(client, files, seen, turn=turn)
-    assert (sorted(seen.done), seen.same) == (["new", "there/changed"], ["there/deep/same"])
-    assert [problem.key for problem in seen.problems] == ["away/gone"]
-    assert sum(sizes) >= len(b"changednew" * 3000)
-    assert [request.prefix for request in world.asked(ListKeys)] == ["away/gone", "new", "there/"]
-    seen = Watcher()
-    await store_named(client, files[:1], seen, compare=False)
-    assert seen.done == ["there/deep/same"]
-
-
 async def test_an_error_leaves_the_caller_able_to_wait():
     """Python 3.11.2 takes a timeout for a cancellation if a task group has left one uncounted."""
 
@@ -457,3 +430,14 @@ async def test_a_caller_that_is_cancelled_while_a_file_fails_ends():
     task = asyncio.create_task(caller())
     await asyncio.wait([task])
     assert task.cancelled() and not going_on
+
+
+async def test_a_watcher_may_keep_data_under_the_names_of_the_optional_methods(client, world, tmp_path):
+    (tmp_path / "tree/empty").mkdir(parents=True)
+    (tmp_path / "tree" / f".{'0' * 32}.dfs-partial").touch()
+    (tmp_path / "tree/file").write_text("content")
+    os.mkfifo(tmp_path / "tree/pipe")
+    watcher = Watcher()
+    watcher.started = watcher.noted = watcher.left_out = watcher.stored_folder = 1.5
+    await store_roots(client, Root(str(tmp_path / "tree"), "t", True), watcher)
+    assert (watcher.done, watcher.problems) == (["t/file"], [])
