@@ -86,6 +86,14 @@ async def list_directory(directory: str) -> tuple[str, ...]:
     return ()
 
 
+def exists(path: str) -> bool:
+    """Return whether `path`, which may be any text, is absolute and exists. Does blocking I/O."""
+    try:
+        return Path(path).is_absolute() and os.path.lexists(path)
+    except ValueError:  # the text contains a character that is invalid in paths
+        return False
+
+
 async def is_directory(path: str) -> bool:
     """Return whether `path` is a local directory. Returns False if the disk does not respond in time."""
     with contextlib.suppress(SourceError):

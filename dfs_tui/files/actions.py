@@ -243,10 +243,11 @@ class KeyActions(Controller):
 
         self.confirm_overwrite([key for key in keys if key in now and now[key].version != then[key].version], restore)
 
-    def key_lines(self, keys: Sequence[str]) -> list[str]:
+    def key_lines(self, keys: Sequence[str], count: int = 0) -> list[str]:
         """Return the lines that list `keys` in a confirmation dialog: the first few names, then a count of the rest."""
         shown = [fmt.clip_middle(fmt.printable(key), 66, self.glyphs.ellipsis) for key in keys[:KEYS_NAMED]]
-        return [*shown, f"and {len(keys) - KEYS_NAMED:,} more"] if len(keys) > KEYS_NAMED else shown
+        more = (count or len(keys)) - len(shown)
+        return [*shown, f"and {more:,} more"] if more else shown
 
     # -- versions
 

@@ -6,10 +6,11 @@ Every request names the version that must be current (`expects`), so the node re
 from __future__ import annotations
 
 import asyncio
+from collections import UserList
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
-from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from dfs_core.client import DfsError, KeyEntry, KeyNotFound, NotFound, Refused, VersionChanged
 from dfs_core.client.connections.connection import is_node_unreachable
@@ -310,7 +311,21 @@ def upload_step(names: str, made: Mapping[str, int], over: Mapping[str, int]) ->
 
     `made` maps the keys to their new versions, and `over` to the versions that they replaced.
     """
-    return Step(f"upload of {names}", [{key: Change(now, now, over.get(key, 0))} for key, now in made.items()])
+    return Step(f"upload of {names}", _UploadChanges(made, over))
+
+
+class _UploadChanges(UserList[Group]):
+    """The changes of an upload. They take ten times the memory of its versions, so they are built on first use."""
+
+    def __init__(self, made: Mapping[str, int], over: Mapping[str, int]) -> None:
+        self._made, self._over = made, over
+
+    @cached_property
+    def data(self) -> list[Group]:  # type: ignore[override]
+        return [{key: Change(now, now, self._over.get(key, 0))} for key, now in self._made.items()]
+
+    def __getitem__(self, index: Any) -> Any:
+        return self.data[index]
 
 
 class UndoStack:

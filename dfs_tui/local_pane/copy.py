@@ -21,9 +21,9 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.state import KeyIndex, parent_of
 from dfs_tui.keymap import MACHINE
-from dfs_tui.transfers import scan
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
-from dfs_tui.transfers.upload_plan import Conflict, plan
+from dfs_tui.transfers.upload_plan import Conflict, Plan
+from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 
@@ -69,36 +69,27 @@ class PaneCopy(Controller):
     async def _scan(self, bridge: Bridge, paths: Sequence[str], folder: str) -> None:
         """Scan the local `paths` and upload them to `folder`. If any of their keys exist, ask the user first."""
         with self.app.local_pane.notify_if_slow(paths[0]):
-            found = await bridge.result_or_error(scan.scan(paths))
+            found = await bridge.result_or_error(bridge.own_transfers.preview(Preview(Plan(tuple(paths), folder))))
         if isinstance(found, str):
             self.show_message(found, Level.ERROR)
             return
-        if not found.files and not found.skipped:
+        if found.why_nothing and not found.skipped:
             self.show_message("There is no file to copy.", Level.WARNING)
             return
-        if self.app.keys.refuse_incomplete([folder]):  # otherwise existing files would be replaced without asking
-            return
-        there = bridge.keys.entries
-        made = plan(found, folder, there)
-        copies, free_bytes = self.app.transfers.free_space(folder)
-        if made.problem or found.skipped or 0 <= free_bytes < made.size_bytes * copies:
+        if found.problem() or found.skipped or not found.fits(self.app.transfers.room_for_files()):
             self.app.transfers.open_store(paths, folder)  # the upload dialog explains the problem
             return
-        taken = [file.key for file in made.files if file.key in there]
 
         def store(choice: str) -> None:
-            chosen = made
-            if choice == "both":
-                chosen = plan(found, folder, there, conflict=Conflict.RENAME)
-            elif choice == "keep":
-                chosen = made.without_existing(there)
-            if chosen.files:
+            conflict = Conflict.RENAME if choice == "both" else Conflict.SAME
+            chosen = found.plan(bridge.keys.entries, conflict=conflict, keeps_existing=choice == "keep")
+            if chosen.file_count or not choice:
                 origin = paths[0] if len(paths) == 1 else ""
                 self.run(self._store(bridge, UploadRequest(chosen, origin, folder)), "copy")
             self.app.lists.unmark()
 
         about = "Only files that differ get a new version; z undoes it."
-        self._confirm_overwrite(taken, about, store, is_local=False)
+        self._confirm_overwrite(found.first_existing, found.existing.files, about, store, is_local=False)
 
     async def _store(self, bridge: Bridge, request: UploadRequest) -> None:
         await bridge.own_transfers.store(request)
@@ -165,7 +156,7 @@ class PaneCopy(Controller):
             retrieve("replace")
             return
         about = "Only files that differ are replaced. Their old content is lost unless the cluster has it."
-        self._confirm_overwrite([fmt.tilde(path) for path in taken], about, answered, is_local=True)
+        self._confirm_overwrite([fmt.tilde(path) for path in taken], len(taken), about, answered, is_local=True)
 
     async def _refresh_after(self, worker: Worker[None]) -> None:
         with contextlib.suppress(WorkerFailed, WorkerCancelled):
@@ -174,18 +165,18 @@ class PaneCopy(Controller):
         self.app.local_pane.compare_again()
 
     def _confirm_overwrite(
-        self, taken: Sequence[str], about: str, operation: Callable[[str], None], *, is_local: bool
+        self, taken: Sequence[str], count: int, about: str, operation: Callable[[str], None], *, is_local: bool
     ) -> None:
-        """Ask the user what to do about the existing files in `taken`, and call `operation` with the answer.
+        """Ask the user what to do about `count` existing files, of which `taken` has the first.
 
-        The answer is "replace", "keep" or "both". If `taken` is empty, call `operation("")` without asking.
+        `operation` gets the answer: "replace", "keep" or "both", or "" at once if there are no such files.
         """
         if not taken:
             operation("")
             return
         where = "here" if is_local else "in the cluster"
-        title = f"Replace this file {where}?" if len(taken) == 1 else f"Replace {fmt.count(len(taken))} files {where}?"
-        text = [*self.app.keys.key_lines(taken), "", about]
+        title = f"Replace this file {where}?" if count == 1 else f"Replace {fmt.count(count)} files {where}?"
+        text = [*self.app.keys.key_lines(taken, count), "", about]
         answers = [
             Answer("Replace", partial(operation, "replace")),
             Answer("Keep existing", partial(operation, "keep"), harmless=True),

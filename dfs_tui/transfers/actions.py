@@ -29,7 +29,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import Connection, node_names
 from dfs_tui.files.file_types import is_binary
 from dfs_tui.nodes.state import GONE, node_rows
-from dfs_tui.transfers import open_with, scan
+from dfs_tui.transfers import open_with
 from dfs_tui.transfers.opened_file import OpenedFile
 from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.render import STATE_FILTERS, transfer_lines
@@ -89,8 +89,6 @@ class TransferActions(Controller):
             self.show_message(why_not, Level.WARNING)
             return
         folder = folder or self.app.folders.current
-        if self.bridge.keys.entries and not self.bridge.keys.is_complete(folder):
-            self.show_message("The files are still being listed: this may replace some without asking.", Level.WARNING)
         self.ask(self._store_dialog(paths, folder, excluded, self.bridge.keys.entries), self._store)
 
     def _store_dialog(
@@ -100,11 +98,11 @@ class TransferActions(Controller):
 
         return StoreDialog(
             paths,
-            scan=lambda *what: self.bridge.result_or_error(scan.scan(*what)),
+            scan=lambda preview: self.bridge.result_or_error(self.bridge.own_transfers.preview(preview)),
             list_folder=local_fs.list_directory,
             dropped=self.bridge.own_transfers.dropped_paths,
             existing=existing,
-            free_space=self.free_space,
+            room=self.room_for_files,
             glyphs=self.glyphs,
             folder=folder,
             excluded=excluded,
@@ -153,27 +151,17 @@ class TransferActions(Controller):
         """
         states: dict[Path, int] = {}
         if self._private_dir is not None:
-            paths = (
-                Path(file.path) for file in request.plan.files if file.path.startswith(f"{self._private_dir.path}/")
-            )
+            paths = (Path(root) for root in request.plan.roots if root.startswith(f"{self._private_dir.path}/"))
             states = {path: mtime_ns(path) for path in paths if path.exists()}
         if is_stored := await own.store(request, name=name):
             for path, at in states.items():
                 mark_stored(path, at)
         return is_stored
 
-    def free_space(self, key: str) -> tuple[int, int]:
-        """Return the target number of copies for `key`, and the cluster's raw free space in bytes (-1 if unknown).
-
-        The space is counted before replication, so an upload needs its size times the number of copies.
-        """
-        view_model = self.bridge.view_model(self.glyphs)
-        report, copies = view_model.view.reference, view_model.wanted.of(key)
-        if report is None:
-            return copies, -1
-        if report.room.free_bytes >= 0:
-            return copies, (report.room.free_bytes + report.room.beyond_vaults_bytes) * view_model.copies_wanted
-        return copies, sum(max(peer.free, 0) for peer in report.peers) or -1  # an older node reports no total
+    def room_for_files(self) -> int:
+        """Return how many more bytes of files the cluster can take, as Home shows it, or -1 if that is unknown."""
+        report = self.bridge.view.reference
+        return -1 if report is None else report.room.free_bytes
 
     def retrieve_to(self, place: str, if_exists: IfExists) -> None:
         """Download the selected files to the local path `place`.
@@ -405,7 +393,7 @@ class TransferActions(Controller):
         if request is None:
             return
         expected = {opened.key: current.version if current else 0}
-        opened.key = next((file.key for file in request.plan.files if file.path == opened.path), opened.key)
+        opened.key = request.plan.single_key or opened.key
         with contextlib.suppress(OSError, FileUnusable):  # the upload reports it
             await opened.remember_content()
         if not await self._store_all(replace(request, expected=expected), own, name) and name not in own.jobs:

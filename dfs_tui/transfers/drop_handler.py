@@ -22,10 +22,10 @@ from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import Connection
-from dfs_tui.transfers import scan as scanning
 from dfs_tui.transfers.drop_parser import BurstGuard, KeyDecision
 from dfs_tui.transfers.state import UploadRequest
-from dfs_tui.transfers.upload_plan import INSTANT_BYTES_MAX, Scan, instant_plan
+from dfs_tui.transfers.upload_plan import Plan
+from dfs_tui.transfers.upload_preview import INSTANT_BYTES_MAX, Preview
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.dialog import Dialog
 from dfs_tui.widgets.fields import DropInput
@@ -162,7 +162,7 @@ class DropHandler(Controller):
         if request is None:
             self.app.transfers.open_store(paths)
             return
-        self._instant_keys = frozenset(file.key for file in request.plan.files)
+        self._instant_keys = request.plan.keys
         self._instant_row = self.bridge.own_transfers.new_id()
         self._instant_upload = self.run(self._store(request, self._instant_row), "store", "transfers")
         key = fmt.clip_middle(fmt.printable(request.plan.name), 40, self.glyphs.ellipsis)
@@ -179,12 +179,12 @@ class DropHandler(Controller):
             return None
         if await local_fs.is_directory(paths[0]):  # scanning a directory takes time, and the dialog shows that
             return None
-        scan = await self.bridge.result_or_error(scanning.scan(paths))
-        if not isinstance(scan, Scan) or self.bridge.keys.loading:
-            return None
         folder = self.app.folders.current
-        made = instant_plan(scan, folder, self.bridge.keys.entries, *self.app.transfers.free_space(folder))
-        return UploadRequest(made, paths[0], folder) if made is not None else None
+        preview = Preview(Plan(tuple(paths), folder))
+        found = await self.bridge.result_or_error(self.bridge.own_transfers.preview(preview))
+        if isinstance(found, str) or found.needs_dialog(self.app.transfers.room_for_files()):
+            return None
+        return UploadRequest(found.plan(), paths[0], folder)
 
     async def _store(self, request: UploadRequest, row: str) -> None:
         key, bridge = request.plan.name, self.bridge  # the user may switch clusters during the upload

@@ -47,6 +47,14 @@ def _interpretations(text: str, exists: Exists, home: str) -> Iterator[list[str]
     yield _shell_words(lines, exists, home)
     yield _all_exist([_to_path(_unescape(line.strip(), " "), home) for line in lines], exists)
     yield _greedy(lines, exists, home)
+    # The upload dialog names the paths that are missing.
+    words = _shell_words(lines, _is_absolute, home)
+    for paths in (words, _all_exist([_to_path(line.strip(), home) for line in lines], _is_absolute)):
+        yield paths if paths and any(map(exists, paths)) else None
+
+
+def _is_absolute(path: str) -> bool:
+    return path.startswith("/")
 
 
 def _all_exist(paths: list[str], exists: Exists) -> list[str] | None:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable
 from typing import ClassVar
 
 from textual.binding import Binding, BindingType
 
-from dfs_tui.transfers.upload_plan import ScannedFile
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Column, Glyphs, Row, cell
 from dfs_tui.widgets.list_dialog import ListDialog
@@ -33,11 +32,12 @@ class FileListDialog(ListDialog[frozenset[str]]):
     ]
     kind = "-browse"
 
-    def __init__(self, files: Sequence[ScannedFile], left_out: Collection[str], glyphs: Glyphs) -> None:
+    def __init__(self, files: Iterable[tuple[str, int]], base: str, left_out: Collection[str], glyphs: Glyphs) -> None:
+        """`files` are paths with their sizes. They are shown without the directory `base`."""
         self._counted = Lines("file-list-count")
         table = VirtualTable("file-list", _COLUMNS)
         super().__init__("Files to store", table, glyphs, above=self._counted, keys=_KEYS)
-        self._files = {file.path: file for file in files}
+        self._files, self._base = dict(files), f"{base.rstrip('/')}/"
         self._left_out = set(left_out)
 
     def on_mount(self) -> None:
@@ -46,16 +46,16 @@ class FileListDialog(ListDialog[frozenset[str]]):
         self._count()
 
     def _count(self) -> None:
-        kept = [file for path, file in self._files.items() if path not in self._left_out]
-        text = f"{len(kept):,} of {fmt.plural(len(self._files), 'file')}, {fmt.size(sum(f.size_bytes for f in kept))}"
+        kept = [size for path, size in self._files.items() if path not in self._left_out]
+        text = f"{len(kept):,} of {fmt.plural(len(self._files), 'file')}, {fmt.size(sum(kept))}"
         self._counted.set_lines([cell(text, "strong")])
 
     def _cells(self, path: str) -> Row:
-        file, out = self._files[path], path in self._left_out
+        out = path in self._left_out
         return {
-            "mark": cell(self.glyphs.down if out else self.glyphs.done, "warn" if out else "good"),
-            "name": cell(fmt.printable(file.name), "dim" if out else ""),
-            "size": cell(fmt.size(file.size_bytes), "dim"),
+            "mark": cell(self.glyphs.down if out else "", "warn"),
+            "name": cell(fmt.printable(path.removeprefix(self._base)), "dim" if out else ""),
+            "size": cell(fmt.size(self._files[path]), "dim"),
             "what": cell("excluded" if out else "", "dim"),
         }
 

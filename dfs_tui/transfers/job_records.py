@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from dfs_core.client.progress.job_progress import Job
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload_history import NOT_OWN, UploadHistory
-from dfs_tui.transfers.upload_plan import Conflict, Plan
+from dfs_tui.transfers.upload_plan import Conflict, Plan, PlannedFile
 
 Work = UploadRequest | list[DownloadRequest] | None  # None if the user must start the job again
 
@@ -51,7 +51,7 @@ class JobRecord:
     def write(self, **fields: object) -> None:
         """Add `job`, `done`, `advice`, `request`, `downloads`, or `download` with its `index`.
 
-        An upload also adds its `history`, and then the changes to it: `versions`, `sent` and `settled`.
+        An upload also adds its `history`, and then the changes to it: `versions`, `existing`, `sent` and `settled`.
         """
         # The standard encoder keeps file names that are not UTF-8. The line before may be incomplete.
         line = f"\n{json.dumps(msgspec.to_builtins(fields))}".encode()
@@ -78,10 +78,10 @@ class JobRecord:
         if job.state == "cancelled" and not is_of_0_11:
             return None
         if "request" in fields:
-            work = msgspec.convert(fields["request"], UploadRequest)
+            work = _request_of(fields["request"])
         elif fields.get("upload"):  # of release 0.11.0
-            request = msgspec.convert(fields["upload"], UploadRequest)
-            work = replace(request, plan=_with_choices(request.plan))
+            request = _request_of(fields["upload"])
+            work = replace(request, plan=_with_choices(request.plan, fields["upload"]["plan"]))
             begun_ms = int(job.serial / 1000 - job.elapsed_s * 1000)
             history = UploadHistory(begun_ms, versions=dict.fromkeys(done, NOT_OWN))
         return RecordedJob(job, work, str(fields.get("advice", "")), done, history)
@@ -100,20 +100,32 @@ def _updated(history: UploadHistory, line: dict[str, Any]) -> UploadHistory:
     if "history" in line:
         return msgspec.convert(line["history"], UploadHistory)
     history.versions |= msgspec.convert(line.get("versions", {}), dict[str, int])
+    if history.existing is not None:
+        history.existing |= msgspec.convert(line.get("existing", {}), dict[str, int])
     for key in line.get("settled", ()):
         history.in_flight.pop(key, None)
     history.in_flight |= msgspec.convert(line.get("sent", {}), dict[str, bytes])
     return history
 
 
-def _with_choices(plan: Plan) -> Plan:
+def _request_of(recorded: dict[str, Any]) -> UploadRequest:
+    """Return the request of a record. Releases up to 0.12.0 described a single file in the plan's `files`."""
+    request = msgspec.convert(recorded, UploadRequest)
+    files = msgspec.convert(recorded["plan"].get("files", ()), tuple[PlannedFile, ...])
+    if len(files) == 1 and files[0].path == request.origin:
+        return replace(request, plan=replace(request.plan, keys=frozenset({files[0].key})))
+    return request
+
+
+def _with_choices(plan: Plan, recorded: dict[str, Any]) -> Plan:
     """Return a plan of release 0.11.0, which lists its files but not all the user's choices, with those choices."""
-    paths = [file.path for file in plan.files] + [one.path for one in plan.skipped if one.unread]
+    files = msgspec.convert(recorded.get("files"), tuple[PlannedFile, ...])
+    paths = [file.path for file in files] + [one.path for one in plan.skipped if one.unread]
     return replace(
         plan,
         roots=tuple(_absolute(root, paths) for root in plan.roots),
         typed=f"{plan.typed.strip()}/",
-        renamed=plan.files,  # they keep their keys
+        renamed=files,  # they keep their keys
         keeps_existing=plan.conflict is Conflict.RENAME,
         limited_to=frozenset(paths),
     )

@@ -58,7 +58,7 @@ class OwnJob:
     def save_work(self) -> None:
         """Record what another dashboard needs to continue the job."""
         if isinstance(self.work, UploadRequest):
-            request = replace(self.work, plan=self.work.plan.without_files())
+            request = replace(self.work, plan=replace(self.work.plan, skipped=()))
             self.save(request=request, history=self.history, done=self.job.done)
         else:
             self.save(downloads=self.work, done=self.job.done)
@@ -85,5 +85,7 @@ class OwnJob:
         if isinstance(self.work, UploadRequest) and isinstance(other.work, UploadRequest):
             old_plan = self.work.plan
             new_plan = other.work.plan
-            return is_same and {*old_plan.roots} <= {*new_plan.roots} and new_plan.left_out <= old_plan.left_out
+            is_same_place = old_plan.typed.strip("/") == new_plan.typed.strip("/")
+            has_all = {*old_plan.roots} <= {*new_plan.roots} and new_plan.left_out <= old_plan.left_out
+            return (is_same or is_same_place) and has_all
         return is_same and mine.syncs == new.syncs

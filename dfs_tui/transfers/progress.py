@@ -7,6 +7,7 @@ import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client import (
@@ -27,19 +28,22 @@ from dfs_core.client import (
     VersionNotFound,
 )
 from dfs_core.client.connections.read_scope import confirmed_reads
-from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.filename_key_mapping import is_folder_key, key_part
 from dfs_core.client.transfers.upload_scope import track_uploads
+from dfs_tui.cluster.local_fs import DISK_TIMEOUT_S, with_deadline
 from dfs_tui.cluster.source import with_names
+from dfs_tui.transfers.plan_choices import PlanChoices
 from dfs_tui.transfers.upload_history import NOT_OWN
+from dfs_tui.transfers.upload_plan import local_roots, placed
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client, FileStored, Found, KeyEntry, Problem, Retrieved, StoreSettled
+    from dfs_core.client import Client, FileStored, Found, KeyEntry, Problem, Retrieved, Root, StoreSettled
     from dfs_core.client.folders.store import Turn
     from dfs_core.client.progress.jobs import RunningJob
     from dfs_tui.transfers.own_job import OwnJob
     from dfs_tui.transfers.state import DownloadRequest, UploadRequest
-    from dfs_tui.transfers.upload_plan import Plan, PlannedFile
+    from dfs_tui.transfers.upload_plan import Plan
 
 SOURCE = "dashboard"  # as other dashboards name this one
 Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]
@@ -87,58 +91,69 @@ class UploadTracker:
 
     def __init__(self, request: UploadRequest, own: OwnJob, turn: Turn, names: Mapping[str, str]) -> None:
         """`names` maps node ids to names, for error messages."""
-        self.turn = turn
+        self.request = request
         self.plan_again: Callable[[], Awaitable[None]] | None = None  # if set, the next attempt begins with it
-        self.files: dict[str, PlannedFile] = {}  # by key
+        self.choices = PlanChoices(request, own.history, turn)
         self.notes: list[str] = []  # for the log
         self.failures: dict[str, str] = {}  # error messages by key
         self.hint = ""  # what the user can do about the first of them
-        self.same: set[str] = set()  # keys that were skipped because they already had the same content
         self.left_alone: set[str] = set()  # keys that were skipped because others have changed them
         self.made: dict[str, int] = {}  # the versions that this upload has created, by key
         self.over: dict[str, int] = {}  # the versions that they replace
         self._names = names
-        self._excluded = request.excluded
-        self._expected = request.expected
         self._own = own
         self._job = own.job
         self._history = own.history
         self._unsaved: set[str] = set()  # keys whose outcome is not in the job's record yet
-        self._stored: set[str] = set()
-        self._is_repeated = False
+        self._unread_folders: dict[str, str] = {}  # error messages by path
         self._outcome_unknown = False  # of a file in the current attempt
         self._moved = 0  # bytes of the current attempt that belong to no finished file
         self.follow(request.plan)
 
     def follow(self, plan: Plan) -> None:
-        """Make `plan` the work of the next attempt. The files that are done stay in the totals."""
-        self.plan = plan
-        self.files = {file.key: file for file in plan.files} | {key: self.files[key] for key in self._stored}
-        job = self._job
-        job.set_total(sum(file.size_bytes for file in self.files.values()), len(self.files))
-        job.clear_problems()
-        for skipped in plan.skipped:
-            path = fmt.tilde(skipped.path)
-            if skipped.is_folder:
-                job.folder_failed(path, f"{path}: {skipped.why}")
-            elif skipped.unread:
-                job.file_failed(path, skipped.why)
-            else:
-                job.file_skipped(path, skipped.why)
+        """Take the totals of `plan`, and count the paths that it skips."""
+        self._skipped = {one.path: one.why for one in plan.skipped if not one.unread}
+        self._job.set_total(plan.size_bytes, plan.file_count)
+        self._job.clear_problems()
+        for path, why in self._skipped.items():
+            self._job.file_skipped(fmt.tilde(path), why)
 
-    def remaining(self) -> list[PlannedFile]:
-        """Return the files that have not been stored yet."""
-        return [file for key, file in self.files.items() if key not in self._stored]
-
-    def begin(self) -> list[tuple[str, str]]:
-        """Reset the counters for a new attempt, and return the (path, key) pairs that remain to be uploaded."""
+    async def begin(self) -> list[Root]:
+        """Reset the counters for a new attempt, and return its roots. Raises SourceError if it cannot begin."""
+        if self.plan_again is not None:
+            self.choices.is_repeated = True
+            await self.plan_again()
+            self.plan_again = None
         self.failures.clear()
         self.left_alone.clear()
+        self._unread_folders.clear()
         self.moved(-self._moved)
-        return [(file.path, file.key) for file in (*self.remaining(), *self.plan.folders)]
+        job, plan = self._job, self.request.plan
+        if self.choices.is_repeated:  # the walk meets all files again
+            job.continue_from(job.done or {}, job.bytes_done)
+            job.files_unchanged = 0
+        roots, problems = await with_deadline(DISK_TIMEOUT_S, lambda: local_roots(plan.roots))
+        for problem in problems:
+            if not self._keep_done(problem.name):
+                self.failed(problem)
+        return placed(roots, plan.typed, is_single=len(plan.roots) == 1 and not any(root.folder for root in roots))
+
+    def _keep_done(self, path: str) -> bool:
+        """Count the root `path`, which is gone, if it is a file that the job has stored. Return whether it is."""
+        from dfs_core.client import Root  # imported here for a faster start
+
+        plan, job = self.request.plan, self._job
+        root = Root(path, key_part(Path(path).name), folder=False)
+        usual_key = placed([root], plan.typed, is_single=len(plan.roots) == 1)[0].key
+        key = next((one.key for one in plan.renamed if one.path == path), usual_key)
+        if job.done is None or key not in job.done:
+            return False
+        self.moved(job.done[key])
+        self._count(key, job.done[key])
+        return True
 
     async def run(self, client: Client) -> None:
-        """Upload the remaining files.
+        """Upload the files that are missing.
 
         A file counts as stored once it is durable on enough nodes. If the task is cancelled, call `settle` for the
         files in flight. An error that affects one file is recorded in `failures`; one that affects all remaining files
@@ -158,48 +173,22 @@ class UploadTracker:
                     break
 
     async def _attempt(self, client: Client) -> None:
-        from dfs_core.client.folders.file_list_upload import store_named  # imported here for a faster start
+        from dfs_core.client.folders.store import store_chosen  # imported here for a faster start
 
         await self.settle(client)
-        if self.plan_again is not None:
-            await self.plan_again()
-            self.plan_again = None
-            self._is_repeated = True
-        files = self.begin()
-        is_repeated = self._is_repeated
-        if not is_repeated:
+        roots = await self.begin()
+        if not self.choices.is_repeated:
             await self._history.begin(client)
             self._own.save(history=self._history)
-            self._is_repeated = True
-        elif files:
-            prefix = os.path.commonprefix([key for _, key in files])  # noqa: RUF071 - keys below a prefix are listed
+        elif roots:
+            keys = [root.key for root in roots] + [file.key for file in self.request.plan.renamed]
             with confirmed_reads():
-                await self._history.note_removals(client, prefix)
-        may_write = self._may_write if is_repeated else self._is_expected if self._expected else None
-        with track_uploads(self._save):
-            await store_named(
-                client,
-                files,
-                self,
-                compare=self.plan.compare or may_write is not None,
-                turn=self.turn,
-                roots=self.plan.roots,
-                excluded=self._excluded,
-                may_write=may_write,
-            )
-
-    def _is_expected(self, key: str, current: KeyEntry | None) -> bool:
-        version = current.version if current else 0
-        return self._expected.get(key, version) == version or (current is not None and self._history.is_own(current))
-
-    def _may_write(self, key: str, current: KeyEntry | None) -> bool:
-        if self._history.is_changed_by_others(key, current) or not self._is_expected(key, current):
-            return False
-        if current is None:
-            return True
-        if key not in self.made:
-            self.over[key] = current.version
-        return self._history.is_own(current) or not self.plan.keeps_existing
+                await self._history.note_removals(client, os.path.commonprefix(keys))  # noqa: RUF071 - of keys
+        try:
+            with track_uploads(self._save):
+                await store_chosen(client, roots, self, self.choices, excluded=self.request.excluded)
+        finally:
+            self.choices.is_repeated = True
 
     async def settle(self, client: Client) -> None:
         """Count the files in flight that the cluster has stored."""
@@ -211,11 +200,12 @@ class UploadTracker:
         self._note_outcome(key)
         if not outcome.stored:
             return
+        pending = self.choices.pending.get(key)
         self._note_version(key, outcome.version)
-        if key in self.files and self._is_repeated:  # a file of an earlier run is compared first
+        if pending is not None and not is_folder_key(key):  # a file of an earlier run is compared first
             self.failures.pop(key, None)
-            self.moved(self.files[key].size_bytes)
-            self._count(key)
+            self.moved(pending.size_bytes)
+            self._count(key, pending.size_bytes)
         elif not is_folder_key(key):
             self._job.carry(key)
 
@@ -224,6 +214,9 @@ class UploadTracker:
         self._unsaved.add(key)
 
     def _note_version(self, key: str, version: int) -> None:
+        pending = self.choices.pending.pop(key, None)
+        if pending is not None and pending.over and key not in self.made:
+            self.over[key] = pending.over
         self.made[key] = self._history.versions[key] = version
         self._note_outcome(key)
 
@@ -231,7 +224,8 @@ class UploadTracker:
         """Add the outcomes so far to the job's record, and the ids of the uploads that are `sent` next."""
         known = self._history.versions
         versions = {key: known[key] for key in self._unsaved if key in known}
-        self._own.save(versions=versions, settled=self._unsaved, sent=sent)
+        existing = self._history.note_replaced({key: self.choices.replaced_by(key) for key in sent})
+        self._own.save(versions=versions, settled=self._unsaved, sent=sent, existing=existing)
         self._unsaved.clear()
         self._history.in_flight |= sent
 
@@ -249,26 +243,37 @@ class UploadTracker:
     def stored(self, found: Found, outcome: FileStored) -> None:
         """Record that a file was stored as a new version of its key."""
         self._note_version(found.key, outcome.version)
-        self._count(found.key)
+        self._count(found.key, found.facts.st_size)
 
     def stored_folder(self, found: Found, outcome: FileStored) -> None:
         self._note_version(found.key, outcome.version)
 
-    def _count(self, key: str) -> None:
-        self._stored.add(key)
-        size = self.files[key].size_bytes
-        self._moved -= size
-        self._job.file_done(key, size, unchanged=key in self.same)
+    def _count(self, key: str, size_bytes: int, *, is_unchanged: bool = False) -> None:
+        job = self._job
+        if key in (job.done or ()) and key not in job.carried:  # a second pass over its directory has met it again
+            self.moved(-size_bytes)
+            return
+        self._moved -= size_bytes
+        job.file_done(key, size_bytes, unchanged=is_unchanged)
 
     def unchanged(self, found: Found, _: KeyEntry) -> None:
         """Count a file as done because its key already had the same content."""
-        self.same.add(found.key)
-        self._history.versions.setdefault(found.key, NOT_OWN)
-        self._note_outcome(found.key)
-        self._count(found.key)
+        key = found.key
+        self.choices.pending.pop(key, None)
+        if key not in self._history.versions:
+            self._history.versions[key] = NOT_OWN
+            self._note_outcome(key)
+        self._count(key, found.facts.st_size, is_unchanged=key not in self.made)
 
     def failed(self, problem: Problem) -> None:
         """Record the error of a file that could not be stored. The upload of the other files continues."""
+        from dfs_core.client.tree import UnreadFolder  # imported here for a faster start
+
+        if problem.name in self._skipped:
+            return
+        if isinstance(problem, UnreadFolder):
+            self._unread_folders[problem.name] = problem.text.replace(problem.name, fmt.tilde(problem.name), 1)
+            return
         self._job.stopped(problem.key)
         if isinstance(problem.error, OutcomeUnknown):
             self._outcome_unknown = True
@@ -281,19 +286,13 @@ class UploadTracker:
         self.hint = self.hint if self.failures else hint_for(problem.error, UPLOAD_ADVICE)
         self.failures[problem.key or problem.name] = with_names(str(problem.error), self._names)
 
-    def end(self, *, is_complete: bool) -> None:
-        """Count the problems of the last attempt and, if it `is_complete`, the files that it has not reported."""
+    def end(self) -> None:
+        """Count the problems of the last attempt."""
         self._save({})
         for key in sorted(self.left_alone):
             self._job.file_skipped(key, CHANGED_BY_OTHERS)
-        reported = {*self.failures, *self.left_alone}
-        for file in self.remaining() if is_complete else ():
-            if file.key in reported or file.path in reported:
-                continue
-            if os.path.lexists(file.path):
-                self._job.file_skipped(file.key, "its database or git repository is stored only as a whole")
-            else:
-                self.failures[file.key] = f"{file.path} no longer exists"
+        for path, why in self._unread_folders.items():
+            self._job.folder_failed(fmt.tilde(path), why)
         for key, why in self.failures.items():
             self._job.file_failed(key, why)
 

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from dfs_core.client import IfExists
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.exclusions.excludes import Excluded
+from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.client.progress.job_progress import NODE_LOST, REFUSED, Job, JobProgress, PurgedNames
 from dfs_core.util.rate_estimator import Rate
 from dfs_core.util.traffic_meter import ClientTraffic
@@ -383,7 +384,7 @@ def _match_own_transfer(transfers: Iterable[Transfer], report: NodeTransfer, now
             transfer.own
             and (transfer.direction == report.direction or transfer.job.syncs)
             and (report.state in ENDED or _recently_active(transfer, now))
-            and (report.key in transfer.keys or _matches_batch(transfer.keys, report.key))
+            and (_is_among(transfer.keys, report.key) or _matches_batch(transfer.keys, report.key))
         ):
             return transfer
     return None
@@ -396,6 +397,11 @@ def _recently_active(transfer: Transfer, now: float) -> bool:
     """
     changed = max(transfer.ended_at, transfer.rate.begun_at)
     return transfer.state is TransferState.ACTIVE or now - changed < REPORTED_S
+
+
+def _is_among(keys: frozenset[str], key: str) -> bool:
+    """Return whether `key` is one of `keys`, or below one of them that is a folder."""
+    return key in keys or any(f"{folder}/" in keys for folder in folders_above(key))
 
 
 def _matches_batch(keys: frozenset[str], folder: str) -> bool:

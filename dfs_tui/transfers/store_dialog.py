@@ -2,12 +2,13 @@
 
 It opens with the dropped paths, or with an empty field for typing a path. More files can be dropped while it is open.
 Directories are scanned in the background, and the dialog takes every key meanwhile: enter closes it at once, and the
-upload starts when the scan ends. No file is opened until the user confirms the dialog.
+upload starts when the scan ends. The scan is a `Preview`, which is repeated whenever a choice changes its figures.
 """
 
 from __future__ import annotations
 
 import asyncio
+import posixpath
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import ClassVar
@@ -23,20 +24,11 @@ from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.util.format import shell_line
 from dfs_tui.transfers.file_list_dialog import FileListDialog
 from dfs_tui.transfers.retrieve_dialog import option_line
-from dfs_tui.transfers.scan import RootTotal, ScanProgress
 from dfs_tui.transfers.state import PendingUpload, UploadRequest
-from dfs_tui.transfers.upload_plan import (
-    NO_EXCLUDES,
-    Conflict,
-    Plan,
-    Scan,
-    conflict_line,
-    plan,
-    space_lines,
-    suggestion,
-)
+from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Conflict, Plan
+from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Glyphs, cell
+from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell
 from dfs_tui.widgets.dialog import MARGIN, Dialog
 from dfs_tui.widgets.fields import DropInput, ListDirectory, PathInput
 from dfs_tui.widgets.path_completion import expand, key_folders, split, split_path, user_home
@@ -46,13 +38,20 @@ from dfs_tui.widgets.text_lines import Lines
 _PATTERNS = "*.tmp node_modules/ !keep.tmp"
 _SAMPLES = "generated practice pictures"
 _CACHES = ("with caches", "no caches")
+_EFFECTS = {  # on one existing key, and on several
+    Conflict.SAME: ("new version if changed", "new versions if changed"),
+    Conflict.VERSION: ("gets a new version", "new versions"),
+    Conflict.RENAME: ("renamed", "renamed"),
+}
 
 POLL_S = 0.25  # interval at which the dialog redraws a running scan, or a change of the free space
-# With more than MANY files, the plan is computed in a thread, once the user has stopped typing for DEBOUNCE_S.
+# With more than MANY files, they are counted again only once the user has stopped typing for DEBOUNCE_S.
 MANY, DEBOUNCE_S = 1000, 0.15
 LOW_HEIGHT = 30  # on a screen with fewer lines, the lists are shortened so that the summary and buttons stay visible
 FILES_SHOWN, SKIPPED_SHOWN = (6, 3), (3, 1)  # at normal height, and below LOW_HEIGHT
-ScanPaths = Callable[[Sequence[str], Excluded, ScanProgress], Awaitable[Scan | str]]  # str: an error message
+NAME_CELLS = 26
+TIGHT = 0.9  # warn if an upload needs more than this fraction of the room
+ScanPaths = Callable[[Preview], Awaitable[Preview | str]]  # str: an error message
 DroppedPaths = Callable[[str], Awaitable[Sequence[str]]]
 
 
@@ -62,9 +61,9 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
     ctrl+o browses for files, ctrl+l edits the file list, ctrl+t chooses what happens to existing keys, and ctrl+x edits
     the exclude patterns.
 
-    `free_space(key)` returns the target number of copies for a key and the free bytes (-1 if unknown). `practice`, if
-    given, creates a directory of sample files to upload when the user types no path. A `warning` about the existing
-    file is shown, and makes renaming the default.
+    `room` returns how many more bytes of files the cluster can take (-1 if unknown). `practice`, if given,
+    creates a directory of sample files to upload when the user types no path. A `warning` about the existing file
+    is shown, and makes renaming the default.
     """
 
     heading = "Store"
@@ -84,7 +83,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         list_folder: ListDirectory,
         dropped: DroppedPaths,
         existing: Mapping[str, KeyEntry],
-        free_space: Callable[[str], tuple[int, int]],
+        room: Callable[[], int],
         glyphs: Glyphs,
         folder: str = "",
         excluded: Excluded = NO_EXCLUDES,
@@ -95,19 +94,19 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._practice = practice
         self._labels: dict[str, str] = {}  # labels to show instead of paths that mean nothing to the user
         self._paths = tuple(paths)
-        self._excluded = self._scanned = excluded  # the current excludes, and those used for the scan on screen
+        self._excluded = excluded
         self._scan_paths = scan
         self._dropped, self._list_folder = dropped, list_folder
         self._existing = existing
-        self._free_space = free_space
-        self._space_shown = free_space(folder)
+        self._room = room
+        self._room_shown = room()
         self._warning = warning
         self._conflict = Conflict.RENAME if warning else Conflict.SAME
         self._left_out: frozenset[str] = frozenset()
-        self._shown_plan: Plan | None = None  # the plan on screen
-        self._scan: Scan | None = None
-        self._reading: asyncio.Future[Scan | str] | None = None  # the running scan
-        self._progress = self._scanned_progress = ScanProgress()  # of the newest scan, and of `_scan`
+        self._scan: Preview | None = None  # the last complete one
+        self._reading: asyncio.Future[Preview | str] | None = None  # the running scan
+        self._newest = Preview(Plan(()))  # what that scan has found so far
+        self._is_recount = False  # it differs from `_scan` only in the destination, and `_scan` stays on screen
         self._opens_list = False  # ctrl+l was pressed during the scan
         self._samples: asyncio.Future[Path] | None = None  # the practice pictures, while they are being made
         self._error = ""
@@ -146,13 +145,37 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
     def add_paths(self, paths: Sequence[str]) -> None:
         """Add dropped or chosen `paths` to the upload, and scan all its paths again."""
         self._paths = tuple(dict.fromkeys((*self._paths, *paths)))
-        if self._reading is not None:
-            self._reading.cancel()
-        self._error, self._progress = "", ScanProgress()
-        self._reading = asyncio.ensure_future(self._scan_paths(self._paths, self._excluded, self._progress))
-        self._reading.add_done_callback(lambda reading: self.call_later(self._after_scan, reading))
+        self._start_scan()
         self._ask_for(self._key)
         self._draw()
+
+    def _start_scan(self, *, is_recount: bool = False) -> None:
+        if self._reading is not None:
+            self._reading.cancel()
+        self._error, self._is_recount = "", is_recount
+        self._newest = preview = self._preview()
+        is_large = is_recount and self._scan is not None and self._scan.listed_count > MANY
+
+        async def scan() -> Preview | str:
+            if is_large:
+                await asyncio.sleep(DEBOUNCE_S)
+            return await self._scan_paths(preview)
+
+        self._reading = asyncio.ensure_future(scan())
+        self._reading.add_done_callback(lambda reading: self.call_later(self._after_scan, reading))
+
+    def _preview(self) -> Preview:
+        return Preview(Plan(self._paths, self._typed(), left_out=self._left_out), self._excluded)
+
+    def _typed(self) -> str:
+        """Return the destination, without the suggested name of a file to which more were added."""
+        is_suggested = self._scan is not None and self._key.value == self._scan.suggestion
+        return "" if is_suggested else self._key.value
+
+    @property
+    def _is_scanning(self) -> bool:
+        """Whether the files are not known yet."""
+        return self._reading is not None and not self._is_recount
 
     def _ask_for(self, field: PathInput) -> None:
         """Show either the field for the local path or that for the destination, and give it the focus."""
@@ -169,27 +192,28 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
     def action_edit_list(self) -> None:
         """Open the file list, where the user can exclude individual files."""
-        self._opens_list = self._reading is not None
-        if self._scan is None or self._opens_list or len(self._scan.files) < 2:
+        self._opens_list = self._is_scanning
+        if self._scan is None or self._opens_list or self._scan.listed_count < 2:
             return
-        dialog = FileListDialog(self._scan.files, self._left_out, self.glyphs)
+        base = posixpath.commonpath([posixpath.dirname(root.path) for root in self._scan.roots])
+        dialog = FileListDialog(self._scan.listed(), base, self._left_out, self.glyphs)
         self.app.push_screen(dialog, self._after_list)
 
     def _after_list(self, left_out: frozenset[str] | None) -> None:
-        if left_out is not None:
+        if left_out is not None and left_out != self._left_out:
             self._left_out = left_out
-            self._draw()
+            self.add_paths(())
 
     def action_conflict(self) -> None:
         """Switch to the next choice for keys that already exist: skip if unchanged, new version, or rename."""
-        if self._reading is not None or (self._shown_plan is not None and self._shown_plan.existing):
+        if self._reading is not None or (self._scan is not None and self._scan.existing.files):
             choices = tuple(Conflict)
             self._conflict = choices[(choices.index(self._conflict) + 1) % len(choices)]
             self._draw()
 
     def action_exclude(self) -> None:
         """Move the focus to the field for exclude patterns or, if it has the focus, apply the patterns."""
-        if self._reading is None and (self._scan is None or self._scan.single):
+        if not self._is_scanning and (self._scan is None or self._scan.is_single):
             return
         self._patterns_row.display = True
         if self.focused is self._patterns:
@@ -214,15 +238,14 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         """Return the subfolders of `folder` in the cluster, as completions for the key field."""
         return key_folders("" if folder == "." else folder.lstrip("/"), self._existing)
 
-    def _after_scan(self, reading: asyncio.Future[Scan | str]) -> None:
+    def _after_scan(self, reading: asyncio.Future[Preview | str]) -> None:
         if reading is not self._reading:  # replaced by a newer scan, or handed over with the dialog's result
             return
         self._reading, found = None, reading.result()
         if isinstance(found, str):
-            self._error, self._paths = found, self._scan.roots if self._scan is not None else ()
-            self._progress = self._scanned_progress
-        elif not found.files and self._scan is None:
-            self._error, self._paths = _why_nothing(found), ()
+            self._error, self._paths = found, self._scan.choices.roots if self._scan is not None else ()
+        elif found.why_nothing and self._scan is None:
+            self._error, self._paths = found.why_nothing, ()
         else:
             self._accept(found)
         if self._scan is None:
@@ -232,13 +255,21 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         if self._opens_list:
             self.action_edit_list()
 
-    def _accept(self, found: Scan) -> None:
-        typed = self._key.value != (suggestion(self._scan) if self._scan is not None else "")
-        self._scan, self._scanned, self._scanned_progress = found, self._excluded, self._progress
-        self._key_row.query_one(Static).update("as" if found.single else "into")
-        if not typed:
-            self._key.value = suggestion(found)
+    def _accept(self, found: Preview) -> None:
+        suggests = not self._typed() and not self._is_recount
+        self._scan = found
+        self._key_row.query_one(Static).update("as" if found.is_single else "into")
+        if suggests:
+            self._key.value = found.suggestion
             self._key.cursor_position = len(self._key.value)
+        self._recount()
+
+    def _recount(self) -> None:
+        """Scan again if the destination has changed, because other keys may exist there."""
+        if self._scan is None or self._is_scanning or self._typed() == self._newest.choices.typed:
+            return
+        if not self._scan.key_problem(self._typed()):
+            self._start_scan(is_recount=True)
 
     def on_path_input_choices_found(self, message: PathInput.ChoicesFound) -> None:
         message.stop()
@@ -250,14 +281,8 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._choices = ()
         if event.input is self._path:
             self._error = ""  # the error was about the previous path
-        if self._scan is None or self._reading is not None or len(self._scan.files) <= MANY:
-            self._draw()
-        else:
-            self.run_worker(self._draw_later, group="plan", exclusive=True, exit_on_error=False)  # type: ignore[arg-type]
-
-    async def _draw_later(self) -> None:
-        await asyncio.sleep(DEBOUNCE_S)
-        self._show(await asyncio.to_thread(self._plan))
+        self._recount()
+        self._draw()
 
     def on_drop_input_text_pasted(self, message: DropInput.TextPasted) -> None:
         message.stop()
@@ -278,12 +303,15 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
             self._opens_list = False
         elif self._samples is not None:
             self._confirm_early(asyncio.ensure_future(self._scan_samples(self._samples)))
-        elif self._reading is not None:
+        elif self._reading is not None and not (self._is_recount and self._scan and self._scan.listed_count):
             self._confirm_early(self._reading)
         elif self._scan is None:
             self._take_typed_path()
-        elif (made := self._plan()) is not None and not made.problem:
-            self.dismiss(self._request(made, self._key.value))
+        elif not self._problem(self._scan):
+            self.dismiss(self._request(self._scan, self._typed()))
+
+    def _problem(self, found: Preview) -> str:
+        return self._error or found.key_problem(self._typed()) or ("" if self._reading else found.problem())
 
     def _take_typed_path(self) -> None:
         if typed := self._path.value.strip():
@@ -293,23 +321,21 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
             self._draw()
             self.run_worker(self._add_samples(self._samples), group="practice", exit_on_error=False)
 
-    def _request(self, made: Plan, typed: str) -> UploadRequest:
-        return UploadRequest(made, self._paths[0] if len(self._paths) == 1 else "", typed, self._excluded)
+    def _request(self, found: Preview, typed: str) -> UploadRequest:
+        plan = found.plan(self._existing, typed=typed, conflict=self._conflict)
+        return UploadRequest(plan, self._paths[0] if len(self._paths) == 1 else "", typed, self._excluded)
 
-    def _confirm_early(self, reading: asyncio.Future[Scan | str]) -> None:
+    def _confirm_early(self, reading: asyncio.Future[Preview | str]) -> None:
         """Close the dialog, and hand the running scan over to the upload."""
-        typed = self._key.value
-        if self._scan is not None and typed == suggestion(self._scan):  # the name of a file to which more were added
-            typed = ""
+        typed = self._typed()
 
         async def request() -> UploadRequest | str:
             found = await reading
+            if not isinstance(found, str) and found.choices.typed != typed and found.problem():
+                found = await self._scan_paths(Preview(replace(found.choices, typed=typed), found.excluded))
             if isinstance(found, str):
                 return found
-            if not found.files:
-                return _why_nothing(found)
-            made = plan(found, typed, self._existing, conflict=self._conflict, left_out=self._left_out)
-            return made.problem or self._request(made, typed)
+            return found.key_problem(typed) or found.problem() or self._request(found, typed)
 
         self._reading = self._samples = None
         names = fmt.names_or_count([self._root_name(path) for path in self._paths] or [_SAMPLES], "paths")
@@ -329,62 +355,39 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._labels = {made: _SAMPLES}
         self.add_paths((made,))
 
-    async def _scan_samples(self, samples: asyncio.Future[Path]) -> Scan | str:
+    async def _scan_samples(self, samples: asyncio.Future[Path]) -> Preview | str:
         try:
             self._paths = (str(await samples),)
         except OSError as error:
             return _why_no_samples(error)
-        return await self._scan_paths(self._paths, self._excluded, self._progress)
+        return await self._scan_paths(self._preview())
 
     # -- drawing
 
     def _poll(self) -> None:
-        """Redraw the counts of a running scan, or the plan if the free space or the number of copies has changed."""
-        if self._reading is not None:
-            self._draw_scan()
-        elif self._shown_plan is not None and self._space_for(self._shown_plan) != self._space_shown:
-            self._show(self._shown_plan)
-
-    def _space_for(self, made: Plan) -> tuple[int, int]:
-        return self._free_space(made.files[0].key if made.files else "")
-
-    def _plan(self) -> Plan | None:
-        if self._scan is None:
-            return None
-        made = plan(
-            self._scan,
-            self._key.value,
-            self._existing,
-            conflict=self._conflict,
-            left_out=self._left_out,
-        )
-        return replace(made, problem=self._error) if self._excluded != self._scanned else made
+        """Redraw the counts of a running scan, or the summary if the room has changed."""
+        if self._reading is not None or self._room() != self._room_shown:
+            self._draw()
 
     def _draw(self) -> None:
-        self.app.workers.cancel_group(self, "plan")  # a plan still being computed is based on older input
-        self._show(None if self._reading is not None else self._plan())
-
-    def _show(self, made: Plan | None) -> None:
-        if self._reading is not None or self._samples is not None:
+        found, self._room_shown = self._scan, self._room()
+        if self._is_scanning or self._samples is not None:
             self._draw_scan()
             return
-        self._shown_plan = made
-        if made is None:
+        if found is None:
             self._draw_path_prompt()
             return
-        self._about.set_lines(self._files(made))
-        enter = [] if made.problem else [("enter", "Store")]
-        several = self._scan is not None and len(self._scan.files) > 1
-        edit = [("ctrl+l", "List")] if several else []
+        self._about.set_lines(self._files(found))
+        enter = [] if self._problem(found) else [("enter", "Store")]
+        edit = [("ctrl+l", "List")] if found.listed_count > 1 else []
         tab = [("tab", "complete")] if self._existing else []
         choices = choice_lines(self._choices, self.size.width - MARGIN, self.glyphs)
-        folder = self._scan is not None and not self._scan.single
-        exclude = [("ctrl+x", "Exclude")] if folder and not self._patterns_row.display else []
+        exclude = [("ctrl+x", "Exclude")] if not found.is_single and not self._patterns_row.display else []
         buttons = self.buttons([*enter, *tab, *edit, *exclude, ("esc", "Cancel")])
-        self._below.set_lines([*choices, *self._effect(made), (), buttons])
+        self._below.set_lines([*choices, *self._effect(found), (), buttons])
 
     def _draw_scan(self) -> None:
-        self._about.set_lines([*self._root_lines(), ()])
+        self._about.set_lines([*self._root_lines(self._newest), ()])
         lines = [cell("reading ...", "accent")]
         if self._warning:
             lines.append(cell(self._warning, "warn"))
@@ -397,17 +400,18 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._below.set_lines([*lines, (), buttons])
 
     def _root_name(self, path: str) -> str:
-        total = self._progress.roots.get(path)
-        return self._labels.get(path) or Path(path).name + "/" * (total is not None and total.is_folder)
+        is_folder = Path(path).absolute() in (Path(root.path) for root in self._newest.roots if root.folder)
+        return self._labels.get(path) or Path(path).name + "/" * is_folder
 
-    def _root_lines(self) -> list[Cell]:
+    def _root_lines(self, found: Preview) -> list[Cell]:
         """Return a line for each path that the user chose, with the files that the scan has found in it."""
         shown = FILES_SHOWN[self.app.size.height < LOW_HEIGHT]
         lines: list[Cell] = []
-        for path in self._paths[:shown]:
+        paths = [root.path for root in found.roots] or found.choices.roots
+        for path in paths[:shown]:
             name = fmt.pad(self._short(self._root_name(path), 36), 38)
-            lines.append(((name, "strong"), (_amount(self._progress.roots.get(path), self.glyphs.ellipsis), "")))
-        more = len(self._paths) - shown
+            lines.append(((name, "strong"), (_amount(found, path, self.glyphs.ellipsis), "")))
+        more = len(paths) - shown
         return [*lines, cell(f"and {fmt.count(more)} more", "dim")] if more > 0 else lines
 
     def _conflict_choice(self) -> Cell:
@@ -430,71 +434,94 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
             [(), self.buttons([("enter", "Next"), ("tab", "complete"), ("ctrl+o", "Browse"), ("esc", "Cancel")])]
         )
 
-    def _files(self, made: Plan) -> list[Cell]:
+    def _files(self, found: Preview) -> list[Cell]:
         skipped_shown = SKIPPED_SHOWN[self.app.size.height < LOW_HEIGHT]
-        lines = self._root_lines() if len(self._paths) > 1 else self._first_files(made)
-        for left in made.skipped[:skipped_shown]:
+        lines = self._root_lines(found) if len(self._paths) > 1 else self._first_files(found)
+        for left in found.skipped[:skipped_shown]:
             name = self._short(left.path.rpartition("/")[2], 30)
             why = fmt.clip(fmt.printable(f"skipped: {left.why}"), 64 - cell_len(name), self.glyphs.ellipsis)
             lines.append(((f"  {self.glyphs.down} ", "warn"), (f"{name}  {why}", "warn")))
         if self._left_out:
             lines.append(cell(f"    {fmt.plural(len(self._left_out), 'file')} excluded", "dim"))
-        if len(made.skipped) > skipped_shown:
-            lines.append(cell(f"    and {len(made.skipped) - skipped_shown:,} more skipped", "warn"))
-        if self._scan is not None and self._scan.copied_links:
-            links = fmt.plural(self._scan.copied_links, "symlink")
+        if len(found.skipped) > skipped_shown:
+            lines.append(cell(f"    and {len(found.skipped) - skipped_shown:,} more skipped", "warn"))
+        if found.copied_links:
+            links = fmt.plural(found.copied_links, "symlink")
             lines.append(cell(f"    stored as copies of their files: {links}", "dim"))
         return [*lines, ()]
 
-    def _first_files(self, made: Plan) -> list[Cell]:
+    def _first_files(self, found: Preview) -> list[Cell]:
         """Return the only path that the user chose, and the first files in it."""
         shown = FILES_SHOWN[self.app.size.height < LOW_HEIGHT]
         origin = self._labels.get(self._paths[0]) or fmt.tilde(self._paths[0])
         lines: list[Cell] = [(("from    ", "dim"), (self._short(origin, 60), "")), ()]
-        listed = [(file.path.rpartition("/")[2], file.size_bytes) for file in made.files[:shown]]
-        if rest := made.files[shown:]:
-            listed.append((f"{fmt.count(len(rest))} more", sum(file.size_bytes for file in rest)))
+        listed = [(file.path.rpartition("/")[2], file.size_bytes) for file in found.first[:shown]]
+        if rest := found.total.files - len(listed):
+            listed.append((f"{fmt.count(rest)} more", found.total.size_bytes - sum(size for _, size in listed)))
         for name, size in listed:
             padded = fmt.pad(self._short(name, 48), 48)
-            lines.append(((f"  {self.glyphs.done} ", "good"), (padded, ""), (f" {fmt.size(size):>9}", "dim")))
+            lines.append(((f"    {padded}", ""), (f" {fmt.size(size):>9}", "dim")))
         return lines
 
-    def _effect(self, made: Plan) -> list[Cell]:
-        many = len(made.files) > 1
+    def _effect(self, found: Preview) -> list[Cell]:
+        problem = self._problem(found)
         lines: list[Cell] = []
-        if made.files:
-            first = self._short(made.files[0].key, 52)
-            more = f" and {len(made.files) - 1:,} more" if many else ""
-            lines.append((("files   " if many else "file    ", "dim"), (first, "strong"), (more, "dim")))
-        self._space_shown = self._space_for(made)
-        lines += space_lines(made, *self._space_shown, self.glyphs)
+        is_current = self._reading is None and not problem
+        key = found.plan(self._existing, conflict=self._conflict).single_key if is_current else ""
+        if self._reading is not None:
+            lines.append((("files   ", "dim"), ("reading ...", "accent")))
+        elif found.first and not problem:
+            rest = found.total.files - 1
+            first, more = self._short(key or found.first[0].key, 52), f" and {rest:,} more" * bool(rest)
+            lines.append((("files   " if rest else "file    ", "dim"), (first, "strong"), (more, "dim")))
+        lines += self._size_lines(found)
         if self._patterns_row.display:
             lines.append((("        ", ""), *option_line("ctrl+g", _CACHES, int(self._excluded.caches))))
         if self._warning:
             lines.append(cell(f"        {self._warning}", "warn"))
-        if made.existing:
-            lines.append(conflict_line(made, self.glyphs.ellipsis))
-            lines.append(self._conflict_choice())
-        for line in fmt.wrap(made.problem, 60):
+        if found.existing.files and is_current:
+            lines += [self._conflict_line(found, key), self._conflict_choice()]
+        for line in fmt.wrap(problem, 60):
             lines.append((("        ", ""), (self._short(line, 60), "bad")))
         return lines
+
+    def _size_lines(self, found: Preview) -> list[Cell]:
+        """Return the lines that compare the size of the files with the room for them."""
+        room, size, attention = self._room_shown, found.total.size_bytes, self.glyphs.attention
+        is_tight = room >= 0 and size > TIGHT * room
+        counted = f"{fmt.plural(found.total.files, 'file')}, {fmt.size(size)}"
+        free = f" of {fmt.size(room)} free for files" if room >= 0 else ""
+        lines: list[Cell] = [(("size    ", "dim"), (counted, ""), (free, "warn" if is_tight else "dim"))]
+        if is_tight:
+            text = "this barely fits" if found.fits(room) else "this may not fit: free up space or add a node"
+            lines.append(cell(f"        {attention} {text}", "warn"))
+        return lines
+
+    def _conflict_line(self, found: Preview, single_key: str) -> Cell:
+        """Return the line that says what will happen to the existing keys."""
+        tone: Tone = "" if self._conflict is Conflict.RENAME else "warn"
+        one, several = _EFFECTS[self._conflict]
+        if found.existing.files > 1:
+            return (("        ", ""), (f"{fmt.count(found.existing.files)} files exist: {several}", tone))
+        if single_key and self._conflict is Conflict.RENAME:
+            one = f"becomes {self._short(single_key.rpartition('/')[2], NAME_CELLS)}"
+        name = self._short(found.first_existing[0].rpartition("/")[2], NAME_CELLS)
+        return (("        ", ""), (f"1 file exists: {name} ({one})", tone))
 
     def _short(self, text: str, width: int) -> str:
         return fmt.clip_middle(fmt.printable(text), width, self.glyphs.ellipsis)
 
 
-def _amount(total: RootTotal | None, ellipsis: str) -> str:
+def _amount(found: Preview, path: str, ellipsis: str) -> str:
+    total = found.by_root.get(path)
     if total is None:
         return ellipsis
     files = fmt.plural(total.files, "file")
-    if not total.complete:
+    if not found.is_complete:
         return f"{files} so far {ellipsis}"
-    return f"{files}, {fmt.size(total.size_bytes)}" if total.is_folder else fmt.size(total.size_bytes)
+    is_folder = any(root.folder and root.path == path for root in found.roots)
+    return f"{files}, {fmt.size(total.size_bytes)}" if is_folder else fmt.size(total.size_bytes)
 
 
 def _why_no_samples(error: OSError) -> str:
     return f"Cannot create the practice pictures: {error.strerror or error}"
-
-
-def _why_nothing(found: Scan) -> str:
-    return f"{found.roots[0]}: {found.skipped[0].why if found.skipped else 'it is empty'}"

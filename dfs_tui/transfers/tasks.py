@@ -13,7 +13,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, asynccontextmanager, suppress
 from functools import partial
-from itertools import islice
+from itertools import islice, repeat
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
@@ -30,7 +30,8 @@ from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
 from dfs_tui.files.undo import Step, upload_step
-from dfs_tui.transfers import open_with, scan
+from dfs_tui.transfers import open_with
+from dfs_tui.transfers.drop_parser import paths_in
 from dfs_tui.transfers.job_records import JobRecord, JobRecords, RecordedJob
 from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.progress import (
@@ -45,8 +46,9 @@ from dfs_tui.transfers.progress import (
 )
 from dfs_tui.transfers.state import DownloadRequest, PendingUpload, UploadRequest, failure_text
 from dfs_tui.transfers.upload_history import NOT_OWN, UploadHistory
-from dfs_tui.transfers.upload_plan import Conflict
+from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.path_completion import user_home
 from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
@@ -127,9 +129,10 @@ class OwnTransfers:
             action.message, action.outcome = f"Opened {shown}", "opened"
 
     async def dropped_paths(self, text: str) -> Sequence[str]:
-        """Return the existing paths that a dropped or pasted text names. On a disk error, log it and return ()."""
+        """Return the paths that a dropped or pasted text names. On a disk error, log it and return ()."""
+        find = partial(paths_in, text, local_fs.exists, home=user_home())
         try:
-            return await scan.dropped_paths(text)
+            return await local_fs.with_deadline(local_fs.DISK_TIMEOUT_S, find)
         except SourceError as error:
             self.bridge.note(Level.ERROR, str(error))
             return ()
@@ -295,6 +298,11 @@ class OwnTransfers:
 
     # -- uploads
 
+    async def preview(self, preview: Preview) -> Preview:
+        """Run `preview` and return it. Raises SourceError."""
+        await self.bridge.source.call(preview.run, wait_s=None)
+        return preview
+
     async def wait_for_scan(self, pending: PendingUpload, name: str) -> UploadRequest | None:
         """Show `pending` as the queued transfer `name` until its directories are read, and return its request.
 
@@ -314,7 +322,7 @@ class OwnTransfers:
             self.bridge.note(Level.ERROR, f"{pending.name} was not stored: {request}")
             return None
         plan = request.plan  # the dialog would have shown its totals and the skipped files
-        totals = f"{fmt.plural(len(plan.files), 'file')}, {fmt.size(plan.size_bytes)}"
+        totals = f"{fmt.plural(plan.file_count, 'file')}, {fmt.size(plan.size_bytes)}"
         exist = f"; {fmt.count(plan.existing)} already in the cluster" if plan.existing else ""
         self.bridge.note(Level.INFO, f"Storing {plan.name}: {totals}{exist}")
         if skipped := plan.skipped:
@@ -330,18 +338,16 @@ class OwnTransfers:
         """
         plan = request.plan
         job = RunningJob("store", plan.name, fmt.tilde(request.origin))
-        own = OwnJob(name, job, frozenset(file.key for file in plan.files), request, is_temporary=request.is_temporary)
+        own = OwnJob(name, job, plan.keys, request, is_temporary=request.is_temporary)
         tracker = self._upload_tracker(own, request)
         if made is not None:
             tracker.made = made
-        # Without the complete list, an undo could remove a file instead of bringing back its earlier version.
-        undoes = made is None and (name in self.jobs or not self.bridge.keys.loading)
         with self.bridge.track_action(store_line(request), plan.name, store_again(request)) as action:
             async with self.track(own):
                 try:
                     fatal_error = await self._upload(own, tracker)
                 finally:
-                    undo_hint = self._push_undo(own, tracker) if undoes and tracker.made else ""
+                    undo_hint = self._push_undo(own, tracker) if made is None and tracker.made else ""
                 own.hint = own.hint or tracker.hint
                 job.end(fatal_error)
             self._report_upload(own, tracker, action, undo_hint)
@@ -357,14 +363,13 @@ class OwnTransfers:
                 yield
 
         before = self.jobs.get(own.row)
-        own.history = before.history if before else UploadHistory(time.time_ns() // 1_000_000)
+        own.history = before.history if before else UploadHistory(time.time_ns() // 1_000_000, existing={})
+        listed = self.bridge.keys
         tracker = UploadTracker(request, own, turn, node_names(self.bridge.view))
         if before is None:
-            listed = self.bridge.keys.entries
-            tracker.over = {key: listed[key].version for key in own.keys if key in listed}
-            own.history.versions = dict.fromkeys(tracker.over, NOT_OWN)
-            if not self.bridge.keys.loading:
-                own.history.existing = dict(tracker.over)
+            for top in own.keys:  # so that a later attempt notices if one of them was purged
+                keys = listed.below(top) if top.endswith("/") else [top] * (top in listed.entries)
+                own.history.versions.update(zip(keys, repeat(NOT_OWN)))
         else:
             self._push_recorded_undo(before)
             tracker.over = dict(own.history.existing or {})
@@ -385,15 +390,13 @@ class OwnTransfers:
         def on_pause() -> None:
             tracker.plan_again = partial(self._plan_again, own, tracker)
 
-        is_complete = False
         try:
             await self.run_and_settle(own, tracker.run, tracker.settle, on_pause, wait_s=None)
-            is_complete = True
         except SourceError as error:
             own.hint = hint_for(error.__cause__, UPLOAD_ADVICE)
             return str(error)
         finally:
-            tracker.end(is_complete=is_complete)
+            tracker.end()
         return None
 
     async def run_and_settle(
@@ -434,30 +437,22 @@ class OwnTransfers:
             self.bridge.note(Level.WARNING, f"Up to {files} of {own.job.name} may have been stored: {error}")
 
     async def _plan_again(self, own: OwnJob, tracker: UploadTracker) -> None:
-        """Read the directories of an upload again, and let `tracker` follow the result. Raises SourceError."""
-        request = own.work
-        assert isinstance(request, UploadRequest)
-        found = await scan.scan(request.plan.roots, request.excluded)
-        taken: set[str] = set()
-        if request.plan.conflict is Conflict.RENAME:
-            taken = {key for key in self.bridge.keys.entries if key not in own.history.versions}
-        plan = await asyncio.to_thread(request.plan.repeated, found, taken, own.job.done or {})
-        if plan.problem:
-            raise SourceError(plan.problem)
-        if not plan.files:  # as with a memory card that is not mounted
-            raise SourceError(f"no file was found at {fmt.tilde(plan.roots[0])}")
-        own.work = replace(request, plan=plan)
-        own.save_work()
-        tracker.follow(plan)
-        own.keys = frozenset(tracker.files)
+        """Count the files of an upload again, and let `tracker` follow the result. Raises SourceError."""
+        request = tracker.request
+        preview = await self.preview(Preview(request.plan, request.excluded, own.job.done or ()))
+        if not preview.listed_count and own.job.files > 0:  # as with a memory card that is not mounted
+            raise SourceError(f"no file was found at {fmt.tilde(request.plan.roots[0])}")
+        plan = preview.plan()
+        # A root that has gone since the start fails the job.
+        tracker.follow(replace(plan, skipped=tuple(one for one in plan.skipped if one.path not in request.plan.roots)))
+        own.keys |= plan.keys
         self.show(own)
 
     def _push_undo(self, own: OwnJob, tracker: UploadTracker) -> str:
         """Make the versions that an upload has created undoable, and return the end of a message that says so."""
         step = self.bridge.steps.joined(own.undo, upload_step(own.job.name, tracker.made, tracker.over))
-        files = sum(not is_folder_key(key) for key in step.keys)
         what = "it"
-        if own.is_continued and files < own.job.files_done:
+        if own.is_continued and (files := sum(not is_folder_key(key) for key in step.keys)) < own.job.files_done:
             step = step._replace(description=f"upload of {fmt.plural(files, 'file')} of {own.job.name}")
             what = f"the {step.description}"
         own.undo = step
@@ -485,7 +480,7 @@ class OwnTransfers:
             action.message = f"{job.name}: {action.outcome} stored, {skipped}{undo_hint}"
             return
         files = f" ({action.outcome})" if job.files > 1 else ""
-        same = f"; {fmt.count(len(tracker.same))} already had the same content" if tracker.same else ""
+        same = f"; {fmt.count(job.files_unchanged)} already had the same content" if job.files_unchanged else ""
         action.message = f"Stored {job.name}{files}{same}{undo_hint}"
 
     # -- downloads
@@ -674,9 +669,9 @@ class OwnTransfers:
 
 def store_line(request: UploadRequest) -> str:
     """Return the `dfs-core store` command line that is equivalent to `request`, for the activity log."""
-    files, path = request.plan.files, fmt.quote_path(fmt.tilde(request.origin))
-    if len(files) == 1 and files[0].path == request.origin:
-        return f"dfs-core store {path} --key {shell_word(files[0].key)}"
+    key, path = request.plan.single_key, fmt.quote_path(fmt.tilde(request.origin))
+    if key and request.origin:
+        return f"dfs-core store {path} --key {shell_word(key)}"
     if not request.origin:
         path = " ".join(fmt.quote_path(fmt.tilde(root)) for root in request.plan.roots)
     folder = request.folder.strip("/")
@@ -692,10 +687,9 @@ def store_again(request: UploadRequest) -> str:
     """
     if not request.origin:
         return "To repeat this upload of several paths, drop them again or press s."
-    files = request.plan.files
     folder = request.folder.strip("/")
-    if files and files[0].path == request.origin:
-        folder = files[0].key.rpartition("/")[0]
+    if key := request.plan.single_key:
+        folder = key.rpartition("/")[0]
     options = [word for pattern in request.excluded.patterns for word in ("--exclude", pattern)]
     options += ["--exclude-caches"] * request.excluded.caches + (["as", f"{folder}/"] if folder else [])
     return f":{shell_line(['store', fmt.tilde(request.origin), *options])}"

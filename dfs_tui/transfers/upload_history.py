@@ -30,11 +30,21 @@ class UploadHistory(msgspec.Struct):
     begun_version: int | None = None  # None if no node has named it; the clocks decide then
     versions: dict[str, int] = {}  # by key: the version that the job has stored, or NOT_OWN
     in_flight: dict[str, bytes] = {}  # by key: the id of an upload whose outcome is not known
-    existing: dict[str, int] | None = None  # by key: the version at the start; None if the files were not listed
+    existing: dict[str, int] | None = None  # by key: the version that the job replaces; None if that is not known
 
     @property
     def own_versions(self) -> dict[str, int]:
         return {key: version for key, version in self.versions.items() if version != NOT_OWN}
+
+    def has_stored(self, key: str) -> bool:
+        return self.versions.get(key, NOT_OWN) != NOT_OWN
+
+    def note_replaced(self, versions: dict[str, int]) -> dict[str, int]:
+        """Add those of the `versions` by key that are not 0 or the job's own to `existing`, and return them."""
+        added = {key: version for key, version in versions.items() if version and not self.has_stored(key)}
+        if self.existing is not None:
+            self.existing |= added
+        return added
 
     async def begin(self, client: Client) -> None:
         """Note the cluster's newest version number."""

@@ -50,7 +50,7 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
     terminal.sees("HEALTHY")
 
     terminal.paste(f"'{dropped}' ")  # as GNOME Terminal does it
-    terminal.sees("1 file, 2.86 MiB x 3 copies")
+    terminal.sees("1 file, 2.86 MiB of ")
     terminal.answer("\r", "x 3 copies")
     terminal.sees("Stored my holiday kill.raw")
 

@@ -11,6 +11,7 @@ the attributes of the user's files, which tar does not keep exactly.
 """
 
 import asyncio
+import importlib
 import json
 import os
 import subprocess
@@ -30,10 +31,8 @@ from dfs_core.store.restore_point_index import read_receipts
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.transfers.job_records import JobRecords
-from dfs_tui.transfers.scan import scan
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import OwnTransfers
-from dfs_tui.transfers.upload_plan import plan
 from tests.support.cli import Cli
 from tests.support.contents import noise
 from tests.support.waiting import eventually, eventually_sync
@@ -128,6 +127,9 @@ async def leave_jobs(client: Client, home: Path) -> None:
     """Let one file of an upload and of a download fail, and then remove the causes."""
     transfers = await dashboard_transfers(client, home)
     write_files(home, *CARD)
+    # Only the recorded releases have these.
+    scan = importlib.import_module("dfs_tui.transfers.scan").scan
+    plan = importlib.import_module("dfs_tui.transfers.upload_plan").plan
     upload = UploadRequest(plan(await scan([str(home / "card")]), "", ()), str(home / "card"))
     (home / "card/failed").rename(home / "away")
     await transfers.store(upload)

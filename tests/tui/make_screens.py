@@ -303,8 +303,9 @@ async def _conflicts(drive, tree, keep):
         _announce(drive, entry_of(f"pics/{name}", 1, size, WALL_S, 3))
     (tree / "new.raw").write_bytes(b"new" * 1000)
     drive.app.pump()
-    await drive.paste(str(tree))
-    await _settle(drive, lambda: "2 files exist: new versions if changed" in drive.text)
+    with mock.patch.object(drive.app.bridge.source, "current", drive.app.bridge.keys.entries.get):
+        await drive.paste(str(tree))
+        await _settle(drive, lambda: "2 files exist: new versions if changed" in drive.text)
     await keep("dialog-store-conflicts", drive)
     await drive.press("escape")
     (tree / "new.raw").unlink()

@@ -28,7 +28,6 @@ from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files import copy_counter, key_backlog, state
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.repair.render import SHOWN_MAX
-from dfs_tui.transfers.upload_plan import PlannedFile
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import UNICODE, text_of
@@ -338,8 +337,9 @@ async def test_transfers_survive_the_death_of_the_leader_that_they_go_through(tm
     monkeypatch.setenv("DFS_HOME", str(tmp_path))
     monkeypatch.setenv("DFS_MDNS", "off")
     cluster, content = LocalCluster(tmp_path / "local"), os.urandom(100_000)
-    (tmp_path / "in").write_bytes(content)
-    files = [PlannedFile(str(tmp_path / "in"), f"practice/{number}", len(content)) for number in range(4)]
+    (tmp_path / "practice").mkdir()
+    for number in range(4):
+        (tmp_path / f"practice/{number}").write_bytes(content)
 
     @asynccontextmanager
     async def kill_first(_):
@@ -354,9 +354,9 @@ async def test_transfers_survive_the_death_of_the_leader_that_they_go_through(tm
             async with hearing(source.watch) as heard:
                 await advance_until(lambda: len({one.link for one in heard.of(NodeReported) if one.report.leader}) == 3)
                 assert (await source.call(lambda client: client.status(), wait_s=None)).name == "n1"
-                tracker = tracker_of(files, turn=kill_first)
+                tracker = tracker_of(tmp_path / "practice", turn=kill_first)
                 await source.call(tracker.run, wait_s=None)
-                assert tracker.remaining() == []
+                assert not tracker.failures
                 assert await source.call(lambda client: client.retrieve("practice/3"), wait_s=None) == content
         finally:
             await cluster.down()

@@ -19,7 +19,8 @@ from dfs_tui.logs.state import EventLog
 from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.progress import UploadTracker
 from dfs_tui.transfers.state import UploadRequest, apply_event
-from dfs_tui.transfers.upload_plan import Plan
+from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Plan
+from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets.cells import ASCII
 from tests.tui.values import peer_of, status_of
 
@@ -191,14 +192,22 @@ def hang_until(answers):
         time.sleep(0.1)
 
 
-def tracker_of(files, folders=(), *, compare=True, turn=no_turn, job=None):
-    """Return the `UploadTracker` of a job that stores these `PlannedFile`s."""
-    plan = Plan(tuple(files), (), 0, "", folders=tuple(folders), compare=compare)
-    return UploadTracker(UploadRequest(plan, ""), OwnJob("", job or RunningJob()), turn, {})
+async def request_of(client, *paths, typed="", excluded=NO_EXCLUDES, **choices):
+    """Return the request that the upload dialog makes for `paths`."""
+    preview = Preview(Plan(tuple(map(str, paths)), typed, **choices), excluded)
+    await preview.run(client)
+    return UploadRequest(preview.plan(), str(paths[0]) if len(paths) == 1 else "", typed, excluded)
 
 
-async def store(source, *files, folders=(), compare=True):
-    """Upload `files` through `source` without a limit on concurrency, and return the `UploadTracker`."""
-    tracker = tracker_of(files, folders, compare=compare)
+def tracker_of(*paths, typed="", turn=no_turn, job=None, **choices):
+    """Return the `UploadTracker` of a job that stores `paths` at the destination `typed`."""
+    job = job or RunningJob()
+    job.done = {}
+    return UploadTracker(UploadRequest(Plan(tuple(map(str, paths)), typed, **choices), ""), OwnJob("", job), turn, {})
+
+
+async def store(source, *paths, **options):
+    """Upload `paths` through `source` without a limit on concurrency, and return the `UploadTracker`."""
+    tracker = tracker_of(*paths, **options)
     await source.call(tracker.run, wait_s=None)
     return tracker

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connections.connection import with_reconnect
-from dfs_core.client.connections.read_scope import confirmed_reads
+from dfs_core.client.connections.read_scope import confirmed_if, confirmed_reads
 from dfs_core.client.exclusions.excludes import Excluded, is_ignore_file
 from dfs_core.client.exclusions.ineffective_patterns import ineffective_lines
 from dfs_core.client.filename_key_mapping import is_folder_key
@@ -41,6 +41,7 @@ from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_belo
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
 from dfs_core.client.folders.omissions import CopiedLinks, Note, failures, special_file_notes
 from dfs_core.client.folders.unit_uploads import UnitUploads
+from dfs_core.client.folders.upload_choices import UploadChoices, chosen
 from dfs_core.client.folders.watchers import FullStoreWatcher, StoreWatcher
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import sqlite_files as sqlite
@@ -73,6 +74,7 @@ SYMLINKS_RELEASE = (0, 2)  # the first release whose nodes store the file type
 NODE_BATCHING_RELEASE = (0, 8)  # the first release whose nodes batch concurrent uploads with the same `min_copies`
 PEER_WAIT_RELEASE = (0, 2)  # the first release whose nodes wait for peers that have just disconnected
 PEER_WAIT_S = 2.0  # with an older node, the client waits this long for such peers
+SINGLE_LOOKUPS_MAX = 100  # up to this many single files are looked up one by one
 PASSES_MAX = 3  # passes over a directory, if files are renamed during the upload
 
 
@@ -105,6 +107,20 @@ async def store_roots(
     reported as stored stay in the cluster, and no other file is stored. Raises errors that affect all files, such as
     NoMajority, NotEnoughCopies or the loss of the node.
     """
+    await store_chosen(client, roots, watcher, None, min_copies=min_copies, keep_links=keep_links, excluded=excluded)
+
+
+async def store_chosen(
+    client: Client,
+    roots: Root | Iterable[Root],
+    watcher: StoreWatcher,
+    choices: UploadChoices | None,
+    *,
+    min_copies: int = 0,
+    keep_links: bool = False,
+    excluded: Excluded | None = None,
+) -> None:
+    """Do the work of `store_roots`. With `choices`, a root that is a file is compared too."""
     version = await with_reconnect(client.node_version)
     if keep_links and release_of(version) < SYMLINKS_RELEASE:
         raise InvalidInput(f"the node runs dfs {version}, which cannot store symlinks: upgrade it first")
@@ -112,6 +128,7 @@ async def store_roots(
     named = as_list(roots, Root)
     vanished, directories = list[str](), [root.path for root in named if root.folder]
     how = how._replace(gone=vanished.append)
+    policy = STORE._replace(conditional_writes=choices is not None and choices.is_conditional)
     async with open_stat_cache(client, is_needed=bool(directories)) as stat_cache:
         dedup_watcher = _DedupWatcher(watcher)
         for _ in range(PASSES_MAX):
@@ -120,10 +137,19 @@ async def store_roots(
                 units = unit_uploads(client, recorder, named)
                 scanner = ChangeScanner(client, units, stat_cache)
                 uploader = FolderUploader(
-                    client, units, STORE, min_copies=min_copies, stat_cache=stat_cache, on_vanished=vanished.append
+                    client,
+                    units,
+                    policy,
+                    min_copies=min_copies,
+                    turn=no_turn if choices is None else choices.turn,
+                    stat_cache=stat_cache,
+                    on_vanished=vanished.append,
                 )
-                with confined_to_roots(named):
-                    await units.run(scanner.roots(named, how), uploader.run, scanner.databases)
+                candidates = scanner.roots(named, how, compares_files=choices is not None)
+                if choices is not None:
+                    candidates = chosen(client, candidates, choices, scanner, units)
+                with confined_to_roots(named), confirmed_if(policy.conditional_writes):
+                    await units.run(candidates, uploader.run, scanner.databases)
             vanished += units.changed
             # A vanished file may have been renamed to a path that the walk had already passed, so walk its root again.
             named = [
@@ -161,6 +187,21 @@ async def files_to_store(
                 if not is_same and same is not ContentMatch.SURE:
                     yield found
             await units.preview()
+
+
+async def compared_files(
+    client: Client, roots: Sequence[Root], watcher: StoreWatcher, excluded: Excluded, followed: Callable[[str], None]
+) -> AsyncIterator[tuple[Found, KeyEntry | None]]:
+    """Yield each file and folder entry that `store_chosen` would consider, with its current version. Stores nothing.
+
+    `followed` is that of `Walked`.
+    """
+    how = Walked(folders=True, excluded=excluded, followed=followed)
+    with confined_to_roots(roots):
+        scanner = ChangeScanner(client, FullStoreWatcher(watcher), None)
+        candidates = scanner.roots(roots, how, writes=False, compares_files=True)
+        async for candidate in unit_uploads(client, watcher, roots).without_surplus(candidates):
+            yield candidate.found, candidate.entry
 
 
 def require_uploadable(found: Found, opener: Callable[[Found], FileSource] | None = None) -> None:
@@ -287,17 +328,35 @@ class ChangeScanner:
         self.databases: dict[str, Found] = {}  # by key, those that may have side files in the cluster
         self._with_journals = lru_cache(maxsize=64)(_names_with_journals)
 
-    async def roots(self, roots: Sequence[Root], how: Walked, *, writes: bool = True) -> AsyncIterator[UploadCandidate]:
-        """Walk all roots and yield an upload candidate for each file. A dry run `writes` nothing."""
+    async def roots(
+        self, roots: Sequence[Root], how: Walked, *, writes: bool = True, compares_files: bool = False
+    ) -> AsyncIterator[UploadCandidate]:
+        """Walk all roots and yield an upload candidate for each file. A dry run `writes` nothing.
+
+        A root that is a file counts as changed, unless `compares_files` is set.
+        """
         left_out: list[str] = []
         followed = CopiedLinks()
         how = how._replace(left_out=left_out.append)
+
+        def follow(path: str) -> None:
+            followed.add(path)
+            how.followed(path)
+
+        if compares_files:
+            loose = [root for root in roots if not root.folder]
+            items = await asyncio.to_thread(lambda: [item for root in loose for item in walk(root, how)])
+            for problem in (item for item in items if isinstance(item, Problem)):
+                self._watcher.failed(problem)
+            async for candidate in self.files(item for item in items if isinstance(item, Found)):
+                yield candidate
+            roots = [root for root in roots if root.folder]
         for root in roots:
             if root.folder:
                 with confirmed_reads():  # the result is the spelling of the keys that are written
                     resolved, exists = await resolve_root(self._client, root, roots)
                 name_mapper = NameMapper(resolved, partial(fetch_listing, self._client)) if exists else None
-                files = self._below(resolved, how._replace(followed=followed.add), name_mapper, writes=writes)
+                files = self._below(resolved, how._replace(followed=follow), name_mapper, writes=writes)
             else:
                 files = self.without_comparing(walk(root, how))
             async for candidate in files:
@@ -333,6 +392,15 @@ class ChangeScanner:
             yield candidate
         for path, text in exclusions.notices.items():
             self._watcher.noted(path, text)
+
+    async def files(self, files: Iterable[Found]) -> AsyncIterator[UploadCandidate]:
+        """Compare single files with their stored versions. Many files share one listing."""
+        ordered = sorted(files, key=lambda found: found.key.encode())
+        groups = [[found] for found in ordered] if len(ordered) <= SINGLE_LOOKUPS_MAX else [ordered]
+        for group in groups:
+            prefix = os.path.commonprefix([found.key for found in group])  # noqa: RUF071 - keys below it are listed
+            async for candidate in self.compare_below(prefix, iter(group)):
+                yield candidate
 
     async def without_comparing(self, files: Iterator[Found | Problem]) -> AsyncIterator[UploadCandidate]:
         """Yield each file as a candidate that must be uploaded, without comparing it with the cluster."""

@@ -76,6 +76,7 @@ class UnitUploads(FullStoreWatcher):
         self._directories = tuple(f"{path.rstrip('/')}/" for path in directories)
         self._repositories: dict[str, _Repository | None] = {}  # by key; None for a folder that only looks like one
         self._failed: list[str] = []
+        self._spared: set[str] = set()  # paths
         self._cluster = ""
         self._began_ns = time.time_ns()
         self.changed: list[str] = []  # the git directories in which a ref has moved during the pass
@@ -83,6 +84,11 @@ class UnitUploads(FullStoreWatcher):
     def failed(self, problem: Problem) -> None:
         self._failed.append(problem.name)
         super().failed(problem)
+
+    def spare(self, found: Found) -> None:
+        """Remove no key of the unit that `found` may belong to, because the file is not stored under its key."""
+        if sqlite.has_database_size(found.facts.st_size) or possible_git_folders(found.key):
+            self._spared.add(found.path)
 
     async def run(
         self, candidates: Candidates, upload: Callable[[Candidates], Awaitable[None]], databases: Mapping[str, Found]
@@ -99,13 +105,13 @@ class UnitUploads(FullStoreWatcher):
         if complete:
             await upload(as_async(candidate for one in complete for candidate in one.state))
         for repository in found:
-            if repository.plan is not None and self._is_complete(repository):
-                await self._finish(repository, repository.plan)
-            else:
+            if repository.plan is None or not self._is_complete(repository):
                 text = "this repository was not stored completely, because some of its files failed"
                 self.failed(Problem(repository.path, FileUnusable(repository.path, text)))
+            elif not any(path.startswith(f"{repository.path}/") for path in self._spared):
+                await self._finish(repository, repository.plan)
         for key, database in databases.items():
-            if database.path not in self._failed:
+            if database.path not in self._failed and database.path not in self._spared:
                 await self._remove((await stored_side_files(self._client, key)).values())
 
     async def preview(self) -> None:

@@ -1,4 +1,4 @@
-"""Apply `kept_rules` outside a sync: to `store -r`, to the dashboard's uploads, and to `check`.
+"""Apply `kept_rules` outside a sync: to `store -r` and to `check`.
 
 These never write into the directory. Instead of a kept copy, the sync base has the old name of a renamed directory, and
 the cluster keeps the newer version of a restored ignore file.

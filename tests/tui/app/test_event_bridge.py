@@ -11,7 +11,7 @@ from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.tasks import FAILURES_LOGGED_MAX, LARGE_CONCURRENCY, SMALL_BYTES, SMALL_CONCURRENCY
-from dfs_tui.transfers.upload_plan import Scan, ScannedFile, plan
+from dfs_tui.transfers.upload_plan import Plan
 from dfs_tui.widgets.cells import ASCII
 from tests.support.virtual_time import settle
 from tests.tui.generated.cluster import GeneratedCluster
@@ -54,9 +54,16 @@ def bridge(source):
     return Bridge(source, HandClock())
 
 
-def request(count, size_bytes=10):
-    found = tuple(ScannedFile(f"/d/f{number}", f"d/f{number}", size_bytes) for number in range(count))
-    return UploadRequest(plan(Scan(("/d",), found), "", ()), "/d")
+@pytest.fixture
+def upload(tmp_path):
+    def request(count, size_bytes=10, name="d"):
+        (tmp_path / name).mkdir(exist_ok=True)
+        for number in range(count):
+            (tmp_path / name / f"f{number}").write_bytes(bytes(size_bytes))
+        path, key = str(tmp_path / name), f"{name}/"
+        return UploadRequest(Plan((path,), "", key, frozenset({key}), count, count * size_bytes), path)
+
+    return request
 
 
 def transfer(bridge):
@@ -86,44 +93,44 @@ def test_idle_periods_leave_no_gap_in_the_graph(source):
     assert len(bridge.view_model(ASCII).samples) == SAMPLES
 
 
-async def test_a_folder_is_stored_with_limited_concurrency_and_counted(bridge, source):
-    await bridge.own_transfers.store(request(50))
+async def test_a_folder_is_stored_with_limited_concurrency_and_counted(bridge, source, upload):
+    await bridge.own_transfers.store(upload(50))
     done = transfer(bridge)
     assert sorted(source.stored) == sorted(f"d/f{number}" for number in range(50))
     assert source.most == SMALL_CONCURRENCY
     assert (done.state, done.files_done, done.done_bytes) == (TransferState.DONE, 50, 500)
-    assert notes(bridge) == ["Stored d/ (50 files)"]
+    assert notes(bridge) == ["Stored d/ (50 files); z undoes it"]
 
 
-async def test_all_transfers_share_a_limited_concurrency(bridge, source):
-    await asyncio.gather(*(bridge.own_transfers.store(request(5, SMALL_BYTES)) for _ in range(4)))
+async def test_all_transfers_share_a_limited_concurrency(bridge, source, upload):
+    await asyncio.gather(*(bridge.own_transfers.store(upload(5, SMALL_BYTES, name)) for name in "abcd"))
     assert source.most == LARGE_CONCURRENCY
     assert len(source.stored) == 20
 
 
-async def test_a_failed_file_is_named_and_the_others_are_stored(bridge, source):
+async def test_a_failed_file_is_named_and_the_others_are_stored(bridge, source, upload):
     source.refuses = lambda key: key == "d/f1"
-    await bridge.own_transfers.store(request(3))
+    await bridge.own_transfers.store(upload(3))
     failed = transfer(bridge)
     assert (failed.state, failed.files_done, failed.done_bytes) == (TransferState.FAILED, 2, 20)
     assert failed.text == "1 of 3 files were not stored: unreadable"
     assert "d/f1 was not stored: unreadable" in notes(bridge)
     before = len(notes(bridge))
     source.refuses = lambda key: True
-    await bridge.own_transfers.store(request(100))
+    await bridge.own_transfers.store(upload(100))
     assert len(notes(bridge)) == before + FAILURES_LOGGED_MAX + 1, "many failures are summarised"
 
 
-async def test_an_error_that_concerns_every_file_ends_the_upload(bridge, source):
+async def test_an_error_that_concerns_every_file_ends_the_upload(bridge, source, upload):
     source.call = mock.AsyncMock(side_effect=SourceError("no majority"))
-    assert not await bridge.own_transfers.store(request(200))
+    assert not await bridge.own_transfers.store(upload(200))
     assert notes(bridge) == ["d/: 200 of 200 files were not stored: no majority"]
     assert transfer(bridge).text == "200 of 200 files were not stored: no majority"
 
 
-async def test_a_cancelled_upload_reports_the_stored_files(bridge, source):
+async def test_a_cancelled_upload_reports_the_stored_files(bridge, source, upload):
     source.goes_on.clear()
-    task = asyncio.create_task(bridge.own_transfers.store(request(3)))
+    task = asyncio.create_task(bridge.own_transfers.store(upload(3)))
     await settle()
     name = transfer(bridge).id
     assert bridge.own_transfers.cancel(name)
@@ -136,7 +143,7 @@ async def test_a_cancelled_upload_reports_the_stored_files(bridge, source):
 
 async def test_a_drop_from_a_disk_that_hangs_is_reported(bridge, monkeypatch):
     hangs = mock.AsyncMock(side_effect=SourceError("the disk did not answer"))
-    monkeypatch.setattr("dfs_tui.transfers.scan.dropped_paths", hangs)
+    monkeypatch.setattr("dfs_tui.cluster.local_fs.with_deadline", hangs)
     assert await bridge.own_transfers.dropped_paths("/x") == ()
     assert notes(bridge) == ["the disk did not answer"]
 

@@ -19,7 +19,7 @@ from dfs_tui.repair import actions as repair
 from dfs_tui.repair.state import WorkerAt, WorkerRequest
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_again, store_again
-from dfs_tui.transfers.upload_plan import Scan, ScannedFile, plan
+from dfs_tui.transfers.upload_plan import Plan
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
 from tests.tui.worlds import healthy
@@ -80,8 +80,8 @@ async def test_an_action_without_a_command_says_what_to_do(act, why):
 
 
 def storing(paths, folder="", *, origin="", excluded=None):
-    files = tuple(ScannedFile(path, Path(path).name, 1) for path in paths)
-    made = plan(Scan(tuple(paths), files), folder, ())
+    name = folder + Path(paths[0]).name if paths == [origin] else f"{folder}/"
+    made = Plan(tuple(paths), folder, name, frozenset({name}))
     return store_again(UploadRequest(made, origin, folder, excluded or Excluded()))
 
 

@@ -9,7 +9,6 @@ from dfs_tui.cluster import connect
 from dfs_tui.cluster.connect import check_reachable
 from dfs_tui.cluster.recording import Recorder
 from dfs_tui.cluster.source import SourceError, SystemClock
-from dfs_tui.transfers.upload_plan import PlannedFile
 from tests.tui.worlds import store
 
 
@@ -29,7 +28,7 @@ async def test_a_deferred_source_refuses_requests_before_it_is_watched():
     assert source.started_here == ()
     await source.close(stop_nodes=True)
     with pytest.raises(SourceError, match="not connected yet"):
-        await store(source, PlannedFile("/x", "a", 1))
+        await store(source, "/x")
 
 
 async def test_a_data_directory_a_socket_and_a_recording_can_be_reached(tmp_path, world):

@@ -26,7 +26,7 @@ from dfs_tui.cluster.events import DrainsReported, NodeReported, Noted
 from dfs_tui.cluster.live_source import DRAIN_POLL_S, DrainMonitor, LiveSource
 from dfs_tui.cluster.shared_value_types import DrainReport
 from dfs_tui.cluster.source import SourceError, SystemClock
-from dfs_tui.transfers.upload_plan import PlannedFile
+from dfs_tui.transfers.upload_plan import Conflict
 from tests.support.virtual_time import advance, advance_until, settle
 from tests.tui.cluster.watched import hearing
 from tests.tui.values import replace
@@ -79,13 +79,12 @@ async def test_a_file_is_stored_with_progress_and_retrieved_unchanged(tmp_path, 
     data = bytes(range(256)) * 4000
     (tmp_path / "in").write_bytes(data)
     key = world.key("a/b")
-    file = PlannedFile(str(tmp_path / "in"), key, len(data))
+    file = tmp_path / "in"
     async with watched(world) as (source, _, _):
-        tally = await store(source, file)
-        assert (tally.remaining(), tally.same) == ([], set())
+        assert key in (await store(source, file, typed=key)).made
         assert await world.client.retrieve(key) == data
-        assert (await store(source, file)).same == {key}
-        assert not (await store(source, file, compare=False)).same
+        assert not (await store(source, file, typed=key)).made
+        assert (await store(source, file, typed=key, conflict=Conflict.VERSION)).made
         moved: list[int] = []
         out = str(tmp_path / "out")
         await retrieve(source, key, out, moved.append)
@@ -96,10 +95,10 @@ async def test_an_upload_continues_after_a_lost_link(tmp_path, world):
     files = []
     for name in "abc":
         (tmp_path / name).write_bytes(os.urandom(2 * MIB))
-        files.append(PlannedFile(str(tmp_path / name), world.key(name), 2 * MIB))
+        files.append(tmp_path / name)
     async with watched(world) as (source, _, _):
         world.answers[StoreFiles] = world.lose_link
-        assert (await store(source, *files)).remaining() == []
+        assert not (await store(source, *files, typed=world.key())).failures
         assert StoreFiles not in world.answers
         for name in "abc":
             assert await world.client.retrieve(world.key(name)) == (tmp_path / name).read_bytes()
@@ -114,7 +113,7 @@ async def test_an_upload_continues_after_a_commit_that_an_election_has_outlasted
 
     async with watched(world) as (source, _, _):
         world.answers[StoreFile] = world.answers[StoreFiles] = refuse_once
-        assert (await store(source, PlannedFile(str(tmp_path / "in"), world.key("in"), 1))).remaining() == []
+        assert (await store(source, tmp_path / "in", typed=world.key())).made
         assert not world.answers
 
 
@@ -151,16 +150,16 @@ async def test_the_undo_of_a_deletion_says_that_the_file_has_been_purged(world):
 
 async def test_errors_of_the_cluster_end_an_upload_and_those_of_a_file_do_not(tmp_path, world):
     (tmp_path / "in").write_bytes(b"x")
-    there, gone = (PlannedFile(str(tmp_path / name), world.key(name), 1) for name in ("in", "gone"))
+    there, gone = tmp_path / "in", tmp_path / "gone"
     async with watched(world) as (source, _, _):
         for kind in (StoreFile, StoreFileWith, StoreFiles):
             world.refuse(kind, NoMajority(["ab" * 32]))
         with pytest.raises(SourceError, match="no majority"):
-            await store(source, there)
+            await store(source, there, typed=world.key())
         world.calm()
-        tally = await store(source, gone, there)
-        assert tally.remaining() == [gone]
-        assert "No such file" in tally.failures[gone.key]
+        tally = await store(source, gone, there, typed=world.key())
+        assert list(tally.made) == [world.key("in")]
+        assert "No such file" in tally.failures[str(gone)]
         with pytest.raises(SourceError, match="no such key"):
             await retrieve(source, "nothing", str(tmp_path / "out"), lambda _: None)
 
@@ -173,7 +172,7 @@ async def test_without_any_node_every_request_fails_immediately(tmp_path, world)
     async with hearing(source.watch) as heard:
         await heard.has(events.LinkLost)
         with pytest.raises(SourceError, match="no node answers"):
-            await store(source, PlannedFile("/x", "a", 1))
+            await store(source, "/x")
     for _ in range(2):
         await source.close(stop_nodes=True)
 

@@ -5,49 +5,18 @@ import os
 import subprocess
 import sys
 import threading
-from pathlib import Path
 
 import pytest
 
 from dfs_core.client import IfExists
-from dfs_core.client.exclusions.excludes import Excluded
-from dfs_core.client.filename_key_mapping import folder_key
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.local_fs import with_deadline
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.transfers import open_with, scan
+from dfs_tui.transfers import open_with
+from dfs_tui.transfers.drop_parser import paths_in
 from tests.support.virtual_time import advance_until
 from tests.tui.app_driver import make_tree
 from tests.tui.worlds import hang_until
-
-
-async def test_a_scan_gives_the_future_names_of_files(tmp_path):
-    tree = make_tree(tmp_path)
-    found = await scan.scan([str(tree)])
-    assert [(file.name, file.size_bytes) for file in found.files] == [("pics/a b.raw", 3000), ("pics/sub/c.raw", 5000)]
-    assert not found.skipped
-    assert not found.single
-    single = await scan.scan([str(tree / "a b.raw")])
-    assert single.single
-    assert single.files[0].name == "a b.raw"
-
-
-async def test_files_that_cannot_be_stored_are_omitted_with_a_reason(tmp_path):
-    folder = make_tree(tmp_path)
-    os.mkfifo(folder / "pipe")
-    (folder / "link").symlink_to("a b.raw")
-    (folder / "dangling").symlink_to(tmp_path / "nothing")
-    (folder / "loop").symlink_to(folder, target_is_directory=True)
-    (folder / "local").mkdir()
-    (folder / "local" / "cluster.json").write_text('{"format": 1, "made": 0, "nodes": []}')
-    (folder / "local" / "lock").touch()
-    found = await scan.scan([str(folder), str(tmp_path / "missing")])
-    reasons = {Path(left.path).name: left.why for left in found.skipped}
-    assert set(reasons) == {"pipe", "dangling", "loop", "missing", "local"}
-    assert reasons["local"] == "belongs to dfs itself"
-    assert "fifo" in reasons["pipe"]
-    assert all(str(tmp_path) not in why for why in reasons.values()), "the path stands beside it anyway"
-    assert (len(found.files), found.copied_links) == (3, 1)
 
 
 async def test_a_listing_marks_folders_with_a_slash_and_an_unreadable_folder_is_empty(tmp_path):
@@ -57,12 +26,13 @@ async def test_a_listing_marks_folders_with_a_slash_and_an_unreadable_folder_is_
     assert await local_fs.list_directory(str(tmp_path / "nothing")) == ()
 
 
-async def test_a_drop_contains_only_absolute_existing_paths(tmp_path, monkeypatch):
+def test_a_drop_contains_only_absolute_paths_of_which_one_exists(tmp_path, monkeypatch):
     folder = make_tree(tmp_path)
     monkeypatch.chdir(tmp_path)
-    assert await scan.dropped_paths(f"'{folder}/a b.raw'") == (f"{folder}/a b.raw",)
-    assert await scan.dropped_paths("pics") == ()
-    assert await scan.dropped_paths("/\ud800") == ()
+    for text in (f"'{folder}/a b.raw' '{folder}/no such'", f"{folder}/a b.raw\n{folder}/no such"):
+        assert paths_in(text, local_fs.exists) == (f"{folder}/a b.raw", f"{folder}/no such")
+    for text in ("pics", "/\ud800", f"{folder}/no {folder}/such", f"{folder} is full"):
+        assert paths_in(text, local_fs.exists) == ()
 
 
 async def test_a_target_is_in_the_typed_folder_or_the_typed_path(tmp_path):
@@ -125,26 +95,10 @@ async def test_a_disk_that_hangs_is_reported_without_waiting(tmp_path, monkeypat
         answers.set()
 
 
-async def test_a_name_that_is_not_utf8_round_trips(tmp_path):
+def test_a_name_that_is_not_utf8_is_restored():
     odd = os.fsdecode(b"gr\xf6\xdfe")
-    (tmp_path / odd).mkdir()
-    (tmp_path / odd / odd).write_bytes(b"x")
-    (found,) = (await scan.scan([str(tmp_path / odd)])).files
-    assert found.name == "gr‛xF6‛xDFe/gr‛xF6‛xDFe"
-    folder, _, leaf = found.name.rpartition("/")
+    folder = leaf = "gr‛xF6‛xDFe"
     assert local_fs.local_names(f"~/in ‛xF6/{folder}/", "~/in ‛xF6/", leaf) == (f"~/in ‛xF6/{odd}/", odd)
-
-
-async def test_empty_folders_and_unusual_modes_are_found(tmp_path):
-    for name, mode in (("empty", 0o755), ("private", 0o700), ("usual", 0o755)):
-        (tmp_path / "a" / name).mkdir(parents=True)
-        (tmp_path / "a" / name).chmod(mode)
-    for name in ("private", "usual"):
-        (tmp_path / "a" / name / "file").touch()
-    (tmp_path / "a").chmod(0o755)
-    found = await scan.scan([str(tmp_path / "a")])
-    assert [file.name for file in found.files] == ["a/private/file", "a/usual/file"]
-    assert [folder.name for folder in found.folders] == [folder_key("a/empty"), folder_key("a/private")]
 
 
 @pytest.mark.real_time
@@ -271,16 +225,3 @@ def test_each_system_has_its_opener(monkeypatch):
     for platform, program in (("darwin", "open"), ("linux", "xdg-open"), ("freebsd14", "xdg-open")):
         monkeypatch.setattr(sys, "platform", platform)
         assert open_with.program() == program
-
-
-async def test_files_are_left_out_by_patterns_and_a_wrong_one_is_named(tmp_path):
-    tree = make_tree(tmp_path)
-    (tree / "cache").mkdir()
-    (tree / "cache" / "CACHEDIR.TAG").write_bytes(b"Signature: 8a477f597d28d172789f06886806bc55")
-    for excluded, names in (
-        (Excluded(("*.raw", "!c.raw")), ["pics/cache/CACHEDIR.TAG", "pics/sub/c.raw"]),
-        (Excluded(("sub/",), caches=True), ["pics/a b.raw"]),
-    ):
-        assert [file.name for file in (await scan.scan([str(tree)], excluded)).files] == names
-    with pytest.raises(SourceError, match="invalid exclude or include pattern"):
-        await scan.scan([str(tree)], Excluded(("!",)))

@@ -12,7 +12,6 @@ from dfs_tui.cluster.read_only_source import READ_METHODS, ReadOnlySource
 from dfs_tui.cluster.recording import KINDS, Recorder, ReplaySource, is_recording, read
 from dfs_tui.cluster.shared_value_types import Direction, Level, NewNode, TransferState
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.transfers.upload_plan import PlannedFile
 from tests.support.virtual_time import advance_until
 from tests.tui.app_driver import dashboard
 from tests.tui.cluster.watched import hearing
@@ -159,7 +158,7 @@ async def test_a_read_only_source_stores_nothing_and_shows_no_secret(world, tmp_
     source = ReadOnlySource(RealSource(world.client))
     (tmp_path / "a").write_text("x")
     with pytest.raises(SourceError, match="--read-only"):
-        await store(source, PlannedFile(str(tmp_path / "a"), world.key("a"), 1))
+        await store(source, tmp_path / "a", typed=world.key("a"))
     assert await world.names() == []
     with pytest.raises(SourceError, match="--read-only"):
         await source.call(read_recovery_sheet)

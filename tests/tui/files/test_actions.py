@@ -124,7 +124,6 @@ async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
         await drive.sees("photos is now set to 2 copies")
         assert drive.cluster.copies_chosen == {"photos": 2}
         await drive.sees("target  2  set here")
-        assert [drive.app.transfers.free_space(key)[0] for key in ("photos/new", "new")] == [2, 3]
         await drive.command("copies photos --default")
         await drive.sees("With 3 copies, files survive the loss")
         await drive.press("y")

@@ -16,6 +16,7 @@ from msgspec.structs import replace as changed
 
 from dfs_core import client as api
 from dfs_core.client.api.trash_fallback import list_deleted
+from dfs_core.client.tree import Walked
 from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import DrainsReported, KeysListed, KeysRestarted, LinkLost, LinkOpened, Noted, SourceOpened
@@ -23,6 +24,8 @@ from dfs_tui.cluster.shared_value_types import Direction, DrainReport, Level, Pr
 from dfs_tui.cluster.source import Source, SourceError, to_source_error
 from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.transfers.progress import FolderDownloadTracker, UploadTracker
+from dfs_tui.transfers.upload_plan import PlannedFile
+from dfs_tui.transfers.upload_preview import Preview
 from tests.tui.generated.cluster import TOO_FEW, content, held, preview, proposal
 from tests.tui.generated.content import CAPACITY_BYTES, CHUNK_BYTES, COPIES, GATEWAY
 from tests.tui.values import status_of
@@ -94,6 +97,8 @@ class GeneratedSource(Source):
         match getattr(use, "__self__", None):  # simulate whole operations that would take many client requests
             case UploadTracker() as tracker:
                 return await self._store(tracker)
+            case Preview() as preview:
+                return await self._preview(preview)
             case FolderDownloadTracker() as tracker:
                 with _disk_errors():
                     return await self._retrieve_folder(tracker)
@@ -105,18 +110,35 @@ class GeneratedSource(Source):
         except api.DfsError as error:
             raise to_source_error(error, str(error)) from error
 
+    def _walk(self, roots, excluded, watcher):
+        """Yield each file of `roots` with its current version. Folder entries are not simulated."""
+        for found in (each for root in roots for each in api.walk(root, Walked(excluded=excluded))):
+            if isinstance(found, api.Problem):
+                watcher.failed(found)
+            else:
+                yield found, self.current(found.key)
+
+    def current(self, key):
+        return self.cluster.keys[key].entry if key in self.cluster.keys else None
+
+    async def _preview(self, preview):
+        for found, entry in self._walk(await preview.begin(), preview.excluded, preview):
+            preview.add(found, entry)
+        await preview.end()
+
     async def _store(self, tracker):
         """Simulate the uploads of an `UploadTracker`. Contents are not kept, so a file of equal size counts as
         unchanged.
         """
+        choices = tracker.choices
 
-        async def one(file):
-            found = api.Found(file.path, file.key, None)
-            known = self.cluster.keys.get(file.key) if tracker.plan.compare or tracker.plan_again else None
-            if known is not None and known.entry.size == file.size_bytes:
+        async def one(found):
+            file, entry = PlannedFile(found.path, found.key, found.facts.st_size), self.current(found.key)
+            if entry is not None and entry.size == file.size_bytes and not choices.renews(file.key):
                 tracker.moved(file.size_bytes)
-                tracker.unchanged(found, known.entry)
+                tracker.unchanged(found, entry)
                 return
+            choices.may_write(found, entry)
             before = 0
 
             def moved(so_far):
@@ -125,7 +147,7 @@ class GeneratedSource(Source):
                 before = so_far
 
             try:
-                async with tracker.turn(file.size_bytes):
+                async with choices.turn(file.size_bytes):
                     await self.store_one(file, moved)
             except SourceError as error:
                 tracker.failed(api.Problem(file.path, api.DfsError(str(error)), file.key))
@@ -134,9 +156,12 @@ class GeneratedSource(Source):
                 version = max((entry.version for entry in self.cluster.past.of(file.key)), default=0)
                 tracker.stored(found, with_defaults(api.FileStored, key=file.key, version=version))
 
+        files = self._walk(await tracker.begin(), tracker.request.excluded, tracker)
+        wanted = [found._replace(key=await choices.key_for(found, entry)) for found, entry in files]
         async with asyncio.TaskGroup() as group:
-            for file in tracker.remaining():
-                group.create_task(one(file))
+            for found in wanted:
+                if found.key:
+                    group.create_task(one(found))
 
     async def store_one(self, file, moved):
         """Simulate the upload of one file. Raises SourceError if it fails."""

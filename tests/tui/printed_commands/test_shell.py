@@ -40,10 +40,9 @@ from dfs_tui.space import actions as space
 from dfs_tui.sync import tasks as sync
 from dfs_tui.sync.questions import prompt_for
 from dfs_tui.sync.state import FolderWithState
-from dfs_tui.transfers.scan import scan
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_line, store_line
-from dfs_tui.transfers.upload_plan import plan
+from dfs_tui.transfers.upload_plan import Plan
 from dfs_tui.widgets.shell_commands import with_node_options
 from tests.tui.app_driver import dashboard
 from tests.tui.printed_commands.templates import FIELD, assert_all_were_run, fixed, not_run, templates, templates_in
@@ -171,9 +170,10 @@ async def _transfers(user):
     for path in paths:
         Path(path).write_text("local")
     for chosen, origin in ((paths[:1], paths[0]), (paths, "")):
-        made = plan(await scan(chosen), "-up/", ())
+        keys = [f"-up/{Path(path).name}" for path in chosen]
+        made = Plan(tuple(chosen), "-up/", keys[0], frozenset(keys))
         await user.run(store_line(UploadRequest(made, origin, "-up/")))
-        assert {file.key for file in made.files} <= await user.keys()
+        assert made.keys <= await user.keys()
     await user.run(retrieve_line(DownloadRequest(KEY, 7, f"{user.directory}/got it")))
     await user.run(retrieve_line(DownloadRequest(f"{FOLDER}/", 14, f"{user.directory}/all/")))
     copy = user.directory / "all" / FOLDER

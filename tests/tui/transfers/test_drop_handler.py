@@ -10,7 +10,8 @@ from textual.widgets import Input
 
 from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.transfers.store_dialog import StoreDialog
-from dfs_tui.transfers.upload_plan import INSTANT_BYTES_MAX, PlannedFile
+from dfs_tui.transfers.upload_plan import PlannedFile
+from dfs_tui.transfers.upload_preview import INSTANT_BYTES_MAX
 from tests.support.virtual_time import advance
 from tests.tui.app_driver import keys_of, make_tree
 

@@ -80,7 +80,6 @@ def test_pasted_text_gives_these_paths(shape):
         "hello world",
         "/pics/not there.raw",
         f"{A} and some words",
-        f"{A}\n/pics/missing.raw",
         "'/pics/a.raw",
         "https://example.org/pics/a.raw",
         "file://elsewhere/pics/a.raw",

@@ -2,9 +2,11 @@
 
 import asyncio
 import os
+import re
 import shutil
 import sqlite3
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -21,15 +23,14 @@ from dfs_tui.cluster.source import SystemClock
 from dfs_tui.local_pane.tasks import FolderPair, SyncRequest, synchronise
 from dfs_tui.transfers.job_records import JobRecords
 from dfs_tui.transfers.render import transfer_lines
-from dfs_tui.transfers.scan import scan
-from dfs_tui.transfers.state import DownloadRequest, UploadRequest
+from dfs_tui.transfers.state import DownloadRequest
 from dfs_tui.transfers.unfinished_jobs import describe
-from dfs_tui.transfers.upload_plan import Conflict, plan
+from dfs_tui.transfers.upload_plan import Conflict
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.support.damaged_files import unlistable
 from tests.support.virtual_time import advance_until
 from tests.tui.app_driver import dashboard
-from tests.tui.worlds import RealSource, transfers_of
+from tests.tui.worlds import RealSource, request_of, transfers_of
 
 
 def started(world, tmp_path):
@@ -52,17 +53,18 @@ async def upload_of(world, folder, *names):
     for name in names:
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(name)
-    return UploadRequest(plan(await scan([str(folder)]), world.key(), ()), str(folder))
+    return await request_of(world.client, folder, typed=world.key())
 
 
 async def test_a_failed_upload_accounts_for_every_file_and_continues_in_the_next_dashboard(world, tmp_path):
-    request = await upload_of(world, tmp_path / "card", "a/1", "a/2", "z/3")
+    await upload_of(world, tmp_path / "card", "a/1", "a/2", "z")
+    request = await request_of(world.client, tmp_path / "card/a", tmp_path / "card/z", typed=world.key("card"))
     shutil.move(tmp_path / "card/z", tmp_path / "elsewhere")
     first = started(world, tmp_path)
     assert not await first.own_transfers.store(request)
     details = [text_of(line) for line in transfer_lines(row_of(first), 0.0, ASCII, {}, 500)]
     assert "files       2 of 3, 1 failed" in details
-    assert details[-1].startswith(f"failed {world.key('card/z/3')}: ")
+    assert details[-1].startswith(f"failed {tmp_path / 'card/z'}: ")
     assert not started(world, tmp_path).own_transfers.jobs, "the first dashboard still has the job"
     await first.own_transfers.close()
 
@@ -165,7 +167,7 @@ async def test_a_cancelled_job_is_not_offered_again(world, tmp_path, monkeypatch
 
 async def test_the_count_of_a_paused_sync_includes_the_batch_in_flight(world, tmp_path, monkeypatch):
     request = await upload_of(world, tmp_path / "card", "1", "2")
-    sizes = {file.key: file.size_bytes for file in request.plan.files}
+    sizes = {world.key("card/1"): 1, world.key("card/2"): 1}
     bridge = started(world, tmp_path)
     sync = synchronise(bridge, FolderPair(request.origin, world.key("card/")), SyncRequest("up"), sizes)
     task = await batch_in_flight(world, sync, monkeypatch)
@@ -236,15 +238,31 @@ async def test_a_continued_upload_keeps_the_choices_of_the_dialog(world, tmp_pat
     await world.put("card/taken")
     await upload_of(world, card, "taken", "private", "plain")
     monkeypatch.chdir(tmp_path)
-    found = await scan(["card"])
-    private = [file.path for file in found.files if file.name == "card/private"]
-    chosen = plan(found, world.key(), [world.key("card/taken")], conflict=Conflict.RENAME, left_out=private)
+    private = frozenset({str(card / "private")})
+    chosen = await request_of(world.client, "card", typed=world.key(), conflict=Conflict.RENAME, left_out=private)
     first = started(world, tmp_path)
-    await in_flight(world, first, UploadRequest(chosen, "card"), monkeypatch)
+    await in_flight(world, first, chosen, monkeypatch)
     await first.own_transfers.close()
     monkeypatch.chdir("/")
     assert await continued(started(world, tmp_path))
     assert await contents(world) == {"taken": b"x", "taken-2": b"taken", "plain": b"plain"}
+
+
+async def test_an_upload_that_release_0_12_0_left_continues_with_its_choices_and_is_undone_whole(world, tmp_path):
+    """The record is a real one, with marks for what differs between runs."""
+    await upload_of(world, tmp_path / "card", "taken", "private", "plain", "added")
+    marks = {"HOME": tmp_path, "KEY": world.key()}
+    for mark, name, data in (("BEGUN", "taken", b"x"), ("PLAIN", "plain", b"plain"), ("TAKEN", "taken-2", b"taken")):
+        marks[mark] = (await world.client.store(world.key(f"card/{name}"), data)).version
+    record = Path(__file__).with_name("upload-job-of-0.12.0.txt").read_text()
+    (tmp_path / "jobs").mkdir()
+    (tmp_path / "jobs/job").write_text(re.sub("@([A-Z]+)@", lambda found: str(marks[found[1]]), record))
+    bridge = started(world, tmp_path)
+    assert await continued(bridge)
+    assert await contents(world) == {"taken": b"x", "taken-2": b"taken", "plain": b"plain", "added": b"added"}
+    assert (row_of(bridge).files_done, row_of(bridge).files) == (3, 3)
+    await bridge.steps.undo()
+    assert await contents(world) == {"taken": b"x"}
 
 
 async def interrupted(world, download, is_ready=lambda: True):
@@ -356,7 +374,8 @@ async def test_an_unreadable_directory_fails_the_job_until_it_is_stored_and_all_
 
 
 async def test_a_continued_upload_keeps_its_counts_and_its_undo_covers_the_earlier_dashboard(world, tmp_path):
-    request = await upload_of(world, tmp_path / "card", "1", "2", "3")
+    await upload_of(world, tmp_path / "card", "1", "2", "3")
+    request = await request_of(world.client, *sorted((tmp_path / "card").iterdir()), typed=world.key("card"))
     (tmp_path / "card/3").unlink()
     first = started(world, tmp_path)
     await first.own_transfers.store(request)

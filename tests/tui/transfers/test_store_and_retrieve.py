@@ -7,7 +7,6 @@ from pathlib import Path
 
 from dfs_tui.app.saved_state_format import SavedState, state_to_json
 from dfs_tui.cluster.events import SourceOpened
-from dfs_tui.transfers import scan as scanning
 from dfs_tui.transfers.actions import default_download_dir
 from tests.tui.app_driver import dashboard, make_tree
 from tests.tui.worlds import hang_until
@@ -20,7 +19,7 @@ async def test_a_typed_path_is_completed_confirmed_and_stored(tmp_path, drive):
     await drive.press("tab")
     await drive.sees("0/holiday.raw")
     await drive.press("enter")
-    await drive.sees("57.2 MiB x 3 copies = 172 MiB")
+    await drive.sees("1 file, 57.2 MiB")
     await drive.press("enter")
     await drive.pass_time(0.5)
     await drive.sees("%")
@@ -100,13 +99,13 @@ def test_files_are_retrieved_to_the_downloads_folder_if_it_exists(tmp_path, monk
 
 
 async def test_a_store_confirmed_during_the_scan_starts_afterwards_or_says_why_not(drive, tmp_path, monkeypatch):
-    may_end, scan = asyncio.Event(), scanning.scan
+    may_end, scan = asyncio.Event(), drive.app.bridge.own_transfers.preview
 
     async def slow(*what):
         await may_end.wait()
         return await scan(*what)
 
-    monkeypatch.setattr(scanning, "scan", slow)
+    monkeypatch.setattr(drive.app.bridge.own_transfers, "preview", slow)
     (tmp_path / "early.txt").write_text("x")
     for name in ("early.txt", "missing"):
         drive.app.transfers.open_store([str(tmp_path / name)])

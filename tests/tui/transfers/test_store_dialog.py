@@ -1,38 +1,51 @@
 """The upload dialog: choosing files, keys and exclude patterns."""
 
 import asyncio
-import threading
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from textual import events
 
+from dfs_core.client import Found, Root
 from dfs_core.client.exclusions.excludes import Excluded
-from dfs_tui.transfers import scan as scanning
-from dfs_tui.transfers import store_dialog
+from dfs_tui.transfers import upload_preview
 from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.store_dialog import StoreDialog
-from dfs_tui.transfers.upload_plan import Scan, ScannedFile, SkippedPath, plan
+from dfs_tui.transfers.upload_plan import Conflict, SkippedPath
 from dfs_tui.widgets.cells import UNICODE
 from dfs_tui.widgets.path_dialogs import BrowseDialog
-from tests.support.virtual_time import settle
+from tests.support.virtual_time import advance, settle
 from tests.tui.dialog_host import shown
 from tests.tui.values import entry_of
 
-FOLDER = tuple(ScannedFile(f"/d/pics/{number:02}.raw", f"pics/{number:02}.raw", 1 << 20) for number in range(9))
 WHY = "a key must be valid UTF-8: 'pics/invalid-name-that-is-rather-long.txt'"
 SKIPPED = tuple(SkippedPath(f"/d/pics/lock{number}", WHY) for number in range(5))
 
 
-async def scan(paths, excluded, progress):
-    if paths == ("/slow",):
+@pytest.fixture(autouse=True)
+def every_path_exists(monkeypatch):
+    def local_roots(paths):
+        return [Root(path, Path(path).name, folder="." not in path) for path in paths], []
+
+    monkeypatch.setattr(upload_preview, "local_roots", local_roots)
+
+
+async def scan(preview, existing):
+    """Fill `preview` as if /d/pics had nine files."""
+    excluded = preview.excluded
+    if preview.choices.roots == ("/slow",):
         return "the disk did not answer within 5 s"
     if "[" in excluded.patterns:
         return "not a valid pattern: ["
-    files: list[ScannedFile] = []
-    for path in paths:
-        files += {"/d/pics": FOLDER, "/empty": ()}.get(path, [ScannedFile(path, path.rpartition("/")[2], 100)])
-    kept = tuple(file for file in files if file.name.rpartition("/")[2] not in excluded.patterns)
-    return Scan(tuple(paths), kept[excluded.caches :], SKIPPED if "/d/pics" in paths else ())
+    for root in await preview.begin():
+        names = [f"/{number:02}.raw" for number in range(9)] if root.path == "/d/pics" else [""] * (not root.folder)
+        for name in [name for name in names if name[1:] not in excluded.patterns][excluded.caches :]:
+            facts = SimpleNamespace(st_size=1 << 20 if name else 100)
+            preview.add(Found(root.path + name, root.key + name, facts), existing.get(root.key + name))
+        preview.skipped += SKIPPED if root.path == "/d/pics" else ()
+    await preview.end()
+    return preview
 
 
 async def listed(folder):
@@ -43,9 +56,9 @@ async def dropped(text):
     return (text,) if text.startswith("/") else ()
 
 
-def dialog_of(*paths, room=lambda _: (3, 1 << 40), existing=(), scan=scan):
-    cluster = {"free_space": room, "existing": existing}
-    return StoreDialog(paths, scan=scan, list_folder=listed, dropped=dropped, glyphs=UNICODE, **cluster)
+def dialog_of(*paths, room=lambda: 1 << 40, existing=(), scan=scan):
+    cluster = {"room": room, "existing": existing, "scan": lambda preview: scan(preview, dict(existing))}
+    return StoreDialog(paths, list_folder=listed, dropped=dropped, glyphs=UNICODE, **cluster)
 
 
 async def test_a_dropped_folder_is_summarised_with_omitted_files():
@@ -53,36 +66,35 @@ async def test_a_dropped_folder_is_summarised_with_omitted_files():
         await dialog.sees("9 files")
         for text in ("00.raw", "1.00 MiB", "3 more", "lock0  skipped: a key must be valid UTF-8", "and 2 more skipped"):
             assert text in dialog.text
-        assert "9 files, 9.00 MiB x 3 copies = 27.0 MiB of 1.00 TiB free" in dialog.text
+        assert "9 files, 9.00 MiB of 1.00 TiB free for files" in dialog.text
+        assert UNICODE.done not in dialog.text, "nothing is stored yet"
         await dialog.press("enter")
         (answer,) = dialog.app.answers
-        assert (len(answer.plan.files), answer.origin) == (9, "/d/pics")
+        assert (answer.plan.file_count, answer.origin) == (9, "/d/pics")
 
 
-async def test_keys_that_are_pressed_during_the_scan_are_not_lost(tmp_path):
-    for name in ("pics/a.raw", "pics/b.tmp", "pics/c.raw", "film.mp4"):
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text("abc")
+async def test_keys_that_are_pressed_during_the_scan_are_not_lost():
     may_end = asyncio.Event()
 
     async def slow(*what):
-        found = await scanning.scan(*what)
+        found = await scan(*what)
         await may_end.wait()
         return found
 
-    paths, existing = (f"{tmp_path}/pics", f"{tmp_path}/film.mp4"), {"to/film.mp4": entry_of("to/film.mp4", 1, 5, 0.0)}
+    paths, existing = ("/d/pics", "/d/film.mp4"), {"to/film.mp4": entry_of("to/film.mp4", 1, 5, 0.0)}
     async with shown(lambda: dialog_of(*paths, existing=existing, scan=slow)) as dialog:
-        await dialog.sees("3 files, 9 B")
+        await dialog.sees("9 files, 9.00 MiB")
         assert "pics/" in dialog.text and "Existing files get a new version" in dialog.text
         await dialog.write("to")
-        await dialog.press("ctrl+t", "ctrl+t", "ctrl+x", "b", "asterisk", "enter")
-        await dialog.sees("2 files, 6 B")
+        await dialog.press("ctrl+t", "ctrl+t", "ctrl+x", *"00.raw", "enter")
+        await dialog.sees("8 files, 8.00 MiB")
         await dialog.press("enter")
         (pending,) = dialog.app.answers
         may_end.set()
         request = await pending.request
     assert pending.name == "pics/ and film.mp4"
-    assert [file.key for file in request.plan.files] == ["to/pics/a.raw", "to/pics/c.raw", "to/film-2.mp4"]
+    assert (request.plan.keys, request.plan.file_count) == ({"to/pics/", "to/film.mp4"}, 9)
+    assert request.plan.conflict is Conflict.RENAME
 
 
 async def test_keys_in_the_browser_wait_for_the_directory():
@@ -99,12 +111,15 @@ async def test_keys_in_the_browser_wait_for_the_directory():
         assert dialog.app.answers == [("/d/pics/b",)]
 
 
-async def test_the_needed_space_follows_the_cluster_while_the_dialog_is_open():
-    copies = 2
-    async with shown(lambda: dialog_of("/d/pics", room=lambda _: (copies, 1 << 40)), (80, 30)) as dialog:
-        await dialog.sees("9.00 MiB x 2 copies = 18.0 MiB of 1.00 TiB free")
-        copies = 3
-        await dialog.sees("9.00 MiB x 3 copies = 27.0 MiB of 1.00 TiB free")
+async def test_the_room_follows_the_cluster_while_the_dialog_is_open():
+    room = 9 << 20
+    async with shown(lambda: dialog_of("/d/pics", room=lambda: room), (80, 30)) as dialog:
+        await dialog.sees("this barely fits")
+        room -= 1
+        await dialog.sees("this may not fit")
+        room = -1
+        await advance(1)
+        assert "free" not in dialog.text
 
 
 async def test_an_unreadable_path_is_reported_and_can_be_replaced_by_typing_or_in_a_browser():
@@ -120,7 +135,7 @@ async def test_an_unreadable_path_is_reported_and_can_be_replaced_by_typing_or_i
         await dialog.press("ctrl+u")
         await dialog.write("/empty")
         await dialog.press("enter")
-        await dialog.sees("it is empty")
+        await dialog.sees("it has nothing to store")
         await dialog.press("ctrl+u")
         await dialog.write("/d/")
         await dialog.press("ctrl+o")
@@ -141,7 +156,19 @@ async def test_ctrl_t_selects_what_happens_to_existing_keys():
         assert "2 files exist: renamed" in dialog.text
         await dialog.press("enter")
         (answer,) = dialog.app.answers
-        assert [file.key for file in answer.plan.files[:3]] == ["pics/00-3.raw", "pics/01-2.raw", "pics/02.raw"]
+        assert (answer.plan.conflict, answer.plan.keeps_existing) == (Conflict.RENAME, True)
+
+
+async def test_the_existing_keys_are_those_at_the_typed_destination():
+    existing = {name: entry_of(name, 1, 5, 0.0) for name in ("one.raw2", "one-2.raw2")}
+    async with shown(lambda: dialog_of("/d/one.raw", existing=existing)) as dialog:
+        await dialog.sees("1 file, 100 B")
+        await dialog.write("2")
+        await dialog.sees("1 file exists: one.raw2 (new version if changed)")
+        await dialog.press("ctrl+t", "ctrl+t")
+        await dialog.sees("(becomes one-3.raw2)")
+        await dialog.press("enter")
+        assert dialog.app.answers[0].plan.single_key == "one-3.raw2"
 
 
 async def test_tab_completes_the_folders_of_existing_keys():
@@ -204,7 +231,7 @@ async def test_files_are_left_out_by_patterns():
         await dialog.press("enter")
         (answer,) = dialog.app.answers
         assert answer.excluded == Excluded(("00.raw", "01.raw"), caches=True)
-        assert len(answer.plan.files) == 6
+        assert answer.plan.file_count == 6
 
 
 async def test_a_single_file_has_no_patterns_and_needs_a_valid_key():
@@ -216,30 +243,3 @@ async def test_a_single_file_has_no_patterns_and_needs_a_valid_key():
         assert "cannot be empty" in dialog.text
         await dialog.press("enter")
         assert dialog.app.answers == []
-
-
-@pytest.mark.real_time
-async def test_an_older_plan_for_many_files_does_not_replace_a_newer_choice(monkeypatch):
-    begun, may_end = threading.Event(), threading.Event()
-
-    def slow(scan, typed, *rest, **named):
-        made = plan(scan, typed, *rest, **named)
-        if typed and threading.current_thread() is not threading.main_thread():
-            begun.set()
-            may_end.wait(20)
-        return made
-
-    monkeypatch.setattr(store_dialog, "plan", slow)
-    monkeypatch.setattr(store_dialog, "MANY", 5)
-    existing = {name: entry_of(name, 1, 5, 0.0) for name in ("pics/00.raw", "a/pics/00.raw")}
-    async with shown(lambda: dialog_of("/d/pics", existing=existing), (80, 34)) as dialog:
-        await dialog.sees("9 files")
-        await dialog.press("a")
-        assert await asyncio.to_thread(begun.wait, 20)
-        workers = list(dialog.app.workers)
-        await dialog.press("ctrl+t", "ctrl+t")
-        await dialog.sees("becomes 00-2.raw")
-        may_end.set()
-        await asyncio.gather(*(worker.wait() for worker in workers), return_exceptions=True)
-        await dialog.pilot.pause()
-        assert "becomes 00-2.raw" in dialog.text

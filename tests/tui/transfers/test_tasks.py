@@ -33,20 +33,19 @@ from dfs_tui.transfers.pause_gate import PauseGate
 from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, hint_for, with_hint
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_line, store_line
-from dfs_tui.transfers.upload_plan import PlannedFile, Scan, ScannedFile, plan
+from dfs_tui.transfers.upload_plan import Plan
 from tests.support.virtual_time import advance_until, settle
 from tests.tui.values import entry_of
 from tests.tui.worlds import RealSource, tracker_of
 
 
 def test_a_transfer_is_described_as_its_command():
-    one = UploadRequest(plan(Scan(("/d/a b",), (ScannedFile("/d/a b", "a b", 1),)), "x/y", ()), "/d/a b")
+    one = UploadRequest(Plan(("/d/a b",), "x/y", "x/y", frozenset({"x/y"})), "/d/a b")
     assert store_line(one) == "dfs-core store '/d/a b' --key x/y"
     home = str(Path.home())
-    scan = Scan((home,), (ScannedFile("/d/1", "d/1", 1), ScannedFile("/d/2", "d/2", 1)))
-    many = UploadRequest(plan(scan, "", ()), f"{home}/d")
+    many = UploadRequest(Plan((f"{home}/d",)), f"{home}/d")
     assert store_line(many) == "dfs-core store -r ~/d"
-    some = UploadRequest(plan(scan, "x/", ()), f"{home}/d", "x/", Excluded(("*.tmp", "!a b"), caches=True))
+    some = UploadRequest(Plan((f"{home}/d",), "x/"), f"{home}/d", "x/", Excluded(("*.tmp", "!a b"), caches=True))
     assert store_line(some) == "dfs-core store -r ~/d --prefix x --exclude '*.tmp' --exclude '!a b' --exclude-caches"
     assert retrieve_line(DownloadRequest("a b", 1, "/x/")) == "dfs-core retrieve 'a b' -o /x/ --if-exists number"
     older = DownloadRequest("a", 1, "/x", version=4, if_exists=IfExists.REPLACE)
@@ -125,16 +124,15 @@ async def test_a_file_that_cannot_be_retrieved_says_why_and_what_to_do(world, tm
     assert failed.text.endswith("The file has been removed. Nothing was written")
 
 
-FILES = [PlannedFile(f"/d/{name}", name, 10) for name in "abcd"]
-
-
-def test_upload_progress_counts_files_and_never_decreases():
+async def test_upload_progress_counts_files_and_never_decreases(tmp_path):
+    (tmp_path / "a").write_bytes(bytes(10))
+    facts = (tmp_path / "a").stat()
     told, job = [], RunningJob()
     job.on_progress = lambda: told.append((job.bytes_done, job.files_done, job.bytes_complete, job.current))
-    tally = tracker_of(FILES, [PlannedFile("/d", "folder", 0)], job=job)
-    assert len(tally.begin()) == 5
+    tally = tracker_of(tmp_path, job=job)
+    await tally.begin()
     tally.moved(10)
-    tally.stored(FoundFile("/d/a", "a", Path("/").stat()), entry_of("a", 1, 10, 0.0))
+    tally.stored(FoundFile("/d/a", "a", facts), entry_of("a", 1, 10, 0.0))
     assert told[-1][3] == "a", "a file of a batch is reported only when it is done"
     tally.started("b")
     tally.started("c")
@@ -142,15 +140,14 @@ def test_upload_progress_counts_files_and_never_decreases():
     assert told[-1][3] == "b"
     tally.failed(Problem("/d/c", DfsError("unreadable"), "c"))
     assert tally.failures == {"c": "unreadable"}
-    assert len(tally.begin()) == 4  # a pause, or a lost link: what was in the middle is counted again
+    await tally.begin()  # a pause, or a lost link: what was in the middle is counted again
     assert tally.failures == {}
     tally.moved(5)
     assert told[-1][:3] == (17, 1, 10)
     tally.moved(5)
-    tally.unchanged(FoundFile("/d/b", "b", Path("/").stat()), entry_of("b", 1, 10, 0.0))
+    tally.unchanged(FoundFile("/d/b", "b", facts), entry_of("b", 1, 10, 0.0))
     assert told[-1][:3] == (20, 2, 20)
-    assert tally.remaining() == FILES[2:]
-    assert tally.same == {"b"}
+    assert job.files_unchanged == 1
 
 
 async def test_a_paused_transfer_lets_others_run():

@@ -1,119 +1,277 @@
-"""Upload plans: the keys that files get, and the problems that prevent an upload."""
+"""Uploads of the dashboard on a real node: they store what `put -r` stores, and what their preview has counted."""
+
+import os
+import sqlite3
+import stat
+import subprocess
+import unicodedata
+from contextlib import closing
 
 import pytest
 
-from dfs_core.limits import KEY_BYTES_MAX
-from dfs_tui.transfers.upload_plan import (
-    INSTANT_BYTES_MAX,
-    Conflict,
-    Scan,
-    ScannedFile,
-    SkippedPath,
-    conflict_line,
-    instant_plan,
-    key_problem,
-    plan,
-    space_lines,
-    suggestion,
-)
-from dfs_tui.widgets.cells import ASCII, text_of
+from dfs_core.client import retrieve_folder, root_of, store_roots
+from dfs_core.client.exclusions.excludes import Excluded
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.cluster.source import SystemClock
+from dfs_tui.transfers.upload_plan import Conflict, Plan
+from dfs_tui.transfers.upload_preview import INSTANT_BYTES_MAX, Preview
 from dfs_tui.widgets.path_completion import free_name
+from tests.support.damaged_files import unlistable
+from tests.tui.worlds import RealSource, request_of
 
-BEACH = ScannedFile("/pics/beach.raw", "beach.raw", 100)
-FOLDER = (ScannedFile("/pics/2024/a.raw", "2024/a.raw", 10), ScannedFile("/pics/2024/sub/b.raw", "2024/sub/b.raw", 20))
+COMPOSED, DECOMPOSED = (unicodedata.normalize(form, "Müller") for form in ("NFC", "NFD"))
+LONG = "long" * 70
 
 
-SINGLE = Scan(("/pics/beach.raw",), (BEACH,))
-MANY = Scan(("/pics/2024",), FOLDER)
+class Silent:
+    def __getattr__(self, name):
+        return lambda *_: None
+
+
+def write(folder, *names):
+    for name in names:
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text("abc")
+
+
+async def upload(world, request):
+    """Run `request` in a dashboard that has listed no key, and return its job and the bridge."""
+    bridge = Bridge(RealSource(world.client), SystemClock())
+    await bridge.own_transfers.store(request)
+    bridge.pump()
+    (row,) = bridge.transfers.values()
+    return row.job, bridge
+
+
+async def previewed(world, *paths, typed="", excluded=Excluded(), **choices):  # noqa: B008 - immutable
+    preview = Preview(Plan(tuple(map(str, paths)), typed, **choices), excluded)
+    await preview.run(world.client)
+    return preview
+
+
+# Each tree is a generator: it builds the directory for the first upload, and then changes it for the second.
+
+
+def odd_names(tree):
+    write(tree, "-a b\n", os.fsdecode(b"gr\xf6\xdfe/\xff"), "a.b", "a/b", "‛x41")
+    yield
+    (tree / "a.b").write_text("changed")
+
+
+def decomposed_names(tree):
+    write(tree, f"{COMPOSED}.txt", f"{COMPOSED}/a")
+    yield
+    (tree / f"{COMPOSED}.txt").rename(tree / f"{DECOMPOSED}.txt")
+    (tree / COMPOSED).rename(tree / DECOMPOSED)
+    write(tree, f"{DECOMPOSED}/new")
+
+
+def symlinks_and_special_files(tree):
+    write(tree, "file")
+    for name, target in (("link", "file"), ("dangling", "nothing"), ("loop", ".")):
+        (tree / name).symlink_to(target)
+    os.mkfifo(tree / "pipe")
+    yield
+    (tree / "file").write_text("changed")
+
+
+def patterns(tree):
+    write(tree, "a.tmp", "keep.tmp", "secret/pay", "other")
+    (tree / ".dfsignore").write_text("*.tmp\n!keep.tmp\n/secret/\n")
+    yield
+    (tree / "secret").rename(tree / "moved")
+
+
+def repository(tree):
+    def git(*arguments):
+        identity = ["-c", "user.name=t", "-c", "user.email=t@example.org"]
+        subprocess.run(["git", "-C", tree, *identity, *arguments], check=True, capture_output=True)
+
+    write(tree, "file")
+    git("init", "--template=")
+    git("add", ".")
+    git("commit", "-m", "first")
+    yield
+    git("gc")
+    write(tree, ".git/index.lock")
+
+
+def database(tree):
+    with closing(sqlite3.connect(tree / "notes.db")) as notes:
+        notes.executescript("PRAGMA journal_mode = WAL; CREATE TABLE note (text)")
+        yield
+        notes.executescript("INSERT INTO note VALUES ('new')")
+        yield
+
+
+def unreadable_directory(tree):
+    with unlistable(tree / "shut"):
+        write(tree, "open", "shut/file")
+        yield
+
+
+def empty_directories_and_modes(tree):
+    write(tree, "private/file", "script")
+    (tree / "empty").mkdir()
+    (tree / "private").chmod(0o700)
+    yield
+    (tree / "script").chmod(0o755)
+    (tree / "empty").chmod(0o700)
+
+
+def nothing(tree):
+    yield
+
+
+def own_data(tree):
+    write(tree, "file", "node/secrets", f".{'0' * 32}.dfs-partial")
+    (tree / "node/marker").write_text("dfsF1")
+    yield
+
+
+TREES = [
+    odd_names,
+    decomposed_names,
+    symlinks_and_special_files,
+    patterns,
+    pytest.param(repository, marks=pytest.mark.needs("git")),
+    database,
+    unreadable_directory,
+    empty_directories_and_modes,
+    nothing,
+    own_data,
+]
+
+
+async def contents(world, folder):
+    """Return the hash, the mode and the number of versions of each key below `folder`."""
+    prefix = world.key(f"{folder}/")
+    entries = (await world.client.page_keys(prefix, hashes=True, folders=True)).entries
+    return {
+        entry.key.removeprefix(prefix): (
+            entry.hash,
+            entry.mode,
+            len((await world.client.page_history(entry.key)).entries),
+        )
+        for entry in entries
+    }
+
+
+async def assert_drop_equals_put(world, tree):
+    before = await contents(world, "drop")
+    await store_roots(world.client, root_of(tree, prefix=world.key("put"), recursive=True), Silent())
+    request = await request_of(world.client, tree, typed=world.key("drop"))
+    job, _ = await upload(world, request)
+    after = await contents(world, "drop")
+    assert after == await contents(world, "put")
+    assert (job.files_done, job.bytes_done) == (request.plan.file_count, request.plan.size_bytes)
+    added = [key for key in after if key not in before and not is_folder_key(key)]
+    assert request.plan.file_count - request.plan.existing == len(added)
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("build", TREES)
+async def test_a_drop_stores_what_put_stores_and_its_preview_counts_that(world, tmp_path, build):
+    (tree := tmp_path / "tree").mkdir()
+    with closing(build(tree)) as steps:
+        for _ in range(2):
+            next(steps, None)
+            await assert_drop_equals_put(world, tree)
+    assert await contents(world, "drop")
+
+
+async def test_a_dropped_download_keeps_its_real_names_and_follows_no_symlink_from_the_cluster(world, tmp_path):
+    for folder in ("put", "drop"):
+        for name in (LONG, "plain"):
+            await world.client.store(world.key(f"{folder}/tree/{name}"), b"x", mode=0o644, mtime_ns=10**18)
+        await world.client.store(world.key(f"{folder}/tree/link"), b"plain", mode=stat.S_IFLNK | 0o777, mtime_ns=10**18)
+    await retrieve_folder(world.client, world.key("put/tree"), tmp_path / "tree", Silent())
+    await assert_drop_equals_put(world, tmp_path / "tree")
+    assert {*await contents(world, "drop")} == {f"tree/{LONG}", "tree/link", "tree/plain"}
+    assert (await previewed(world, tmp_path / "tree/link")).why_nothing
 
 
 @pytest.mark.parametrize(
-    ("scan", "typed", "stored"),
+    ("path", "typed", "key"),
     [
-        (SINGLE, "", ["beach.raw"]),
-        (SINGLE, "holiday.raw", ["holiday.raw"]),
-        (SINGLE, "photos/", ["photos/beach.raw"]),
-        (SINGLE, " /photos/x.raw ", ["photos/x.raw"]),
-        (MANY, "", ["2024/a.raw", "2024/sub/b.raw"]),
-        (MANY, "photos", ["photos/2024/a.raw", "photos/2024/sub/b.raw"]),
-        (MANY, "photos/", ["photos/2024/a.raw", "photos/2024/sub/b.raw"]),
+        ("pics/a", "holiday", "holiday"),
+        ("pics/a", "photos/", "photos/a"),
+        ("pics", "photos", "photos/pics/a"),
+        ("pics", "photos/ ", "photos/pics/a"),
     ],
 )
-def test_a_file_gets_a_name_or_a_folder_and_a_folder_keeps_its_structure(scan, typed, stored):
-    assert [file.key for file in plan(scan, typed, ()).files] == stored
-
-
-def test_a_single_file_suggests_its_own_name_and_several_suggest_nothing():
-    assert [suggestion(scan) for scan in (SINGLE, MANY, Scan((), ()))] == ["beach.raw", "", ""]
-
-
-def test_the_plan_counts_what_it_will_do():
-    made = plan(Scan(MANY.roots, FOLDER, (SkippedPath("/pics/2024/lock", "not readable"),)), "p", {"p/2024/a.raw"})
-    assert (made.size_bytes, made.existing, made.name, made.problem) == (30, 1, "p/2024/", "")
-    assert [left.why for left in made.skipped] == ["not readable"]
-    two = Scan(("/a", "/b"), (ScannedFile("/a", "a", 1), ScannedFile("/b", "b", 1)))
-    assert plan(two, "", ()).name == "a, b", "they have no folder in common"
-
-
-def test_changed_files_or_all_of_them_get_a_new_version():
-    assert plan(MANY, "", {"2024/a.raw"}).compare
-    assert not plan(MANY, "", {"2024/a.raw"}, conflict=Conflict.VERSION).compare
-
-
-def test_a_renamed_file_gets_a_free_key_that_is_unique_in_the_drop():
-    files = tuple(ScannedFile(f"/d/{name}", f"d.x/{name}", 1) for name in ("a.txt", "a-2.txt", "plain"))
-    there = {"d.x/a.txt", "d.x/a-3.txt", "d.x/plain", "d.x/plain-2"}
-    made = plan(Scan(("/d",), files), "", there, conflict=Conflict.RENAME)
-    assert [file.key for file in made.files] == ["d.x/a-4.txt", "d.x/a-2.txt", "d.x/plain-3"]
-    assert [file.key for file in made.renamed] == ["d.x/a-4.txt", "d.x/plain-3"]
-    assert made.first_existing == "d.x/a.txt"
-
-
-def test_excluded_files_are_not_stored_and_the_others_keep_their_folder():
-    made = plan(MANY, "p", (), left_out={"/pics/2024/a.raw"})
-    assert [file.key for file in made.files] == ["p/2024/sub/b.raw"]
-
-
-def test_only_a_single_small_new_file_is_stored_without_a_dialog():
-    made = instant_plan(SINGLE, "", (), 3, 300)
-    assert [file.key for file in made.files] == ["beach.raw"]
-    assert instant_plan(SINGLE, "", (), 3, -1) == made, "no room is not known of"
-    large = ScannedFile("/pics/beach.raw", "beach.raw", INSTANT_BYTES_MAX)
-    odd = ScannedFile("/pics/\udcff", "\udcff", 1)
-    for scan, existing, free_bytes in (
-        (MANY, (), 1000),
-        (SINGLE, ("beach.raw",), 1000),
-        (SINGLE, (), 299),
-        (Scan(SINGLE.roots, (large,)), (), 1 << 40),
-        (Scan(SINGLE.roots, (odd,)), (), 1 << 40),
-        (Scan(SINGLE.roots, (BEACH,), (SkippedPath("/pics/x", "a fifo"),)), (), 1000),
-        (Scan((), ()), (), 1000),
-    ):
-        assert instant_plan(scan, "", existing, 3, free_bytes) is None
-
-
-def test_a_plan_for_nothing_or_with_two_files_for_one_key_is_refused():
-    assert plan(Scan(("/empty",), ()), "", ()).problem == "there is nothing to store"
-    assert plan(MANY, "", (), left_out={file.path for file in FOLDER}).problem.startswith("all files are excluded")
-    two = Scan(("/x/a", "/y/a"), (ScannedFile("/x/a", "a", 1), ScannedFile("/y/a", "a", 1)))
-    assert "two files" in plan(two, "", ()).problem
+async def test_a_file_gets_a_name_or_a_folder_and_a_folder_keeps_its_structure(world, tmp_path, path, typed, key):
+    write(tmp_path, "pics/a")
+    await upload(world, await request_of(world.client, tmp_path / path, typed=f" /{world.key(typed)}"))
+    assert await world.names() == [key]
 
 
 @pytest.mark.parametrize(
-    ("key", "problem"),
+    ("choices", "versions"),
     [
-        ("a/b", ""),
-        ("a//b", "parts"),
-        ("a/../b", "parts"),
-        (".", "parts"),
-        ("a\0b", "NUL"),
-        ("x" * (KEY_BYTES_MAX + 1), "1 to 4096"),
-        ("\ud800", "UTF-8"),
-        ("-leading dash and spaces\nand lines", ""),
+        ({}, {"same": 1, "changed": 2, "changed-2": 1}),
+        ({"conflict": Conflict.VERSION}, {"same": 2, "changed": 2, "changed-2": 1}),
+        ({"keeps_existing": True}, {"same": 1, "changed": 1, "changed-2": 1}),
+        ({"conflict": Conflict.RENAME}, {"same": 1, "same-2": 1, "changed": 1, "changed-2": 1, "changed-3": 1}),
     ],
 )
-def test_an_invalid_key_is_reported_before_storing(key, problem):
-    assert (problem in key_problem(key)) and bool(key_problem(key)) == bool(problem)
+async def test_the_choice_for_existing_keys_is_counted_followed_and_undone(world, tmp_path, choices, versions):
+    write(tmp_path, "d/same", "d/changed")
+    await upload(world, await request_of(world.client, tmp_path / "d", typed=world.key()))
+    before = await contents(world, "d")
+    (tmp_path / "d/changed").write_text("other")
+    write(tmp_path, "d/changed-2")
+    request = await request_of(world.client, tmp_path / "d", typed=world.key(), **choices)
+    job, bridge = await upload(world, request)
+    assert {key: facts[2] for key, facts in (await contents(world, "d")).items()} == versions
+    assert (job.state, job.files_done, request.plan.existing) == ("done", request.plan.file_count, 2)
+    await bridge.steps.undo()
+    assert {key: facts[0] for key, facts in (await contents(world, "d")).items()} == {
+        key: facts[0] for key, facts in before.items()
+    }
+
+
+async def test_a_renamed_database_gets_a_free_key_and_leaves_the_journal_of_the_existing_one(world, tmp_path):
+    await world.put("d/notes.db", "d/notes.db-wal", "d/notes-2.db")
+    (tmp_path / "d").mkdir()
+    with closing(sqlite3.connect(tmp_path / "d/notes.db")) as notes:
+        notes.execute("CREATE TABLE note (text)")
+    await upload(world, await request_of(world.client, tmp_path / "d", typed=world.key(), conflict=Conflict.RENAME))
+    assert await world.names() == ["d/notes-2.db", "d/notes-3.db", "d/notes.db", "d/notes.db-wal"]
+
+
+async def test_what_cannot_be_stored_is_named_and_does_not_fail_the_others(world, tmp_path):
+    (tree := tmp_path / "tree").mkdir()
+    next(symlinks_and_special_files(tree))
+    next(own_data(tree))
+    preview = await previewed(world, tree, tmp_path / "missing", typed=world.key())
+    reasons = {one.path.rpartition("/")[2][-8:]: one.why for one in preview.skipped}
+    assert set(reasons) == {"pipe", "dangling", "loop", "missing", "node", "-partial"}
+    assert (reasons["node"], reasons["pipe"]) == ("belongs to dfs itself", "a fifo, not a regular file")
+    assert preview.copied_links == 1
+    job, _ = await upload(world, await request_of(world.client, tree, tmp_path / "missing", typed=world.key()))
+    assert (job.state, job.files_done, job.files_skipped) == ("done", 2, 6)
+
+
+async def test_a_mistake_is_named_before_anything_is_stored(world, tmp_path):
+    write(tmp_path, "x/a", "y/a")
+    assert "two paths would be stored as a" in (await previewed(world, tmp_path / "x/a", tmp_path / "y/a")).problem()
+    assert "parts" in (await previewed(world, tmp_path / "x", typed="a/../b")).problem()
+    assert "invalid exclude" in (await previewed(world, tmp_path / "x", excluded=Excluded(("!",)))).problem()
+    assert (await previewed(world, tmp_path / "x/a/b")).problem().endswith("x/a/b: Not a directory")
+    left_out = frozenset({str(tmp_path / "x/a")})
+    assert (await previewed(world, tmp_path / "x", left_out=left_out)).problem() == "all files are excluded"
+
+
+async def test_only_a_single_small_new_file_is_stored_without_a_dialog(world, tmp_path):
+    write(tmp_path, "d/small", "taken", "large")
+    os.truncate(tmp_path / "large", INSTANT_BYTES_MAX)
+    await world.put("taken")
+    small = await previewed(world, tmp_path / "d/small", typed=world.key())
+    assert [small.needs_dialog(room) for room in (-1, 3, 2)] == [False, False, True]
+    for name in ("d", "taken", "large", "missing"):
+        assert (await previewed(world, tmp_path / name, typed=world.key())).needs_dialog(-1)
 
 
 @pytest.mark.parametrize(
@@ -129,41 +287,3 @@ def test_an_invalid_key_is_reported_before_storing(key, problem):
 )
 def test_a_taken_name_gets_a_number(wanted, taken, name):
     assert free_name(wanted, taken) == name
-
-
-FOUR = Scan(("/d",), tuple(ScannedFile(f"/d/{name}", f"d/{name}", 100) for name in ("a", "b", "c", "new")))
-ALL = {"d/a", "d/b", "d/c"}
-
-
-@pytest.mark.parametrize(
-    ("existing", "conflict", "text"),
-    [
-        (set(), Conflict.SAME, ""),
-        ({"d/a"}, Conflict.SAME, "1 file exists: a (new version if changed)"),
-        ({"d/c"}, Conflict.VERSION, "1 file exists: c (gets a new version)"),
-        ({"d/c"}, Conflict.RENAME, "1 file exists: c (becomes c-2)"),
-        (ALL, Conflict.SAME, "3 files exist: new versions if changed"),
-        (ALL, Conflict.VERSION, "3 files exist: new versions"),
-        (ALL, Conflict.RENAME, "3 files exist: renamed"),
-    ],
-)
-def test_effects_on_existing_keys_are_counted(existing, conflict, text):
-    made = plan(FOUR, "", existing, conflict=conflict)
-    assert text_of(conflict_line(made, "~")).strip() == text
-
-
-@pytest.mark.parametrize(
-    ("free_bytes", "texts"),
-    [
-        (-1, ["size    4 files, 400 B x 3 copies = 1.17 KiB"]),
-        (1199, ["of 1.17 KiB free", "! this will not fit: free up space or add a node"]),
-        (1200, ["of 1.17 KiB free  ! barely fits"]),
-        (1333, ["of 1.30 KiB free  ! barely fits"]),
-        (1334, ["of 1.30 KiB free"]),
-    ],
-)
-def test_the_needed_space_is_compared_with_the_free_space(free_bytes, texts):
-    lines = [text_of(line).strip() for line in space_lines(plan(FOUR, "", ()), 3, free_bytes, ASCII)]
-    assert len(lines) == len(texts)
-    for line, text in zip(lines, texts, strict=True):
-        assert line.endswith(text)

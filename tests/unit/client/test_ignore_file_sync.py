@@ -13,12 +13,11 @@ from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.execute import ignore_files
-from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.plan import ignore_file_saves
 from dfs_core.client.folders.store import files_to_store
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.local_files.partial_files import PartialFile, partial_name
-from dfs_core.client.tree import Root, walk
+from dfs_core.client.tree import Root
 from dfs_core.errors import Unconfirmed
 from tests.support.sync_machines import Machine as Service
 from tests.support.virtual_time import advance_until
@@ -494,13 +493,6 @@ def root_of(machine):
     return Root(str(machine.path), machine.world.key("k"), folder=True)
 
 
-async def upload_list(machine, files=None):
-    """Upload the directory as the dashboard does."""
-    files = files or [found[:2] for found in walk(root_of(machine))]
-    await store_named(machine.world.client, files, watcher := Watcher(), roots=[str(machine.path)])
-    return watcher
-
-
 async def check(machine):
     watcher = Watcher()
     callbacks = SimpleNamespace(same=lambda _: None, differs=lambda _: None, failed=watcher.failed, noted=watcher.noted)
@@ -520,7 +512,6 @@ async def store_dry_run(machine):
 BACKUPS = {
     "store": lambda one: store_all(one.world, one.path),
     "sync up": lambda one: synchronise(one.world, one.path, Direction.UP, delete=True),
-    "dashboard": upload_list,
 }
 UPLOADS = {"sync": Machine.sync, **BACKUPS}
 PREVIEWS = (check, store_dry_run, lambda one: synchronise(one.world, one.path, Direction.UP, dry_run=True))
@@ -668,14 +659,6 @@ async def test_a_backup_keeps_the_newer_patterns_of_a_restored_ignore_file(world
     (a / ".dfsignore").touch()
     await BACKUPS[command](a)
     assert await stored_pay(world)
-
-
-async def test_a_repeated_upload_of_a_list_leaves_out_what_the_first_kept_excluded(world, a):
-    await expose(a, "move")
-    files = [found[:2] for found in walk(root_of(a))]
-    for _ in range(2):
-        assert [problem.key for problem in (await upload_list(a, files)).problems] == [world.key("k/old/pay")]
-    assert "old/pay" not in await in_store(world)
 
 
 @pytest.mark.parametrize(("how", "differing"), [("move", {"old/plan", "work/plan"}), ("restore", {".dfsignore"})])

@@ -10,7 +10,6 @@ import pytest
 
 from dfs_core.client import IfExists, Root, retrieve_folder, store_roots
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.observe import observation
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
@@ -94,13 +93,6 @@ async def test_a_file_that_becomes_a_link_during_a_sync_is_not_followed(world, f
     one.on_plan = lambda steps: ((folder / "a").unlink(), (folder / "a").symlink_to(outside / "deep/diary"))
     await one.run()
     assert SECRET not in (await stored(world)).values()
-
-
-async def test_an_upload_of_the_dashboard_does_not_enter_a_directory_that_became_a_link(world, folder, outside):
-    (folder / "deep").symlink_to(outside / "deep")
-    watcher, files = Watcher(), [(str(folder / "deep/diary"), world.key("k/deep/diary"))]
-    await store_named(world.client, files, watcher, roots=[str(folder)])
-    assert (watcher.done, len(watcher.problems)) == ([], 1)
 
 
 @pytest.mark.parametrize("mtime_ns", [5, 2**62])

@@ -11,7 +11,6 @@ import pytest
 
 from dfs_core.client import Client, retrieve_folder
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.record import sync_checkpoint, transfer_base
 from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
@@ -199,15 +198,11 @@ async def test_entries_of_an_earlier_release_get_their_hash_without_a_transfer(w
     assert await both(world, folder) == ["delete a"]
 
 
-@pytest.mark.parametrize("transfer", ["store", "drop", "retrieve"])
+@pytest.mark.parametrize("transfer", ["store", "retrieve"])
 async def test_a_transfer_leaves_a_base_that_removes_nothing(world, folder, other, transfer):
     names = "d/here", "there", "deleted"
     fill(other if transfer == "retrieve" else folder, *names)
-    if transfer == "drop":
-        files = [(str(folder / name), world.key(f"k/{name}")) for name in names]
-        await store_named(world.client, files, Watcher(), roots=[str(folder)])
-    else:
-        await store_all(world.client, other if transfer == "retrieve" else folder, world.key("k"))
+    await store_all(world.client, other if transfer == "retrieve" else folder, world.key("k"))
     if transfer == "retrieve":
         with umask(0o077):
             await retrieve_folder(world.client, world.key("k"), folder, Watcher(), leave_base=True)
