@@ -303,6 +303,9 @@ class Commands(Controller):
         dialog = TextDialog("Action", lines, self.glyphs, reload_hint="" if self.app.read_only else "r repeats it")
         self.ask(dialog, lambda _: self._repeat(row))
 
+    def can_again(self) -> bool:
+        return self.app.logs.pane.action in self.bridge.activity.entries
+
     def do_again(self) -> None:
         self._repeat(self.app.logs.pane.action)
 

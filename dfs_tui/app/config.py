@@ -48,6 +48,7 @@ LISTS: Mapping[str, Sequence[Column]] = {
     "repair": WORKER_COLUMNS,
     "activity": ACTIVITY_COLUMNS,
 }
+_FORMER_COLUMNS = {"folders": ("share",)}  # settings files of earlier releases name them; they are ignored
 _CHOICES = {  # for each setting, its name in error messages and its allowed values
     "view": ("view", ("", *VIEW_NAMES, *VIEW_ALIASES)),
     "pictures": ("image protocol", ("auto", "blocks", "kitty", "iterm2", "sixel")),
@@ -246,7 +247,8 @@ def _columns(reader: _Reader, given: object) -> Iterator[tuple[tuple[str, ...], 
         path = ("columns", name)
         if not reader.check_type(wanted, path, []):
             continue
-        for unknown in [each for each in wanted if each not in usual]:
+        accepted = (*usual, *_FORMER_COLUMNS.get(name, ()))
+        for unknown in [each for each in wanted if each not in accepted]:
             reader.add_error(path, f"the table {name} has no column {unknown!r}; it has {', '.join(usual)}")
         if kept := tuple(dict.fromkeys(each for each in wanted if each in usual)):
             yield usual, kept

@@ -69,6 +69,7 @@ from dfs_tui.local_pane.copy import PaneCopy
 from dfs_tui.logs.actions import LogActions
 from dfs_tui.logs.view import LogsPane
 from dfs_tui.nodes.actions import NodeActions
+from dfs_tui.nodes.state import node_rows
 from dfs_tui.peers.actions import PeerActions
 from dfs_tui.repair.actions import RepairActions
 from dfs_tui.space.actions import SpaceActions
@@ -326,6 +327,9 @@ class DfsApp(BaseApp):
         """Return whether the user is probably waiting for the next frame, so that it is drawn whatever it costs."""
         bridge = self.bridge
         if now - self.last_key_at < ATTENTIVE_S or self.status.notices.waiting or bridge.timeline.current is not None:
+            return True
+        # The first frames are expensive, so the one that shows the started nodes as healthy would be held back.
+        if any(row.has_just_started for row in node_rows(bridge.view)):
             return True
         return not bridge.keys.listings or any(each.own and not each.ended for each in bridge.transfers.values())
 

@@ -101,7 +101,7 @@ class Controller:
     def ask_action(self, title: str, items: Sequence[MenuItem], then: Callable[[str], object]) -> None:
         """Open a menu of actions. An item has a key only if that key also runs it outside the menu."""
         if not items:
-            self.show_message("There is nothing to do here.")
+            self.show_message("No action can be used here now.", Level.WARNING)
             return
         with_keys = [replace(item, key=self._working_key(item.id)) for item in items]
         self.ask(MenuDialog(title, with_keys, self.glyphs), then)

@@ -34,7 +34,7 @@ async def with_deadline(timeout_s: float, work: Callable[[], R]) -> R:
     The number of threads is limited. Otherwise, typing a path on a dead disk would leave one hanging thread per
     character.
 
-    Raises SourceError if `work` times out or too many threads already hang.
+    Raises SourceError if `work` raises OSError or times out, or if too many threads already hang.
     """
     _threads.difference_update([thread for thread in _threads if not thread.is_alive()])
     if len(_threads) >= THREADS_MAX:
@@ -56,10 +56,15 @@ async def with_deadline(timeout_s: float, work: Callable[[], R]) -> R:
             return await asyncio.wrap_future(ended)
     except TimeoutError:
         raise SourceError(f"a local disk did not answer within {timeout_s:.0f} s") from None
+    except OSError as error:
+        place = f"{error.filename}: " if error.filename else ""
+        raise SourceError(f"{place}{error.strerror or error}") from error
 
 
 def expand_home(text: str) -> Path:
-    """Return `text` as a path, with a leading tilde expanded. Raises SourceError if the home directory is unknown."""
+    """Return `text` as a path, with a leading tilde expanded. Raises SourceError if it cannot be a path."""
+    if "\0" in text:
+        raise SourceError("a path cannot contain a NUL character")
     try:
         return Path(text).expanduser()
     except RuntimeError:
@@ -185,7 +190,7 @@ def _list_directory(directory: str) -> tuple[str, ...]:
     try:
         with os.scandir(directory) as entries:
             return tuple(entry.name + ("/" if entry.is_dir() else "") for entry in entries)
-    except OSError:
+    except (OSError, ValueError):  # ValueError: the path has a NUL character
         return ()
 
 

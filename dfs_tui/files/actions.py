@@ -158,6 +158,9 @@ class KeyActions(Controller):
 
     # -- opening
 
+    def can_open_key(self) -> bool:
+        return not self.app.transfers.why_not_open()
+
     def do_open_key(self) -> None:
         row = self.pane.table.cursor_id
         entry = self.bridge.listed.entries.get(row)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 _SUMMARY_LINES = 5  # with the rule above the summary
-_DETAILS_WIDTH = 48  # a narrower box would cut the lines of the details
+_DETAILS_WIDTH = 44  # a narrower box would cut the lines of the details
 _BAR = 20
 _MAP_ROWS = 4
 _VERSIONS = 6
@@ -114,13 +114,12 @@ def key_detail(entry: KeyEntry, view_model: ViewModel, width: int, height: int) 
 
 
 def _facts(entry: KeyEntry, known: KeyDetail | None, view_model: ViewModel) -> list[Cell]:
-    chunks = f"  ({fmt.plural(known.entry.chunks, 'chunk')})" if known is not None and known.entry.chunks else ""
     size = "a symlink; its content is its target" if is_symlink(entry) else fmt.size(entry.size)
     by = node_names(view_model.view).get(entry.stored_by) or fmt.short_id(entry.stored_by)
     age = fmt.age(view_model.wall_s - entry.stored_ms / 1000)
     on = f" on {fmt.printable(by)}" if by else ""
     lines: list[Cell] = [
-        (("size    ", "dim"), (size, ""), (chunks, "dim")),
+        (("size    ", "dim"), (size, "")),
         (("changed ", "dim"), (fmt.when(entry.stored_ms / 1000), ""), (f"  {age} ago{on}", "dim")),
     ]
     if content_time := _content_time(known):
@@ -162,9 +161,11 @@ def _holders(detail: KeyDetail, names: Mapping[str, str], view_model: ViewModel,
         shown = charts.bar(here / most, min(_BAR, max(width - 22, 5)), view_model.glyphs, tone)
         name = fmt.pad(fmt.clip(fmt.printable(names.get(node, fmt.short_id(node))), 8), 8)
         surplus = " not needed here" if here and not placed else ""
-        lines.append(((f"  {name}", ""), *shown, (f" {here}/{most}", ""), (surplus, "dim")))
+        lines.append(
+            ((f"  {name}", ""), *shown, (f" {fmt.percent(here, most, ended=here == most)}", ""), (surplus, "dim"))
+        )
     if not detail.holders and not detail.placed:
-        lines.append(cell("  no reachable node holds any chunk", "bad"))
+        lines.append(cell("  no reachable node has any part of it", "bad"))
     return lines
 
 
@@ -178,9 +179,9 @@ def chunk_map(detail: KeyDetail, wanted: int, glyphs: Glyphs, width: int) -> lis
         return []
     cells = max(min(width - 2, 64), 8) * _MAP_ROWS
     per = -(-len(copies) // cells)
-    each = f"each cell is {fmt.plural(per, 'chunk')}" if per > 1 else "one cell per chunk"
+    each = f"each cell is {fmt.plural(per, 'part')}" if per > 1 else "one cell per part of the file"
     worst = [min(copies[start : start + per]) for start in range(0, len(copies), per)]
-    lines: list[Cell] = [(("CHUNKS  ", "accent"), (each, "dim"))]
+    lines: list[Cell] = [(("PARTS   ", "accent"), (each, "dim"))]
     row = max(min(width - 2, 64), 8)
     for start in range(0, len(worst), row):
         spans: list[Span] = [("  ", "")]

@@ -47,7 +47,6 @@ class FolderList:
         self.target_copies = TargetCopies()
         self.totals = RowTotals(KeyTable(), self.target_copies)  # by row id
         self.all = Totals()  # totals of the whole open folder
-        self.largest = 0  # size of the largest row
         self._rows: Sequence[str] = ()
         self._matching: tuple[object, object, Sequence[str]] = ((), (), ())  # all rows, the matching files, the result
         self._rows_basis: tuple[object, ...] = ()  # the arguments of the last computation of the rows
@@ -81,7 +80,7 @@ class FolderList:
                 level = Level(index.entries, self.path)
                 self.all = Totals(len(level.keys), index.entries.aggregate(sum, "size", level.keys))
                 empty = [row for row in index.folders.subfolders(self.path) if not index.entries.below(row)]
-                self.largest, self._rows = level.largest(), _sorted(level, order, empty)
+                self._rows = _sorted(level, order, empty)
         return self._matching_rows(index) if index.filter and index.filter.folder is not None else self._rows
 
     @property
@@ -139,28 +138,17 @@ def _sorted(level: Level, order: Order, empty: Sequence[str]) -> Sequence[str]:
     return [*parent, *(rows if values else folders_first(rows))]
 
 
-_BAR_CELLS = 6
 FOLDER_COLUMNS = (
-    Column("key", "NAME", 24, flex=3),
+    Column("key", "NAME", 24, flex=1),
     Column("size", "SIZE", 9, align="right"),
-    Column("share", "", _BAR_CELLS, flex=1, priority=2),
     Column("keys", "FILES", 7, align="right", priority=4),
     Column("copies", "COPIES", 7, priority=1),
     CHANGED_COLUMN,
 )
 
 
-def folder_cells(
-    row: str,
-    folders: FolderList,
-    wall_s: float,
-    glyphs: Glyphs,
-    *,
-    stale: bool,
-    width: int = 0,
-    bar_width: int = _BAR_CELLS,
-) -> Row:
-    """Return the cells of a file or subfolder in the open folder. The bar compares its size with the largest row."""
+def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *, stale: bool, width: int = 0) -> Row:
+    """Return the cells of a file or subfolder in the open folder."""
     if row == PARENT:
         return {"key": cell("../", "dim")}
     totals = folders.totals[row]
@@ -174,24 +162,17 @@ def folder_cells(
     return {
         **named,
         "size": cell(fmt.size(totals.size_bytes), quiet),
-        "share": _size_bar(totals.size_bytes / max(folders.largest, 1), bar_width, glyphs, quiet or "accent"),
         "keys": cell(fmt.count(totals.keys) if is_folder else "", "dim"),
         "copies": charts.old_copies(totals.copies) if stale else charts.copies(totals.copies, totals.wanted, glyphs),
         "age": cell(fmt.age(wall_s - totals.stored_s), "dim"),
     }
 
 
-def _size_bar(share: float, width: int, glyphs: Glyphs, tone: Tone) -> Cell:
-    """Return a bar with a resolution of half a cell. Unlike a progress bar, it is empty for a negligible share."""
-    whole, half = divmod(round(min(share, 1.0) * width * 2), 2)
-    return cell(glyphs.full * whole if glyphs.box == "ascii" else "━" * whole + "╸" * half, tone)
-
-
 def folder_summary(row: str, folders: FolderList, glyphs: Glyphs, *, stale: bool, changeable: bool) -> list[Cell]:
     """Return the lines below the preview of the folder `row`: its number of files, size, newest file and copies."""
     totals, targets = folders.totals[row], folders.target_copies
     share = fmt.percent(totals.size_bytes, folders.all.size_bytes, ended=totals.keys == folders.all.keys)
-    where = f"of {fmt.printable(leaf_of(folders.path))}/" if folders.path else "of all data"
+    where = f"of {fmt.printable(leaf_of(folders.path))}/" if folders.path else "of all"
     copies = charts.old_copies(totals.copies) if stale else charts.copies(totals.copies, totals.wanted, glyphs)
     figures: list[Cell] = [
         (("files   ", "dim"), (fmt.count(totals.keys), "")),

@@ -99,11 +99,6 @@ class Level:
         folders = (self.table.aggregate(function, column, each) for each in self.subfolders)
         return [*folders, *chain(*(self.table.column(column, run) for run in self.files))]
 
-    def largest(self) -> int:
-        """Return the size of the largest row."""
-        folders = (self.table.aggregate(sum, "size", each) for each in self.subfolders)
-        return max(chain(folders, (self.table.aggregate(max, "size", run) for run in self.files)), default=0)
-
 
 class LevelRows(Sequence[str]):
     """A lazy sequence of the row ids of `level` at `positions`, after the rows `leading`, which have no keys."""

@@ -25,7 +25,10 @@ class FolderNavigation(Controller):
         folders = self.bridge.folders
         self.app.local_pane.follow_cluster(folders.path, folder)
         folders.path = folder
-        self._select(next((row for row in folders.rows(self.bridge.listed) if row != PARENT), ""))
+        self._select(self._first_entry())
+
+    def _first_entry(self) -> str:
+        return next((row for row in self.bridge.folders.rows(self.bridge.listed) if row != PARENT), "")
 
     @property
     def current(self) -> str:
@@ -93,7 +96,8 @@ class FolderNavigation(Controller):
             what = "deleted files" if past.deleted else "files as of that time"
             self.show_message(f"Cannot list the {what}: {error}", Level.ERROR)
         elif bridge.past is past:
-            self._select(self.app.keys.pane.table.cursor_id)
+            row = self.app.keys.pane.table.cursor_id  # `../` was the only row while the list was loading
+            self._select(self._first_entry() if row == PARENT else row)
 
     def return_to_now(self) -> bool:
         """Return from past or deleted files to the current ones. Returns False if they are already shown."""

@@ -120,7 +120,7 @@ class OrganizeActions(Controller):
         else:
             start = parent_of(rows[0]) or "/"
             ending = ""
-        dialog = ask_destination(verb, describe_rows(rows), start + ending, len(start), self.glyphs)
+        dialog = ask_destination(verb, describe_rows(rows), start + ending, len(start), _invalid_path, self.glyphs)
         self.ask(dialog, lambda target: self._send_to(target, rows, moves=moves))
 
     def _proposed_path(self, row: str, *, moves: bool) -> tuple[str, str]:
@@ -140,7 +140,9 @@ class OrganizeActions(Controller):
     def _send_to(self, target: str, rows: Sequence[str], *, moves: bool) -> None:
         """A single folder takes the name `target`. Other rows go into `target` if it is a folder or ends in a slash."""
         name = target.strip("/")
-        if len(rows) == 1 and rows[0].endswith("/") and name:
+        if problem := _invalid_path(target):
+            self.show_message(problem, Level.WARNING)
+        elif len(rows) == 1 and rows[0].endswith("/") and name:
             self._begin({name: rows[0]}, moves=moves)
         elif target.endswith("/") or self.bridge.keys.has(f"{name}/"):
             self._begin_into(f"{name}/".lstrip("/"), rows, moves=moves)
@@ -257,6 +259,19 @@ def _overwritten_source(plan: MovePlan, taken: Sequence[str]) -> str:
     if key := next((key for key in taken if key in sources), ""):
         return f"{key} is selected, and another selected file would replace it: choose another destination."
     return ""
+
+
+def _invalid_path(typed: str) -> str:
+    """Return why `typed` cannot be a path in the cluster, or "" if it can."""
+    path = typed.strip("/")
+    names = path.split("/") if path else []
+    if "" in names:
+        return "A path cannot have two slashes in a row."
+    if "." in names or ".." in names:
+        return "A path cannot contain . or ..: type it from the top folder."
+    if FOLDER_PART in names:
+        return f"The name {FOLDER_PART} is reserved."
+    return _invalid_name(parent_of(path), names[-1]) if names else ""
 
 
 def _invalid_name(folder: str, name: str) -> str:

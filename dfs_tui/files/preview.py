@@ -1,4 +1,4 @@
-"""Render the preview of a file: highlighted text, an image, the listing of an archive, or a hex dump.
+"""Render the preview of a file: highlighted text, an image, the listing of an archive, or its type and a hex dump.
 
 The file is read in pieces, and only as far as needed: `render_preview` raises `PieceMissing` for a piece that is not
 loaded yet, and the caller loads it with `PartialFile.add` and tries again. So the thumbnail of a photograph, the
@@ -21,6 +21,7 @@ from rich.color import Color
 from rich.style import Style
 
 from dfs_core.util.pictures import DECODE_ERRORS, open_picture, upright
+from dfs_tui.files.file_types import binary_type, document_type
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Span, cell
 
@@ -39,7 +40,6 @@ _TOO_LARGE = (cell("This file is too large to preview.", "dim"),)
 # The module that unpacks a compressed file and the file's usual suffix, by its first bytes.
 _COMPRESSIONS = {b"\x1f\x8b": ("gzip", ".gz"), b"\xfd7zXZ\0": ("lzma", ".xz"), b"BZh": ("bz2", ".bz2")}
 _HEX_BYTES = 4096
-_HEX_WIDTH = 74  # columns needed to show 16 bytes per line
 
 
 class PieceMissing(Exception):
@@ -141,24 +141,33 @@ def render_preview(
     """Render a preview of the file called `name` for a window of `width` × `height` cells. May block for a while.
 
     `text_bytes` is how much of a text to show: from its start or, if negative, from its end. If it is below TEXT_BYTES,
-    a photograph may be shown as its blurry thumbnail to save reading.
+    a photograph may be shown as its blurry thumbnail to save reading, and a file of a known type has no hex dump.
 
     Raises PieceMissing if a piece of the file must be loaded first.
     """
     if not file.size:
         return FilePreview("empty", ())
     start = file.peek(0, min(file.size, PIECE_BYTES))
-    return (
-        _render_image(file, start, width, height, sharp=abs(text_bytes) >= TEXT_BYTES)
+    is_full = abs(text_bytes) >= TEXT_BYTES
+    if document := document_type(name, start):
+        return _render_binary(document, file, start, width, with_dump=is_full)
+    found = (
+        _render_image(file, start, width, height, sharp=is_full)
         or _render_archive(file, start)
         or _render_compressed(name, file, start, text_bytes)
         or _render_text(name, file, start, text_bytes)
-        or FilePreview(
-            f"{fmt.size(file.size)} of data",
-            tuple(_hex_dump(start[:_HEX_BYTES], 16 if width > _HEX_WIDTH else 8)),
-            file.size > _HEX_BYTES,
-        )
     )
+    if found is not None:
+        return found
+    known = binary_type(name, start)
+    return _render_binary(known or "Binary data", file, start, width, with_dump=is_full or not known)
+
+
+def _render_binary(file_type: str, file: PartialFile, start: bytes, width: int, *, with_dump: bool) -> FilePreview:
+    lines = [cell(file_type, "strong"), cell(fmt.size(file.size))]
+    if with_dump:
+        lines += [(), *_hex_dump(start[:_HEX_BYTES], width)]
+    return FilePreview(file_type, lines)
 
 
 def _render_image(file: PartialFile, start: bytes, width: int, height: int, *, sharp: bool) -> FilePreview | None:
@@ -447,7 +456,8 @@ def _printable_line(line: str) -> str:
     return fmt.printable(line.expandtabs(4))
 
 
-def _hex_dump(data: bytes, row: int) -> Iterator[Cell]:
+def _hex_dump(data: bytes, width: int) -> Iterator[Cell]:
+    row = next((count for count in (16, 8) if 9 + 4 * count <= width), 4)  # the offset, and four cells per byte
     for start in range(0, len(data), row):
         part = data[start : start + row]
         letters = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in part)

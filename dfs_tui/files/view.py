@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, ClassVar
 
+from rich.cells import cell_len
 from textual.binding import Binding, BindingType
 
 from dfs_tui.cluster.pane_base import Pane
@@ -18,7 +19,7 @@ from dfs_tui.files.render import KEY_COLUMNS, key_cells, keys_empty
 from dfs_tui.files.side_columns import ParentColumn, ShortListingCache, content_lines
 from dfs_tui.files.state import KeyIndex, leaf_of
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Column, Row, cell, text_of
+from dfs_tui.widgets.cells import GAP, Cell, Column, Row, cell, text_of, widen_column
 from dfs_tui.widgets.input_events import ActionRequested
 from dfs_tui.widgets.row_marks import Marks
 from dfs_tui.widgets.table import VirtualTable
@@ -30,7 +31,8 @@ if TYPE_CHECKING:
     from dfs_tui.local_pane.view import LocalTable
 
 
-THREE_COLUMNS_WIDTH = 120
+THREE_COLUMNS_WIDTH = 140
+_MEASURED_ROWS = 500  # the first rows of a list, whose names decide the width of their column
 _NO_SELECTION = (cell("No file is selected.", "dim"),)
 
 
@@ -82,6 +84,7 @@ class KeysPane(Pane):
         self.parent_column = ParentColumn()
         self.boxes.insert(0, self.parent_column)
         self._previewed_folder = ShortListingCache()
+        self._measured: tuple[Sequence[str], str] = ((), "")  # a list of rows, and its longest name
         self._awaited = ("", 0.0)  # a row to select once it is listed, and when the last key was pressed
 
     @property
@@ -126,17 +129,16 @@ class KeysPane(Pane):
         self.table.marked = view_model.marks
         order = folders.order_of(index)
         columns = _keeping(FOLDER_COLUMNS if one_folder else KEY_COLUMNS, order.column)
+        columns = self._with_room_for_names(columns, rows, folders.path if one_folder else "")
         if view_model.past is not None and view_model.past.deleted:
             columns = [replace(each, title="DELETED") if each.name == "age" else each for each in columns]
         local_table = self.local_table if self.local_table is not None and self.local_table.display else None
         self.table.set_columns(local_table.cluster_columns(columns) if local_table is not None else columns)
-        wide, bar = self.table.column_width("key"), self.table.column_width("share")
+        wide = self.table.column_width("key")
 
         def cells(row: str) -> Row:
             if one_folder:
-                found = folder_cells(
-                    row, folders, view_model.wall_s, view_model.glyphs, stale=stale, width=wide, bar_width=bar
-                )
+                found = folder_cells(row, folders, view_model.wall_s, view_model.glyphs, stale=stale, width=wide)
             else:
                 entry = index.entries[row]
                 found = key_cells(
@@ -161,6 +163,14 @@ class KeysPane(Pane):
         if local_table is not None:
             local_table.show(view_model)
         self.show_detail(view_model)
+
+    def _with_room_for_names(self, columns: Sequence[Column], rows: Sequence[str], folder: str) -> list[Column]:
+        """Return `columns`, changed so that long names hide all but the size, the copies and the sorted column."""
+        if self._measured[0] is not rows:  # a list is replaced by a new object after each change
+            names = (row.removeprefix(folder) for row in rows[:_MEASURED_ROWS])
+            self._measured = rows, max(names, key=cell_len, default="")
+        kept = sum(each.width + GAP for each in columns[1:] if each.priority <= 1)
+        return [*widen_column(columns, "key", [self._measured[1]], self.table.columns_width - kept)]
 
     def show_detail(self, view_model: ViewModel) -> None:
         """Fill the detail box for the row under the cursor, unless the box is hidden."""

@@ -26,6 +26,12 @@ LinkAction = Callable[["Bridge", PeerLink], Coroutine[Any, Any, None]]
 class PeerActions(Controller):
     """The controller of the box Peers. An action applies to the marked connections, or to the one under the cursor."""
 
+    def can_disconnect(self) -> bool:
+        selected = self.app.lists.selected_rows()
+        return any(link.id in selected and not link.stale for link in peer_links(self.bridge.view))
+
+    can_ban = can_disconnect
+
     def _links(self) -> list[PeerLink]:
         """Return the selected connections, leaving out those reported by a node that no longer responds.
 

@@ -87,12 +87,19 @@ class SpaceActions(Controller):
         self._measuring = self.bridge
         self.run(self._offer([group.kind for group in GROUPS]), "free")
 
+    def _selected_kind(self) -> str:
+        """Return the kind of data in the selected row, or "" if it cannot be freed."""
+        return next((each.kind for each in GROUPS if each.name == self.app.pane.main_table().cursor_id), "")
+
+    def can_free_selected(self) -> bool:
+        return bool(self._selected_kind())
+
     def do_free_selected(self) -> None:
-        group = next((each for each in GROUPS if each.name == self.app.pane.main_table().cursor_id), None)
-        if group is None or not group.kind:
+        kind = self._selected_kind()
+        if not kind:
             self.show_message("This row cannot be freed here; select one with a size under FREEABLE.", Level.WARNING)
         else:
-            self.run(self._offer([group.kind]), "free")
+            self.run(self._offer([kind]), "free")
 
     async def _offer(self, kinds: Sequence[str]) -> None:
         """Measure again, so that the question names current sizes, and delete `kinds` if the user confirms."""

@@ -40,7 +40,7 @@ async def _run_blocking(work: Callable[[], R], timeout_s: float = READ_S) -> R:
     """Run the blocking function `work` in a thread. Raises SourceError if it fails or times out."""
     try:
         return await with_deadline(timeout_s, work)
-    except (DfsError, OSError) as error:
+    except DfsError as error:
         raise SourceError(str(error)) from error
 
 

@@ -143,16 +143,25 @@ def ask_file_name(
     return AskDialog(title, "", parse, preview, glyphs, field=field, cursor=len(stem))
 
 
-def ask_destination(verb: str, what: str, path: str, cursor: int, glyphs: Glyphs) -> AskDialog[str]:
-    """Return a dialog that prompts for the path in the cluster to move or copy `what` to, starting with `path`."""
+def ask_destination(
+    verb: str, what: str, path: str, cursor: int, problem: Callable[[str], str], glyphs: Glyphs
+) -> AskDialog[str]:
+    """Return a dialog that prompts for the path in the cluster to move or copy `what` to, starting with `path`.
+
+    `problem` returns why a path cannot be used, or "" if it can.
+    """
     note = cell("The whole path. A folder ends with a slash; / is the top folder.", "dim")
-    below = [note, (), Dialog.buttons([("enter", verb), ("esc", "Cancel")])]
+    buttons = Dialog.buttons([("enter", verb), ("esc", "Cancel")])
     field = Field(path, id="answer", compact=True, select_on_focus=False)
 
-    def parse(typed: str) -> str | None:
-        return typed if typed.strip() else None
+    def preview(typed: str) -> list[Cell]:
+        why_not = problem(typed)
+        return [cell(fmt.printable(why_not), "warn") if why_not else note, (), buttons]
 
-    return AskDialog(f"{verb} {what}", "to", parse, lambda _: below, glyphs, field=field, cursor=cursor)
+    def parse(typed: str) -> str | None:
+        return typed if typed.strip() and not problem(typed) else None
+
+    return AskDialog(f"{verb} {what}", "to", parse, preview, glyphs, field=field, cursor=cursor)
 
 
 def ask_name(name: str, text: Sequence[str | Cell], glyphs: Glyphs, *, verb: str = "Remove") -> AskDialog[str]:

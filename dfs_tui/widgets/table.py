@@ -400,8 +400,13 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
             self._painted.clear()
         self._scroll_to_cursor()
 
+    @property
+    def columns_width(self) -> int:
+        """The width that the columns share."""
+        return max(self.size.width - self.margin_width - 1, 0)
+
     def _layout(self) -> tuple[SizedColumn, ...]:
-        available = max(self.size.width - self.margin_width - 1, 0)
+        available = self.columns_width
         if available != self._placed_for:
             self._placed = fit(self.columns, available)
             self._placed_for = available

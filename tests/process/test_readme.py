@@ -71,12 +71,12 @@ def test_the_dashboard_attaches_to_a_headless_node_which_outlasts_it(shell, tmp_
     shell |= {"HOME": str(tmp_path), "DFS_LISTEN": "127.0.0.1:0", "DFS_NAME": "attic"}
     (tmp_path / "bin/dfs-tui").write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m dfs_tui "$@"\n')
     (tmp_path / "bin/dfs-tui").chmod(0o755)
-    afterwards = "dfs-core ls --data-dir ~/my-node && echo the node answers"
+    afterwards = "dfs-core ls && echo the node answers"
     script = "\n".join(["trap 'kill $!; wait' EXIT HUP", *commands(HEADLESS), afterwards])
     terminal = Terminal(["-ec", script], shell | TERMINAL_VARIABLES, program="sh")
     try:
         terminal.sees("nodes 1/1")
-        terminal.sees("dfs ▸ attic")
+        terminal.sees("dfs ▸ this machine")
         terminal.press("q")
         terminal.sees("the node answers")
     finally:

@@ -175,8 +175,9 @@ async def test_an_action_can_be_repeated_from_its_details(drive):
 
 async def test_an_action_that_cannot_be_repeated_shows_the_reason(drive):
     await drive.press("at")
-    await drive.act("Again")
-    assert "No action is selected" in drive.message
+    await drive.press("a")
+    assert "Again" not in {item.label for item in drive.menu_items}, "no action is selected"
+    await drive.press("escape")
     await drive.press("4", "space", "space", "delete", "y")
     await to_activity(drive, "dfs-core rm")
     await drive.act("Again")

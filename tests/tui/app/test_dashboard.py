@@ -128,6 +128,27 @@ async def test_after_a_quiet_time_the_clock_advances_and_a_change_is_shown_immed
         assert "DEGRADED" in screen_lines(app)[0]
 
 
+async def test_nodes_that_have_just_started_raise_no_alarm_and_their_health_is_shown_at_once(monkeypatch):
+    monkeypatch.setattr(frame_pacer.FramePacer, "is_due", lambda *_: False)  # as after the expensive first frames
+    clock = PinnedClock()
+    app = DfsApp(Bridge(GeneratedSource(GeneratedCluster(seed=7, keys_wanted=5, busy=False), clock), clock), UNICODE)
+    async with app.run_test(size=(120, 36)):
+        await advance(4.0)
+        reports = {link: replace(found.report, up_s=1.0) for link, found in app.bridge.view.reports.items()}
+
+        def report(**changes):
+            for link, healthy in reports.items():
+                app.bridge.receive(events.NodeReported(link, replace(healthy, **changes)))
+
+        report(health="AT RISK", leader="", health_age_s=-1.0)
+        app.pump()
+        await advance(0.05)
+        assert "STARTING" in screen_lines(app)[0]
+        report()
+        await advance(PUMP_S + 0.05)
+        assert "HEALTHY" in screen_lines(app)[0]
+
+
 async def test_the_screen_is_dimmed_while_no_node_answers(drive):
     assert not drive.app.main_screen.has_class("-stale")
     for name in drive.cluster.nodes:

@@ -19,6 +19,16 @@ from tests.tui.app_driver import make_tree
 from tests.tui.worlds import hang_until
 
 
+@pytest.mark.parametrize(
+    ("typed", "message"), [("x" * 300, "too long"), ("a\0b", "NUL character"), ("~nobody-here/a", "home directory")]
+)
+async def test_a_mistake_in_a_typed_path_gets_a_plain_message(typed, message):
+    assert not await local_fs.is_directory(typed)
+    assert await local_fs.list_directory(typed) == ()
+    with pytest.raises(SourceError, match=message):
+        await local_fs.find_target(typed, "a", IfExists.NUMBER)
+
+
 async def test_a_listing_marks_folders_with_a_slash_and_an_unreadable_folder_is_empty(tmp_path):
     make_tree(tmp_path)
     (tmp_path / "x.md").touch()

@@ -131,7 +131,7 @@ async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
 
 
 async def test_the_detail_follows_the_cursor_and_the_cluster(drive):
-    await drive.press("4")
+    await drive.press("4", "plus")
     first, second = sorted(drive.cluster.keys)[:2]
     await drive.sees(f"This stands for the demo's '{first[:12]}")
     await drive.press("j")

@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 from unittest import mock
 
 import pytest
+from rich.cells import cell_len
 
 from dfs_core.client.filename_key_mapping import FOLDER_PART, folder_key
 from dfs_core.model.s3_versioning import CREATED, ENABLED, STATUS
@@ -123,7 +124,7 @@ async def test_the_details_of_a_renamed_file_list_its_earlier_versions(world):
 
 
 async def test_a_search_result_leads_to_its_folder_which_is_shown_between_its_parent_and_a_preview():
-    async with dashboard(folders=True, keys=0) as drive:
+    async with dashboard(size=(140, 36), folders=True, keys=0) as drive:
         for key in ("oslo/a.txt", "rome/day 1/b.txt", "rome/forum.jpg"):
             drive.cluster.hold(key, 9, "")
         await drive.press("4")
@@ -221,3 +222,36 @@ async def test_a_folder_shows_the_settings_of_its_bucket(world):
     await world.client.store(folder_key(world.folder), b"", attributes={CREATED: "1", STATUS: ENABLED})
     async with files_view(world, "sub/a") as drive:
         await drive.sees("versioning enabled")
+
+
+@on_the_loop_of_the_node
+async def test_a_mistake_in_a_destination_is_explained_in_the_dialog(world):
+    async with files_view(world, "a") as drive:
+        await drive.act("Move")
+        for typed, message in (("../b", "cannot contain . or .."), ("b//c", "two slashes"), ("b" * 5000, "4096 bytes")):
+            await drive.clear()
+            await drive.type(typed)
+            await drive.press("enter")
+            assert message in drive.text and len(drive.app.screen_stack) > 1
+
+
+@on_the_loop_of_the_node
+async def test_the_only_deleted_file_of_a_folder_is_restored_without_moving_the_cursor(world):
+    async with files_view(world, "gone", "kept") as drive:
+        await world.client.remove(world.key("gone"))
+        await drive.until(lambda: world.key("gone") not in drive.app.bridge.keys.entries)
+        await drive.press("d")
+        await drive.until(lambda: not drive.app.bridge.listed.loading)
+        await drive.press("U")
+        await drive.until(lambda: world.key("gone") in drive.app.bridge.keys.entries)
+
+
+@pytest.mark.parametrize(("size", "cells"), [((80, 24), 52), ((120, 35), 56), ((160, 45), 66)])
+@pytest.mark.parametrize("letter", ["x", "\u5bb6"])
+async def test_a_long_name_is_shown_whole_with_its_size_and_copies(size, cells, letter):
+    name = letter * ((cells - 4) // cell_len(letter)) + ".jpg"
+    async with dashboard(size=size, keys=0, folders=True) as drive:
+        drive.app.bridge.receive(KeyStored(entry_of(name, 1, 3000, WALL_S, 3)))
+        await drive.press("4")
+        await drive.until(lambda: any(name in line and "2.93 KiB" in line for line in screen_lines(drive.app)))
+        assert "COPIES" in drive.text

@@ -62,7 +62,7 @@ def test_the_beginning_of_a_compressed_log_is_shown(damaged):
     found, _ = seen("a.log.gz", data[: len(data) // 2] + b"?" * 99 if damaged else data, text_bytes=50_000)
     assert texts(found)[1] == "2026-01-01 000001"
     assert found.what == "the first 2,777 lines, compressed" and found.more
-    assert "of data" in seen("a.gz", gzip.compress(b"\0\1\2" * 99))[0].what
+    assert seen("a.gz", gzip.compress(b"\0\1\2" * 99))[0].what == "gzip archive"
 
 
 def test_all_parts_of_a_compressed_log_are_shown():
@@ -222,7 +222,7 @@ def test_a_compressed_tar_file_is_listed_as_far_as_a_limit(compression, size, wh
     assert found.what == what
     assert texts(found)[1].endswith("photos/1")
     for damaged in (packed.getvalue()[:5000], packed.getvalue()[:10].ljust(5000, b"\0")):
-        assert seen("a.tgz", damaged)[0].what == "4.88 KiB of data"
+        assert texts(seen("a.tgz", damaged)[0])[1] == "4.88 KiB"
 
 
 @pytest.mark.parametrize(
@@ -232,4 +232,36 @@ def test_a_compressed_tar_file_is_listed_as_far_as_a_limit(compression, size, wh
 )
 def test_anything_else_is_shown_as_bytes(data):
     found, _ = seen("a", data)
-    assert texts(found)[0].startswith(f"000000  {data[:2].hex(' ')}")
+    assert texts(found)[3].startswith(f"000000  {data[:2].hex(' ')}")
+
+
+def zipped(name):
+    file = io.BytesIO()
+    with zipfile.ZipFile(file, "w") as archive:
+        archive.writestr(name, "x")
+    return file.getvalue()
+
+
+BINARY_FILES = [
+    ("scan", b"%PDF-1.4\n1 0 obj\n<< /Type /Catalog >>\nendobj\n", "PDF document"),
+    ("bill.PDF", b"\r\n%PDF-1.7\n", "PDF document"),
+    ("letter.docx", zipped("word/document.xml"), "Word document"),
+    ("IMG_1.HEIC", b"\0\0\0\x18ftypheic\0\0\0\0", "HEIC image"),
+    ("clip", b"\0\0\0\nftypisom\0\0", "MPEG-4 video"),
+    ("places.db", b"SQLite format 3\0\x10\0", "SQLite database"),
+    ("ls", b"\x7fELF\2\1\1\0", "Linux program or library"),
+    ("song.mp3", b"\xff\xfb\x90\0\0", "MP3 audio"),
+    ("unknown", b"\1\0\2", "Binary data"),
+]
+
+
+@pytest.mark.parametrize(("name", "data", "file_type"), BINARY_FILES, ids=[each[0] for each in BINARY_FILES])
+def test_a_binary_file_shows_its_type_and_size_before_the_hex_dump(name, data, file_type):
+    lines = texts(seen(name, data)[0])
+    assert lines[:2] == [file_type, f"{len(data)} B"]
+    assert lines[3].startswith(f"000000  {data[:4].hex(' ')}")
+
+
+def test_a_text_that_resembles_a_binary_format_is_shown_as_text():
+    for name, text in (("notes", "MZ is a motorcycle"), ("old.doc", "plain words"), ("pdf.md", "It begins %PDF-1.4")):
+        assert texts(seen(name, text.encode())[0]) == [text]

@@ -252,7 +252,15 @@ def test_known_details_are_shown_with_what_the_nodes_say(facts, words):
 
 def test_details_show_copies_by_node_the_worst_chunks_and_all_versions():
     text = said(FACTS)
-    for part in ("1 of 3 complete", "3/3", "1/3", "0/3", "b3:abab", "removed", "211"):  # the last one is the chunk map
+    for part in (
+        "1 of 3 complete",
+        " 100%",
+        " 33%",
+        " 0%",
+        "b3:abab",
+        "removed",
+        "211",
+    ):  # the last one is the chunk map
         assert part in text
 
 
@@ -276,7 +284,7 @@ def test_a_file_stored_in_the_catalog_lacks_no_copies():
     text = said(facts_of(ENTRY.key, CURRENT, 0))
     assert "on every full node" in text
     assert "complete" not in text
-    assert "CHUNKS" not in text
+    assert "PARTS" not in text
 
 
 def test_the_preview_comes_first_and_all_details_follow_only_if_there_is_room():

@@ -53,7 +53,8 @@ async def test_a_ban_that_is_refused_or_cannot_be_asked_for_says_why(drive):
     await drive.press("space")
     drive.app.bridge.receive(LinkLost("n1", "silent for 5 s", drive.clock.now() + 60.0))
     await drive.look()
-    await drive.act("Ban")
+    drive.app.perform("ban")  # the menu omits it now
+    await drive.look()
     assert "n1 is not responding, so its connections cannot be changed." in drive.message
     assert len(drive.app.bridge.row_marks["peers"]) == 1, "it stays marked"
 

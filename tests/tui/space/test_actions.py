@@ -20,9 +20,9 @@ async def test_freeing_space_can_be_limited_to_what_loses_no_file_and_the_view_f
 async def test_only_the_selected_row_is_freed(drive):
     await drive.press("u")
     await drive.sees("after 30 d")
-    await drive.act("Free this")
-    await drive.sees("This row cannot be freed")
-    await drive.press("j")
+    await drive.press("a")
+    assert "Free this" not in {item.label for item in drive.menu_items}, "this row cannot be freed"
+    await drive.press("escape", "j")
     await drive.act("Free this")
     await drive.sees("Purge 5 old versions permanently?")
     await drive.enter("purge")
