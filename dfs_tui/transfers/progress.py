@@ -34,7 +34,7 @@ from dfs_tui.cluster.local_fs import DISK_TIMEOUT_S, with_deadline
 from dfs_tui.cluster.source import with_names
 from dfs_tui.transfers.plan_choices import PlanChoices
 from dfs_tui.transfers.upload_history import NOT_OWN
-from dfs_tui.transfers.upload_plan import local_roots, placed
+from dfs_tui.transfers.upload_plan import local_roots, placed, reason_of
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
@@ -272,7 +272,7 @@ class UploadTracker:
         if problem.name in self._skipped:
             return
         if isinstance(problem, UnreadFolder):
-            self._unread_folders[problem.name] = problem.text.replace(problem.name, fmt.tilde(problem.name), 1)
+            self._unread_folders[problem.name] = reason_of(problem)
             return
         self._job.stopped(problem.key)
         if isinstance(problem.error, OutcomeUnknown):
@@ -292,7 +292,7 @@ class UploadTracker:
         for key in sorted(self.left_alone):
             self._job.file_skipped(key, CHANGED_BY_OTHERS)
         for path, why in self._unread_folders.items():
-            self._job.folder_failed(fmt.tilde(path), why)
+            self._job.folder_failed(fmt.tilde(path), f"{fmt.tilde(path)}: {why}")
         for key, why in self.failures.items():
             self._job.file_failed(key, why)
 

@@ -23,6 +23,7 @@ from dfs_core.client import IfExists, NoMajority, OutcomeUnknown, Place
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.progress.job_progress import RUNNING, job_name
 from dfs_core.client.progress.jobs import RunningJob
+from dfs_core.client.routine_notes import Routine
 from dfs_core.util.format import shell_line, shell_word
 from dfs_core.util.shield import shield
 from dfs_tui.cluster import events, local_fs
@@ -461,8 +462,8 @@ class OwnTransfers:
 
     def _report_upload(self, own: OwnJob, tracker: UploadTracker, action: RunningAction, undo_hint: str) -> None:
         job = own.job
-        for text in tracker.notes:
-            self.bridge.note(Level.INFO, text)
+        for text in dict.fromkeys(tracker.notes):  # each attempt repeats them
+            self.bridge.note(Level.INFO if isinstance(text, Routine) else Level.WARNING, text)
         for key, why in islice(tracker.failures.items(), FAILURES_LOGGED_MAX):
             self.bridge.note(Level.ERROR, f"{key} was not stored: {with_hint(why, tracker.hint)}")
         if job.state == TransferState.FAILED:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dfs_core.client import DfsError, InvalidInput
+from dfs_core.client import FileUnusable, InvalidInput
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.filename_key_mapping import check_key, folders_above
 from dfs_tui.widgets import format as fmt
@@ -90,9 +90,17 @@ def local_roots(paths: Sequence[str]) -> tuple[list[Root], list[Problem]]:
     for path in paths:
         try:
             roots.append(root_of(path, recursive=True))
-        except DfsError as error:
+        except FileUnusable as error:
             problems.append(Problem(path, error))
+        except (InvalidInput, ValueError):  # the root directory, or a character that no path can have
+            problems.append(Problem(path, FileUnusable(path, "has no name that can be stored")))
     return roots, problems
+
+
+def reason_of(problem: Problem) -> str:
+    """Return the error message of `problem` without its path."""
+    error = problem.error
+    return error.reason if isinstance(error, FileUnusable) and error.path == problem.name else str(error)
 
 
 def placed(roots: Sequence[Root], typed: str, *, is_single: bool) -> list[Root]:

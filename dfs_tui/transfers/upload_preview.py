@@ -28,6 +28,7 @@ from dfs_tui.transfers.upload_plan import (
     SkippedPath,
     local_roots,
     placed,
+    reason_of,
     transfer_name,
 )
 from dfs_tui.widgets import format as fmt
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
 
 FIRST_FILES = 6  # how many files a preview can name
 INSTANT_BYTES_MAX = 64 << 20  # a smaller file may be uploaded without the dialog
-OWN_DATA = "belongs to dfs itself"
 
 
 @dataclass(slots=True)
@@ -107,7 +107,7 @@ class Preview:
         """Start to count from nothing, and return the roots to walk. Raises SourceError if a disk hangs."""
         self._reset()
         self.roots, problems = await with_deadline(DISK_TIMEOUT_S, lambda: local_roots(self.choices.roots))
-        self.skipped = [SkippedPath(problem.name, _reason(problem)) for problem in problems]
+        self.skipped = [SkippedPath(problem.name, reason_of(problem)) for problem in problems]
         self.by_root = {root.path: Total() for root in self.roots}
         try:
             Rules.of("/", self.excluded)
@@ -150,11 +150,11 @@ class Preview:
         self._failures.append(problem)
 
     def left_out(self, path: str) -> None:
-        self.skipped.append(SkippedPath(path, OWN_DATA))
+        self.skipped.append(SkippedPath(path, "belongs to dfs itself"))
 
     def noted(self, path: str, text: str) -> None:
         if isinstance(text, SpecialFileSkipped):
-            self.skipped.append(SkippedPath(path, text.removeprefix(f"skipped {path}: ")))
+            self.skipped.append(SkippedPath(path, "not a regular file"))
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         """Do nothing, as `unchanged` and `moved` do: a dry run makes no such report."""
@@ -226,15 +226,10 @@ class Preview:
         return not is_small or bool(self.skipped or self.existing.files or self.problem())
 
 
-def _reason(problem: Problem) -> str:
-    """Return the error message of `problem` without its path, which the dialog shows separately."""
-    return str(problem.error).removeprefix(problem.name).lstrip(": ")
-
-
 def _skipped(problem: Problem) -> SkippedPath:
     """Return `problem` as `unread` if it may be cured, unlike a symlink that leads to no file. Does blocking I/O."""
-    why = _reason(problem)
-    if why.startswith(OWN_DATA) or isinstance(problem.error, InvalidInput):
+    why = reason_of(problem)
+    if isinstance(problem.error, InvalidInput):
         return SkippedPath(problem.name, why)
     try:
         Path(problem.name).stat()

@@ -6,6 +6,7 @@ import stat
 import subprocess
 import unicodedata
 from contextlib import closing
+from unittest import mock
 
 import pytest
 
@@ -130,6 +131,13 @@ def own_data(tree):
     yield
 
 
+def own_mount(tree):
+    write(tree, "file", "mount/inside")
+    with mock.patch("dfs_core.client.tree.is_own_mount", lambda path: path == f"{tree}/mount"):
+        yield
+        yield
+
+
 TREES = [
     odd_names,
     decomposed_names,
@@ -141,6 +149,7 @@ TREES = [
     empty_directories_and_modes,
     nothing,
     own_data,
+    own_mount,
 ]
 
 
@@ -161,7 +170,7 @@ async def contents(world, folder):
 async def assert_drop_equals_put(world, tree):
     before = await contents(world, "drop")
     await store_roots(world.client, root_of(tree, prefix=world.key("put"), recursive=True), Silent())
-    request = await request_of(world.client, tree, typed=world.key("drop"))
+    request = await request_of(world.client, tree, typed=world.key("drop/"))
     job, _ = await upload(world, request)
     after = await contents(world, "drop")
     assert after == await contents(world, "put")
@@ -179,6 +188,12 @@ async def test_a_drop_stores_what_put_stores_and_its_preview_counts_that(world, 
             next(steps, None)
             await assert_drop_equals_put(world, tree)
     assert await contents(world, "drop")
+
+
+async def test_a_single_dropped_file_finds_its_key_in_the_other_normal_form_as_put_does(world, tmp_path):
+    write(tmp_path, DECOMPOSED)
+    await world.put(f"put/{COMPOSED}", f"drop/{COMPOSED}")
+    await assert_drop_equals_put(world, tmp_path / DECOMPOSED)
 
 
 async def test_a_dropped_download_keeps_its_real_names_and_follows_no_symlink_from_the_cluster(world, tmp_path):
@@ -248,7 +263,7 @@ async def test_what_cannot_be_stored_is_named_and_does_not_fail_the_others(world
     preview = await previewed(world, tree, tmp_path / "missing", typed=world.key())
     reasons = {one.path.rpartition("/")[2][-8:]: one.why for one in preview.skipped}
     assert set(reasons) == {"pipe", "dangling", "loop", "missing", "node", "-partial"}
-    assert (reasons["node"], reasons["pipe"]) == ("belongs to dfs itself", "a fifo, not a regular file")
+    assert (reasons["node"], reasons["pipe"]) == ("belongs to dfs itself", "not a regular file")
     assert preview.copied_links == 1
     job, _ = await upload(world, await request_of(world.client, tree, tmp_path / "missing", typed=world.key()))
     assert (job.state, job.files_done, job.files_skipped) == ("done", 2, 6)
@@ -260,6 +275,8 @@ async def test_a_mistake_is_named_before_anything_is_stored(world, tmp_path):
     assert "parts" in (await previewed(world, tmp_path / "x", typed="a/../b")).problem()
     assert "invalid exclude" in (await previewed(world, tmp_path / "x", excluded=Excluded(("!",)))).problem()
     assert (await previewed(world, tmp_path / "x/a/b")).problem().endswith("x/a/b: Not a directory")
+    for path in ("/", f"{tmp_path}/{LONG}", f"{tmp_path}/\0", f"{tmp_path}/\ud800"):
+        assert "--" not in (await previewed(world, path)).skipped[0].why
     left_out = frozenset({str(tmp_path / "x/a")})
     assert (await previewed(world, tmp_path / "x", left_out=left_out)).problem() == "all files are excluded"
 
