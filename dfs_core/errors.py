@@ -19,6 +19,7 @@
     │   ├── PeerUnreachable
     │   │   └── NotAdmitted     not_admitted  the operator of that cluster
     │   ├── PeerTimeout
+    │   │   └── NodeBusy                      try again in a moment
     │   └── PeerRefused
     ├── NotAllowed              not_allowed   the caller has the wrong role
     ├── NotEnoughCopies         copies        try again later; has needed, reached, and failures by node
@@ -259,6 +260,17 @@ class PeerTimeout(PeerError):
     """The node did not respond in time. Try again later."""
 
     code = "peer_timeout"
+
+
+class NodeBusy(PeerTimeout):
+    """The client's node runs as many transfers as it allows. Nothing was stored; try again in a moment.
+
+    Older clients receive this error as a `PeerTimeout` of their own node, after which they also try again.
+    """
+
+    later_fields = ("is_busy",)
+
+    is_busy = True
 
 
 class PeerRefused(PeerError):
@@ -575,6 +587,8 @@ def from_wire(code: str, text: str, facts: Mapping[str, Any], *, node: str = "th
         explanation = Explanation(text)
     if kind is FileDamaged:
         return PeerUnreachable(node, explanation)
+    if kind is PeerTimeout and facts.get("is_busy"):
+        kind = NodeBusy
     if kind is None or not all(name in facts for name in kind.fields):
         return PeerRefused(node, explanation, code)
     error = kind.__new__(kind)

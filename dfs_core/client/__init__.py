@@ -153,6 +153,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         InvalidInput as InvalidInput,
         KeyNotFound as KeyNotFound,
         NoMajority as NoMajority,
+        NodeBusy as NodeBusy,
         NodeNotRunning as NodeNotRunning,
         NotAdmitted as NotAdmitted,
         NotAllowed as NotAllowed,
@@ -215,9 +216,9 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.encoding.trash_messages": "DeletedEntry DeletedPage PlannedRemoval RemovalPage",
     "dfs_core.errors": (
         "Cancelled ChunkCorrupt ChunkNotFound ChunksCondemned ConfigError DfsError FileChanged FileThere FileUnusable "
-        "IntegrityError InvalidInput KeyNotFound NoMajority NodeNotRunning NotAdmitted NotAllowed NotEnoughCopies "
-        "NotFound OutcomeUnknown PeerError PeerTimeout PeerUnreachable ProtocolError Refused StoreError StoreFull "
-        "VersionChanged VersionNotFound"
+        "IntegrityError InvalidInput KeyNotFound NoMajority NodeBusy NodeNotRunning NotAdmitted NotAllowed "
+        "NotEnoughCopies NotFound OutcomeUnknown PeerError PeerTimeout PeerUnreachable ProtocolError Refused "
+        "StoreError StoreFull VersionChanged VersionNotFound"
     ),
     "dfs_core.transport.control_socket": "find_control_socket",
     "dfs_core.transport.link": "Link",

@@ -16,6 +16,7 @@ WITH_FIELDS = [
     errors.NotAdmitted("10.0.0.1:7420", "not listed"),
     errors.PeerUnreachable("10.0.0.1:7420", "connection refused"),
     errors.PeerTimeout(NODE, "no answer in 5 s"),
+    errors.NodeBusy("the node", "it is busy"),
     PeerRefused(NODE, "no", "a_newer_code"),
     NotEnoughCopies(2, 1, {NODE: "switched off"}),
     NoMajority([NODE]),
@@ -73,8 +74,8 @@ def test_the_docstring_lists_each_error_with_its_parent_and_code(kind):
         assert kind.code in lines[0].split(), f"the tree does not give the code {kind.code!r}"
 
 
-def test_codes_are_unique_except_for_local_and_remote_protocol_errors():
-    codes = [kind.code for kind in kinds() if kind not in OF_A_SIDE]
+def test_codes_are_unique_except_for_errors_that_travel_as_their_base_class():
+    codes = [kind.code for kind in kinds() if kind not in (*OF_A_SIDE, errors.NodeBusy)]
     assert len(set(codes)) == len(codes)
 
 
