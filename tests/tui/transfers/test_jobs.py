@@ -21,8 +21,8 @@ from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.local_pane.tasks import FolderPair, SyncRequest, synchronise
-from dfs_tui.transfers.job_records import JobRecords
-from dfs_tui.transfers.render import transfer_lines
+from dfs_tui.transfers.job_records import JobRecord, JobRecords
+from dfs_tui.transfers.render import transfer_cells, transfer_lines
 from dfs_tui.transfers.state import DownloadRequest
 from dfs_tui.transfers.unfinished_jobs import describe
 from dfs_tui.transfers.upload_plan import Conflict
@@ -480,3 +480,21 @@ def test_files_are_called_not_reached_only_if_that_is_known(ending, account):
     job = replace(Job("1", "store", "d/", files=5, files_done=2), **ending)
     (row,) = transfers_of(JobReported("n1", job)).values()
     assert f"files       {account}" in map(text_of, transfer_lines(row, 0.0, ASCII, {}, 80))
+
+
+@pytest.mark.parametrize(
+    ("source", "width", "shown"),
+    [("S3 at 127.0.0.1:21206", 24, "^ S3 via n1"), ("local programs", 18, "^ local programs")],
+)
+def test_a_narrow_row_omits_the_address_or_node_of_a_source_instead_of_cutting_it(source, width, shown):
+    (row,) = transfers_of(JobReported("n1", Job("1", "store", source, node="1"))).values()
+    cells = transfer_cells(replace(row, is_source=True), 0.0, ASCII, name_width=width, names={"1": "n1"})
+    assert text_of(cells["name"]) == shown
+
+
+def test_a_job_that_release_0_11_called_cancelled_is_kept_because_quitting_did_so_too(tmp_path):
+    job = {"id": "1", "direction": "retrieve", "name": "a", "state": "cancelled"}
+    with closing(JobRecord(tmp_path / "1")) as record:
+        record.write(job=job, downloads=[DownloadRequest("a", 1, "~/")])
+    with closing(JobRecord(tmp_path / "1")) as record:
+        assert record.read().job.name == "a"
