@@ -46,8 +46,7 @@ class PlanChoices:
 
     async def key_for(self, found: Found, current: KeyEntry | None) -> str:
         plan, key = self._plan, found.key
-        is_foreign = not self._history.has_stored(key) and (current is not None or key in self._history.versions)
-        is_kept = plan.keeps_existing and is_foreign
+        is_kept = plan.keeps_existing and self._is_foreign(key, current)
         if is_folder_key(key):
             return "" if is_kept else key
         if not plan.wants(found.path):
@@ -58,12 +57,16 @@ class PlanChoices:
             return key
         return await self._numbered_key(found) if plan.conflict is Conflict.RENAME else ""
 
+    def _is_foreign(self, key: str, current: KeyEntry | None) -> bool:
+        """Return whether `key` exists or has existed, and the job has not stored it."""
+        return not self._history.has_stored(key) and (current is not None or self._history.has_existed(key))
+
     async def _numbered_key(self, found: Found) -> str:
         """Return the first numbered key that is free, or that an earlier attempt has given to `found`."""
-        versions, keys = self._history.versions, islice(numbered(found.key), 1, None)
+        keys = islice(numbered(found.key), 1, None)
         while True:
             key = next(keys)
-            is_taken = versions.get(key) == NOT_OWN or key in self._plan.keys
+            is_taken = self._is_foreign(key, None) or key in self._plan.keys
             sibling = f"{found.path.rpartition('/')[0]}/{file_name(key.rpartition('/')[2])}"
             if not is_taken and not await asyncio.to_thread(os.path.lexists, sibling):
                 return key

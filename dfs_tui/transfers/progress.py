@@ -260,7 +260,7 @@ class UploadTracker:
         """Count a file as done because its key already had the same content."""
         key = found.key
         self.choices.pending.pop(key, None)
-        if key not in self._history.versions:
+        if not self._history.has_existed(key):
             self._history.versions[key] = NOT_OWN
             self._note_outcome(key)
         self._count(key, found.facts.st_size, is_unchanged=key not in self.made)

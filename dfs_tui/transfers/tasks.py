@@ -13,7 +13,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, asynccontextmanager, suppress
 from functools import partial
-from itertools import islice, repeat
+from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
@@ -46,7 +46,7 @@ from dfs_tui.transfers.progress import (
     with_hint,
 )
 from dfs_tui.transfers.state import DownloadRequest, PendingUpload, UploadRequest, failure_text
-from dfs_tui.transfers.upload_history import NOT_OWN, UploadHistory
+from dfs_tui.transfers.upload_history import UploadHistory
 from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.path_completion import user_home
@@ -368,9 +368,8 @@ class OwnTransfers:
         listed = self.bridge.keys
         tracker = UploadTracker(request, own, turn, node_names(self.bridge.view))
         if before is None:
-            for top in own.keys:  # so that a later attempt notices if one of them was purged
-                keys = listed.below(top) if top.endswith("/") else [top] * (top in listed.entries)
-                own.history.versions.update(zip(keys, repeat(NOT_OWN)))
+            below = (key for top in own.keys if top.endswith("/") for key in listed.below(top))
+            own.history.note_listed(chain(below, (key for key in own.keys if key in listed.entries)))
         else:
             self._push_recorded_undo(before)
             tracker.over = dict(own.history.existing or {})

@@ -6,8 +6,11 @@ job also remembers which of its keys have existed.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from array import array
+from bisect import bisect_left
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from hashlib import blake2b
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -23,6 +26,10 @@ SETTLED_AT_ONCE = 256  # the log commits this many queries in one batch
 _CHECKPOINT_ID = b"dashboard upload"  # the node keeps a checkpoint for each id, so all jobs share one
 
 
+def _digest(key: str) -> int:
+    return int.from_bytes(blake2b(key.encode(), digest_size=8).digest())
+
+
 class UploadHistory(msgspec.Struct):
     """The start of a job, and the effects of all its attempts."""
 
@@ -31,6 +38,18 @@ class UploadHistory(msgspec.Struct):
     versions: dict[str, int] = {}  # by key: the version that the job has stored, or NOT_OWN
     in_flight: dict[str, bytes] = {}  # by key: the id of an upload whose outcome is not known
     existing: dict[str, int] | None = None  # by key: the version that the job replaces; None if that is not known
+    listed: bytes = b""  # the sorted digests of the keys that existed at the start; the keys would take ten times more
+
+    def note_listed(self, keys: Iterable[str]) -> None:
+        self.listed = array("Q", sorted(map(_digest, keys))).tobytes()
+
+    def has_existed(self, key: str) -> bool:
+        """Return whether `key` is known to have existed at the start or since."""
+        if key in self.versions:
+            return True
+        digests, wanted = memoryview(self.listed).cast("Q"), _digest(key)
+        at = bisect_left(digests, wanted)
+        return at < len(digests) and digests[at] == wanted
 
     @property
     def own_versions(self) -> dict[str, int]:
@@ -72,7 +91,7 @@ class UploadHistory(msgspec.Struct):
     def is_changed_by_others(self, key: str, current: KeyEntry | None) -> bool:
         """Return whether somebody else has changed `key` since the start. Call `note_removals` first."""
         if current is None:
-            return key in self.versions
+            return self.has_existed(key)
         return self._is_after_start(current) and not self.is_own(current)
 
     def is_own(self, entry: KeyEntry) -> bool:

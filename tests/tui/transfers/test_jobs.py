@@ -30,7 +30,7 @@ from dfs_tui.widgets.cells import ASCII, text_of
 from tests.support.damaged_files import unlistable
 from tests.support.virtual_time import advance_until
 from tests.tui.app_driver import dashboard
-from tests.tui.worlds import RealSource, request_of, transfers_of
+from tests.tui.worlds import RealSource, index_of, request_of, transfers_of
 
 
 def started(world, tmp_path):
@@ -219,6 +219,20 @@ async def test_a_continued_upload_repeats_the_request_and_keeps_the_changes_of_o
     job = row_of(bridge).job
     assert (job.state, job.files_done + job.files_skipped) == ("done", 10)
     assert "skipped: changed in the cluster" in bridge.log.text
+
+
+async def test_a_continued_upload_does_not_bring_back_a_file_that_was_purged_before_its_turn(world, tmp_path):
+    await world.put("card/secret")
+    bridge = started(world, tmp_path)
+    bridge.keys = index_of((await world.client.stat(world.key("card/secret"))).entry)
+    request = await upload_of(world, tmp_path / "card", "secret", "other")
+    (tmp_path / "card").rename(tmp_path / "away")
+    await bridge.own_transfers.store(request)
+    await bridge.own_transfers.close()
+    (tmp_path / "away").rename(tmp_path / "card")
+    await world.client.remove(world.key("card/secret"), purge=True)
+    await continued(started(world, tmp_path))
+    assert await world.names() == ["card/other"]
 
 
 async def test_the_journal_of_an_open_database_does_not_fail_an_upload(world, tmp_path):
