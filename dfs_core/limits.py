@@ -65,6 +65,7 @@ FRAME_BYTES_MAX = 256 * KIB  # payload of one DATA frame: a heartbeat is delayed
 MESSAGE_BYTES_MAX = 8 * MIB  # a log entry with its batch fits
 HELLO_BYTES_MAX = 16 * KIB
 STREAM_CREDIT_BYTES = 2 * MIB  # initial credit of each stream
+LOCAL_CREDIT_BYTES = 128 * KIB  # the same towards a local client, which widens the window as it reads
 STREAM_WINDOW_GROWTH_MAX = 4  # a fast stream gets this multiple of it, which fills 1 Gbit/s at a round trip of 50 ms
 WINDOW_RECENT_S = 0.5  # a window grows by what was delivered in this time, which covers a round trip and a flush
 REQUESTS_PER_LINK_MAX = 1024  # open requests from one peer

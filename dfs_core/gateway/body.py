@@ -6,16 +6,16 @@ import asyncio
 import hashlib
 import hmac
 import re
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Protocol
 
 from dfs_core.gateway import checksums
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.signing import ALGORITHM, UNSIGNED, Claim, sign, signing_key
+from dfs_core.gateway.transfer_buffers import SMALL_BLOCK_BYTES
 
 STALL_TIMEOUT_S = 60.0
 _STEP_BYTES = 64 * 1024  # must arrive within STALL_TIMEOUT_S
-_BLOCK_BYTES = 512 * 1024  # large, because each block costs a thread handoff and a message to the node
 _LINE_BYTES_MAX = 4096
 _TRAILERS_MAX = 16
 _SIZE_LINE = re.compile(rb"([0-9a-fA-F]{1,16})(?:;chunk-signature=([0-9a-f]{64}))?")
@@ -37,12 +37,14 @@ class Body:
 
     After the iteration, `digests` holds the computed digests by algorithm name. `checksum` is the checksum algorithm
     that the client chose, or "". `size` is -1 until the body has been read if the client declared no length.
+    `block_bytes` returns how many bytes to collect for the next block.
     """
 
     def __init__(
         self, content: Content, headers: Mapping[str, str], claim: Claim | None = None, secret: str = ""
     ) -> None:
         self._content = content
+        self.block_bytes: Callable[[], int] = lambda: SMALL_BLOCK_BYTES
         self._buffer = bytearray()
         self._ended = False
         self._expected: set[tuple[str, str]] = set()  # (algorithm, value); two different headers can carry an MD5
@@ -151,14 +153,15 @@ class Body:
             yield block
 
     async def _read_block(self) -> bytes:
-        """Read at least _BLOCK_BYTES of raw body, or the rest if the body ends before that.
+        """Read at least `block_bytes()` of raw body, or the rest if the body ends before that.
 
         Raises S3Error (RequestTimeout) if the client sends fewer than _STEP_BYTES within STALL_TIMEOUT_S.
         """
         blocks: list[bytes] = []
         size = 0
+        wanted = self.block_bytes()
         try:
-            while size < _BLOCK_BYTES and not self._ended:
+            while size < wanted and not self._ended:
                 step_end = size + _STEP_BYTES
                 async with asyncio.timeout(STALL_TIMEOUT_S):
                     while size < step_end and not self._ended:

@@ -37,6 +37,7 @@ from dfs_core.gateway.request import S3Request, S3Response, access_denied, s3_er
 from dfs_core.gateway.request_object_scope import extend_scope, without_taken_away
 from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
+from dfs_core.gateway.transfer_buffers import TransferBuffers
 from dfs_core.gateway.upload_retry_buffer import ReplayBuffer
 from dfs_core.model.object_acl import ACL, ACL_PERMISSION, inherited_acl
 from dfs_core.model.s3_versioning import original_number
@@ -44,6 +45,8 @@ from dfs_core.model.s3_versioning import original_number
 _DELETES_MAX = 1000
 _FOLDER_MODE = 0o755
 _SHORT_BYTES = 64 * 1024
+_DOWNLOAD_BLOCK_BYTES = 1024 * 1024
+_UPLOAD_BLOCK_BYTES = 512 * 1024  # each block costs a thread handoff and a message to the node
 
 
 class Objects:
@@ -206,7 +209,8 @@ class Objects:
         entry, at, end = retrieval.entry, retrieval.start, retrieval.start + retrieval.length
         while True:
             try:
-                async with opened, aclosing(retrieval.views()) as blocks:  # type: ignore[type-var]
+                buffers = opened.enter_context(TransferBuffers(_DOWNLOAD_BLOCK_BYTES))
+                async with opened, aclosing(retrieval.views(buffers.block_bytes)) as blocks:  # type: ignore[type-var]
                     async for block in blocks:
                         yield block
                         at += len(block)
@@ -393,7 +397,8 @@ class Objects:
                     expects=expects,
                     lock=lock,
                 )
-        with conditions():
+        with conditions(), TransferBuffers(_UPLOAD_BLOCK_BYTES) as buffers:
+            body.block_bytes = buffers.block_bytes
             return await self._replay_buffer.send(
                 blocks(),
                 lambda sent: self._client.store_stream(

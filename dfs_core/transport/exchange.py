@@ -19,6 +19,7 @@ import msgspec
 from dfs_core.clock import awake_timeout
 from dfs_core.encoding.message_base import Done, Failed, Message
 from dfs_core.errors import Cancelled, DfsError, LocalProtocolError, PeerTimeout, RemoteProtocolError, from_wire
+from dfs_core.limits import STREAM_CREDIT_BYTES
 from dfs_core.transport.link_state_machine import OpenExchange
 
 if TYPE_CHECKING:
@@ -122,6 +123,10 @@ class Exchange(BaseExchange):
         self._open.incoming.limit_window(window)
         self._open.outgoing.limit_window(window)
 
+    def widen_window(self, window: int = STREAM_CREDIT_BYTES) -> None:
+        """Let the responder send `window` bytes ahead, up to the usual credit. Only a local client starts with less."""
+        self._open.incoming.widen_window(min(window, STREAM_CREDIT_BYTES))
+
     async def read(self, size_max: int) -> bytes:
         """Read 1 to `size_max` bytes from the other side's stream. Returns b"" at the end of the stream."""
         incoming = self._open.incoming
@@ -194,6 +199,7 @@ class Exchange(BaseExchange):
             await self._receiving.wait()
         message, size = self._interims.popleft()
         self._open.incoming.message_read(size)
+        self.widen_window()
         self._consumed()
         if not isinstance(message, Message):
             raise RemoteProtocolError(f"the peer sent {type(message).__name__}, which is not a valid event")

@@ -215,6 +215,13 @@ class ReceiveStream:
         self._granted = min(self._granted, window)
         self._window = Window(self._granted, self._granted, 0.0)
 
+    def widen_window(self, window: int) -> None:
+        """Allow at least `window` bytes of unread data from now on."""
+        if (more := window - self._window.smallest) > 0:
+            self._window = Window(window, window, 0.0)
+            self._granted += more
+            self._unreturned += more  # `credit_due` grants it like bytes that were read
+
     def credit_due(self, now: float = 0.0) -> int:
         """Return the flow control credit to grant to the sender now, and count it as granted.
 

@@ -247,6 +247,7 @@ async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool
             )
         data = memoryview(bytearray(size))
         stream = await open_stream(exchange, delta=request.delta)
+        exchange.widen_window()
         if await stream.read_into(data) != size:
             raise RemoteProtocolError(f"malformed reply: the node announced {size} bytes but sent fewer")
     ends = accumulate(reply.sizes)

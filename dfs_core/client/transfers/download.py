@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import os
 import stat
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from itertools import cycle, takewhile
 from pathlib import Path
 from types import TracebackType
@@ -272,6 +272,15 @@ async def open_stream(exchange: Exchange, *, delta: bool, base: LocalBase | None
     return await open_decoder(exchange, base)
 
 
+def _reused_buffers(size: Callable[[], int]) -> Iterator[memoryview]:
+    """Yield three buffers in turn: one receives, one is hashed, and one is with the caller. Each has `size()` bytes."""
+    buffers = [memoryview(b"")] * 3
+    for turn in cycle(range(len(buffers))):
+        if len(buffers[turn]) != (wanted := size()):
+            buffers[turn] = memoryview(bytearray(wanted))
+        yield buffers[turn]
+
+
 class Retrieval:
     """A download in progress. Use it in `async with` and iterate over its blocks; leaving early cancels it.
 
@@ -343,6 +352,7 @@ class Retrieval:
             self._node_waiting = False
             await self._exchange.finish()
         self._stream = self._stream or await open_stream(self._exchange, delta=self._request.delta, base=self.base)
+        self._exchange.widen_window(2 * len(buffer))
         size = await self._stream.read_into(buffer)
         self._remaining -= size
         if self._remaining < 0 or (size < len(buffer) and self._remaining):
@@ -397,18 +407,18 @@ class Retrieval:
         if hasher is not None:
             check_received(self.entry, hasher.hexdigest())
 
-    async def views(self) -> AsyncIterator[memoryview]:
+    async def views(self, block_bytes: Callable[[], int] = lambda: CLIENT_BLOCK_BYTES) -> AsyncIterator[memoryview]:
         """Yield the blocks as views of reused buffers. Each view is valid only until the next one is requested.
 
-        Unlike plain iteration, this withholds the last block until the hash has been verified.
+        Unlike plain iteration, this withholds the last block until the hash has been verified. `block_bytes` returns
+        the size of the next block. The download needs five times that much memory.
         """
         if self.content:
             async for content in self:
                 yield memoryview(content)
             return
         hasher = blake3() if self.whole else None
-        size_max = min(CLIENT_BLOCK_BYTES, max(self.length, 1))
-        buffers = cycle([memoryview(bytearray(size_max)) for _ in range(3)])  # receiving, hashing, with the caller
+        buffers = _reused_buffers(lambda: min(block_bytes(), max(self.length, 1)))
         arriving, held = next(buffers), memoryview(b"")
         reading = asyncio.ensure_future(self.read_into(arriving))
         try:
