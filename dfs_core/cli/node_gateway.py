@@ -13,6 +13,7 @@ import errno
 import gc
 import json
 import logging
+import resource
 import socket
 import sys
 from collections.abc import Coroutine
@@ -34,6 +35,7 @@ from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
 from dfs_core.util.process_setup import prepare
 
 _RETRY_DELAYS_S = (1.0, 5.0, 30.0)
+_OPEN_FILES = 4096  # enough for all connections that both ports allow; idle ones could use up the usual 1,024
 _LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 
 _log = logging.getLogger("dfs.s3")
@@ -158,6 +160,9 @@ def prepare_process() -> None:
     logs.setFormatter(stderr_formatter(_LOG_FORMAT))
     logging.basicConfig(level=logging.INFO, handlers=[logs])
     use_one_heap()
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if 0 <= soft < _OPEN_FILES:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (min(_OPEN_FILES, hard) if hard >= 0 else _OPEN_FILES, hard))
 
 
 async def run_service(service: Coroutine[Any, Any, None]) -> None:

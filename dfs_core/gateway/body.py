@@ -12,6 +12,7 @@ from typing import Protocol
 from dfs_core.gateway import checksums
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.signing import ALGORITHM, UNSIGNED, Claim, sign, signing_key
+from dfs_core.gateway.spool import Spool
 from dfs_core.gateway.transfer_buffers import SMALL_BLOCK_BYTES
 
 STALL_TIMEOUT_S = 60.0
@@ -139,12 +140,12 @@ class Body:
         """Read the whole body into memory. Raises S3Error if it is larger than `size_max` bytes or fails
         verification.
         """
-        data = bytearray()
-        async for block in self:
-            data += block
-            if len(data) > size_max:
-                raise S3Error("EntityTooLarge", f"The body of this request must not exceed {size_max} bytes")
-        return bytes(data)
+        with Spool() as spool:
+            async for block in self:
+                await spool.append(block)
+                if spool.size > size_max:
+                    raise S3Error("EntityTooLarge", f"The body of this request must not exceed {size_max} bytes")
+            return b"".join([block async for block in spool])
 
     # -- raw bytes
 

@@ -18,11 +18,11 @@ from dfs_core.client.api.gateway_sync_registration import keep_announced
 from dfs_core.gateway.certificates import GeneratedCertificates, tls_context, watch_certificate
 from dfs_core.gateway.client_url import url_for_clients
 from dfs_core.gateway.endpoint import AUTHORITY_PATH, Endpoint
+from dfs_core.gateway.idle_connections import Handler, LimitedServer
 from dfs_core.gateway.share_links import with_host
+from dfs_core.gateway.socket_reader import READ_BYTES_MAX, SocketReader
 from dfs_core.gateway.tls_by_address import TlsByAddress
 from dfs_core.paths import home, local_cluster_of
-
-Handler = Callable[[BaseRequest], Awaitable[web.StreamResponse]]
 
 _CLOSE_TIMEOUT_S = 10.0
 _DIRECTORY_NAME = "certificates"
@@ -73,11 +73,19 @@ async def listening(
         directory = await asyncio.to_thread(_certificates_directory, Path((await client.status()).data_dir))
         generated = await asyncio.to_thread(GeneratedCertificates, directory, endpoint, domains)
         handle = partial(_offer_authority, generated, handle)
-    server = web.Server(handle)
-    serve = partial(connection_to, server)
-    by_address = TlsByAddress(generated.context_at, serve) if generated else None
+    server = LimitedServer(handle)
+    buffer = memoryview(bytearray(READ_BYTES_MAX))
+
+    def serve() -> SocketReader:
+        return SocketReader(connection_to(server), buffer)
+
+    by_address = None
+    if generated is not None:
+        by_address = TlsByAddress(generated.context_at, serve)
+    elif tls is not None:
+        by_address = TlsByAddress(lambda _: tls, serve)
     sockets = await asyncio.get_running_loop().create_server(
-        lambda: by_address or serve(), endpoint.host, endpoint.port, ssl=tls, backlog=128
+        lambda: by_address or serve(), endpoint.host, endpoint.port, backlog=128
     )
     try:
         host, port = sockets.sockets[0].getsockname()[:2]

@@ -49,7 +49,7 @@ from dfs_core.util.shield import shield
 
 REQUESTS_MAX = 256
 IDLE_MAX_S = 75.0  # timeout for an idle connection, and for receiving a request's headers
-_READ_BUFFER_BYTES = 32 * 1024  # aiohttp stops reading at twice this; the rest waits in the kernel
+_READ_BUFFER_BYTES = 16 * 1024  # aiohttp stops reading at twice this; the rest waits in the kernel
 ACCESS_CACHE_TTL_S = 0.5
 KEEPALIVE_INTERVAL_S = 10.0  # after this long, a slow operation sends spaces as a keep-alive, as S3 does
 _QUERY_FIELDS_MAX = 100

@@ -21,6 +21,7 @@ from aiohttp.web_request import BaseRequest
 from yarl import URL
 
 from dfs_core.client import Client
+from dfs_core.gateway.idle_connections import LimitedServer
 from dfs_core.gateway.server import Connection, S3Gateway, connection_to
 from dfs_core.gateway.share_links import link_to
 
@@ -39,7 +40,7 @@ class TemporaryGateway:
         self._host, self._client = host, client
         self._links: dict[str, URL] = {}  # the path and query of a presigned URL, by token
         self._current: tuple[Client, S3Gateway] | None = None
-        self._server = web.Server(self._handle)
+        self._server = LimitedServer(self._handle)
         self._listening: asyncio.Server | None = None
 
     @property

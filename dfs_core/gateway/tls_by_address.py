@@ -12,14 +12,16 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 
+HANDSHAKES_MAX = 512  # unfinished ones; the oldest makes room for a new one
+
 
 class TlsByAddress(asyncio.Protocol):
     """The protocol of all new connections to a port. After its handshake, each gets a protocol from `serve`."""
 
-    def __init__(self, context_at: Callable[[str], ssl.SSLContext], serve: Callable[[], asyncio.Protocol]) -> None:
+    def __init__(self, context_at: Callable[[str], ssl.SSLContext], serve: Callable[[], asyncio.BaseProtocol]) -> None:
         self._context_at = context_at
         self._serve = serve
-        self._handshakes: set[asyncio.Task[None]] = set()
+        self._handshakes: dict[asyncio.Task[None], socket.socket] = {}  # the oldest first
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # `start_tls` would lose the first bytes, because uvloop ignores `pause_reading` here.
@@ -28,8 +30,12 @@ class TlsByAddress(asyncio.Protocol):
         finally:
             transport.close()
         handshake = asyncio.create_task(self._shake_hands(accepted))
-        self._handshakes.add(handshake)
-        handshake.add_done_callback(self._handshakes.discard)
+        self._handshakes[handshake] = accepted
+        handshake.add_done_callback(lambda _: self._handshakes.pop(handshake, None))
+        if len(self._handshakes) > HANDSHAKES_MAX:
+            oldest = next(iter(self._handshakes))
+            with suppress(OSError):  # its client has just left
+                self._handshakes.pop(oldest).shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
         """End the connections that have not finished their handshake."""

@@ -10,6 +10,12 @@ LARGE_TRANSFERS_MAX = 16
 SMALL_BLOCK_BYTES = 64 * 1024
 
 _large: set[TransferBuffers] = set()
+_small: set[TransferBuffers] = set()
+
+
+def is_crowded() -> bool:
+    """Return whether any transfer has to do with small blocks."""
+    return bool(_small)
 
 
 class TransferBuffers:
@@ -23,9 +29,14 @@ class TransferBuffers:
 
     def __exit__(self, *_: object) -> None:
         _large.discard(self)
+        _small.discard(self)
 
     def block_bytes(self) -> int:
         """Return the size of the next block. It never shrinks."""
         if len(_large) < LARGE_TRANSFERS_MAX:
             _large.add(self)
-        return self._large_bytes if self in _large else SMALL_BLOCK_BYTES
+            _small.discard(self)
+        if self in _large:
+            return self._large_bytes
+        _small.add(self)
+        return SMALL_BLOCK_BYTES

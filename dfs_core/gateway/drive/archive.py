@@ -12,6 +12,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import aclosing
 from functools import partial
 
+import msgspec
+
 from dfs_core.client import KeyEntry
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.gateway.drive.drive_request import DriveRequest
@@ -19,25 +21,29 @@ from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Item, is_file
 from dfs_core.gateway.drive.zip_format import Directory, Member
 from dfs_core.gateway.request import with_failover
+from dfs_core.gateway.spool import Spool
+from dfs_core.gateway.transfer_buffers import TransferBuffers
 
-MEMBERS_MAX = 500_000  # their list is in memory
+MEMBERS_MAX = 500_000
 _PAGE_KEYS = 1000
 _SMALL_BYTES = 256 * 1024  # files up to this size are read in batches
 _BATCH_FILES = 256
 _BATCH_BYTES = 2 * 1024 * 1024
+_PAGE = msgspec.msgpack.Decoder(list[KeyEntry])
 
 
 class Archive:
-    def __init__(self, request: DriveRequest, folder: str) -> None:
-        """The names in the archive are relative to `folder`."""
+    def __init__(self, request: DriveRequest, folder: str, pages: Spool) -> None:
+        """The names in the archive are relative to `folder`. The list of its members is kept in `pages`."""
         self._request = request
         self._files = request.files
         self._depth = folder.count("/") + 1 if folder else 0
-        self._entries: list[KeyEntry] = []
+        self._pages = pages
 
     async def collect(self, paths: Sequence[str]) -> int:
         """List the selection `paths`, and return the archive's length. Fails if a file is missing or denied."""
         directory = Directory()
+        page: list[KeyEntry] = []
         async with aclosing(self._selected(paths)) as entries:
             async for entry in entries:
                 self._request.check_connected()
@@ -45,36 +51,54 @@ class Archive:
                     await self._files.permissions.require_reading(entry)
                 elif not is_folder_key(entry.key):  # a symlink
                     continue
-                if len(self._entries) == MEMBERS_MAX:
+                if directory.count == MEMBERS_MAX:
                     raise DriveError(
                         413, f"An archive can have at most {MEMBERS_MAX:,} files. Download the subfolders."
                     )
-                self._entries.append(entry)
                 directory.add(self._member(entry), crc=0)
+                page.append(entry)
+                if len(page) == _BATCH_FILES:
+                    await self._pages.append(msgspec.msgpack.encode(page))
+                    page.clear()
+        await self._pages.append(msgspec.msgpack.encode(page))
         return directory.archive_size
 
     async def blocks(self) -> AsyncIterator[memoryview]:
         directory = Directory()
-        for batch in self._batches():
-            contents = await self._small_contents(batch)
-            unsent = bytearray()
-            for entry in batch:
-                member = self._member(entry)
-                content = contents.get(entry.key, b"")
-                crc = zlib.crc32(content)
-                unsent += member.header() + content
-                if member.size and not content:
-                    yield memoryview(unsent)
-                    unsent = bytearray()
-                    result = await self._files.read("GET", Item(entry.key, entry), {})
-                    async with aclosing(result.blocks()) as blocks:
+        with Spool() as records, TransferBuffers(_BATCH_BYTES) as buffers:
+            async for page in self._pages:
+                for batch in _batches(_PAGE.decode(page), buffers):
+                    async with aclosing(self._members(batch, directory, records)) as blocks:
                         async for block in blocks:
-                            crc = zlib.crc32(block, crc)
                             yield block
-                unsent += member.descriptor(crc)
-                directory.add(member, crc)
-            yield memoryview(unsent)
-        yield memoryview(directory.records + directory.end())
+            async for piece in records:
+                yield memoryview(piece)
+        yield memoryview(directory.end())
+
+    async def _members(
+        self, batch: list[KeyEntry], directory: Directory, records: Spool
+    ) -> AsyncGenerator[memoryview, None]:
+        """Yield the members in `batch`, and append their records of the `directory` to `records`."""
+        contents = await self._small_contents(batch)
+        unsent = bytearray()
+        new_records = bytearray()
+        for entry in batch:
+            member = self._member(entry)
+            content = contents.pop(entry.key, b"")
+            crc = zlib.crc32(content)
+            unsent += member.header() + content
+            if member.size and not content:
+                yield memoryview(unsent)
+                unsent = bytearray()
+                result = await self._files.read("GET", Item(entry.key, entry), {})
+                async with aclosing(result.blocks()) as blocks:
+                    async for block in blocks:
+                        crc = zlib.crc32(block, crc)
+                        yield block
+            unsent += member.descriptor(crc)
+            new_records += directory.add(member, crc)
+        await records.append(bytes(new_records))
+        yield memoryview(unsent)
 
     async def _selected(self, paths: Sequence[str]) -> AsyncGenerator[KeyEntry, None]:
         named = [path for path in paths if not path.endswith("/")]
@@ -118,21 +142,22 @@ class Archive:
             )
         return Member(name.encode(), entry.size, stat.S_IFREG | (permissions or 0o644), mtime_s)
 
-    def _batches(self) -> Iterator[list[KeyEntry]]:
-        batch: list[KeyEntry] = []
-        size = 0
-        for entry in self._entries:
-            batch.append(entry)
-            size += entry.size
-            if len(batch) == _BATCH_FILES or size >= _BATCH_BYTES:
-                yield batch
-                batch = []
-                size = 0
-        if batch:
-            yield batch
-
     async def _small_contents(self, batch: list[KeyEntry]) -> dict[str, bytes]:
         """Return the contents that the node sends with one request. The other files must be read one by one."""
         small = [entry for entry in batch if is_file(entry) and 0 < entry.size <= _SMALL_BYTES]
         found = await with_failover(partial(self._files.client.retrieve_files, small)) if small else []
         return {entry.key: one.content for entry, one in zip(small, found, strict=True) if one.known}
+
+
+def _batches(entries: Sequence[KeyEntry], buffers: TransferBuffers) -> Iterator[list[KeyEntry]]:
+    batch: list[KeyEntry] = []
+    size = 0
+    for entry in entries:
+        batch.append(entry)
+        size += entry.size
+        if size >= buffers.block_bytes():
+            yield batch
+            batch = []
+            size = 0
+    if batch:
+        yield batch

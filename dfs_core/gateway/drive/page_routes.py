@@ -26,6 +26,7 @@ from dfs_core.gateway.drive.responses import CSP, JSON, PROTECTION, reply, send_
 from dfs_core.gateway.drive.selections import Selections, read_selection, selected_paths
 from dfs_core.gateway.drive.undeletion import Undeletion
 from dfs_core.gateway.metadata import etag_of, matches
+from dfs_core.gateway.spool import Spool
 
 DELETED_PER_PAGE = 500
 _PAGE_POLICY = (
@@ -148,13 +149,16 @@ async def _keep_selection(request: DriveRequest, selections: Selections) -> web.
 
 async def _zip(request: DriveRequest, selections: Selections) -> web.StreamResponse:
     if token := request.http.query["zip"]:
-        archive = Archive(request, request.path)
+        folder = request.path
         paths = selected_paths(request.path, selections.find(request.user, token))
     else:
-        archive = Archive(request, parent_of(request.path))
+        folder = parent_of(request.path)
         paths = [f"{request.path}/"]
-    size = await archive.collect(paths)
-    return await send_zip(request.http, name_of(request.path) or "files", size, archive.blocks())
+    with Spool() as entries:
+        archive = Archive(request, folder, entries)
+        size = await archive.collect(paths)
+        del paths  # they can be many, and the client may be slow
+        return await send_zip(request.http, name_of(request.path) or "files", size, archive.blocks())
 
 
 async def _deleted(request: DriveRequest) -> web.StreamResponse:

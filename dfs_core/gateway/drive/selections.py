@@ -14,18 +14,19 @@ from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.paths import path_of, url_of
+from dfs_core.gateway.errors import S3Error
 
 BYTES_MAX = 4 * 1024 * 1024
 _KEPT_MAX = 8
 
 
 async def read_selection(request: DriveRequest) -> bytes:
-    selection = bytearray()
-    async for block in request.body():
-        selection += block
-        if len(selection) > BYTES_MAX:
-            raise DriveError(413, "Too many files are selected. Choose their folder instead.")
-    return bytes(selection)
+    try:
+        return await request.body().read_all(BYTES_MAX)
+    except S3Error as error:
+        if error.code == "EntityTooLarge":
+            raise DriveError(413, "Too many files are selected. Choose their folder instead.") from None
+        raise
 
 
 def selected_paths(folder: str, selection: bytes) -> list[str]:

@@ -81,18 +81,21 @@ class Directory:
 
     def __init__(self) -> None:
         self.offset = 0
-        self.records = bytearray()
-        self._count = 0
+        self._records_bytes = 0
+        self.count = 0
 
-    def add(self, member: Member, crc: int) -> None:
-        self.records += member.directory_record(crc, self.offset)
+    def add(self, member: Member, crc: int) -> bytes:
+        """Count `member`, and return its record. The caller writes the records after the last member."""
+        record = member.directory_record(crc, self.offset)
+        self._records_bytes += len(record)
         self.offset += len(member.header()) + member.size + len(member.descriptor(crc))
-        self._count += 1
+        self.count += 1
+        return record
 
     def end(self) -> bytes:
-        """Return what follows the `records`."""
-        count = self._count
-        size = len(self.records)
+        """Return what follows the records."""
+        count = self.count
+        size = self._records_bytes
         if count < _MAX_16 and self.offset + size < _MAX_32:
             return struct.pack("<4s4xHHII2x", b"PK\5\6", count, count, size, self.offset)
         record = struct.pack("<HH8x4Q", _MADE_ON_UNIX, _VERSION_64, count, count, size, self.offset)
@@ -105,4 +108,4 @@ class Directory:
 
     @property
     def archive_size(self) -> int:
-        return self.offset + len(self.records) + len(self.end())
+        return self.offset + self._records_bytes + len(self.end())

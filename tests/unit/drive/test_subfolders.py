@@ -136,14 +136,14 @@ async def test_an_archive_has_the_files_as_they_were_when_it_began(world, dav, b
 
 
 def test_a_member_is_found_behind_one_of_more_than_4_gib(tmp_path):
-    directory = Directory()
+    directory, records = Directory(), b""
     with (tmp_path / "sparse.zip").open("w+b") as file:
         for member in (Member(b"large", 5 << 30, 0o100644, 0), Member(b"empty", 0, 0o100644, 2**40)):
             file.write(member.header())
             file.seek(member.size, io.SEEK_CUR)
             file.write(member.descriptor(0))
-            directory.add(member, 0)
-        file.write(directory.records + directory.end())
+            records += directory.add(member, 0)
+        file.write(records + directory.end())
         assert file.tell() == directory.archive_size
         with zipfile.ZipFile(file) as archive:
             assert archive.getinfo("large").file_size == 5 << 30
