@@ -89,6 +89,11 @@ class S3Error(Exception):
         self.details, self.headers = details or {}, headers or {}
 
 
+def slow_down(text: str = "Please reduce your request rate") -> S3Error:
+    """Return the error for a request that the gateway or its node is too busy for. Clients retry it."""
+    return S3Error("SlowDown", text, headers={"retry-after": "1"})
+
+
 def not_implemented(feature: str) -> S3Error:
     """Return the NotImplemented error for an S3 feature that the gateway does not support."""
     return S3Error("NotImplemented", f"{feature} is not supported by this S3 gateway")

@@ -17,6 +17,7 @@ from dfs_core.client import (
     KeyNotFound,
     KeyPolicy,
     LevelPage,
+    NodeBusy,
     NoMajority,
     NotEnoughCopies,
     NotFound,
@@ -28,7 +29,7 @@ from dfs_core.client import (
 )
 from dfs_core.client.connections.connection import is_node_unreachable
 from dfs_core.gateway.body import Body
-from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.errors import S3Error, slow_down
 from dfs_core.gateway.key_mapping import CopySource, copy_source, has_prefix
 from dfs_core.gateway.s3_xml import BYTES_MAX, Element, Value, read, to_xml
 from dfs_core.model.access_rules import ADD, OBJECTS
@@ -407,6 +408,8 @@ def s3_error(error: DfsError) -> S3Error:
         return S3Error("InsufficientStorage", str(error))
     if isinstance(error, NotEnoughCopies) and error.lacks_room:
         return S3Error("InsufficientStorage", error.public_text)
+    if isinstance(error, NodeBusy):
+        return slow_down()
     if isinstance(error, ChunksCondemned | NoMajority | NotEnoughCopies | OutcomeUnknown | PeerError):
         text = error.public_text if isinstance(error, NotEnoughCopies) else str(error)
         return S3Error("ServiceUnavailable", text, headers={"retry-after": "1"})

@@ -28,7 +28,7 @@ from dfs_core.gateway.checksums import HEADERS
 from dfs_core.gateway.cors import cors_headers
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.download_streaming import send_blocks
-from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.errors import S3Error, slow_down
 from dfs_core.gateway.key_mapping import SIGNER
 from dfs_core.gateway.metadata import hoisted_headers
 from dfs_core.gateway.post_object import read_form
@@ -154,7 +154,7 @@ class S3Gateway:
         self._in_flight += 1
         try:
             if self._in_flight > REQUESTS_MAX and not request.raw_path.startswith(_HEALTH):
-                raise S3Error("SlowDown", "Please reduce your request rate", headers={"retry-after": "1"})
+                raise slow_down()
             if asked := request.headers.get(own_cluster.ASKS):
                 self._cluster_mark = self._cluster_mark or await own_cluster.cluster_mark(self._client)
                 headers |= {own_cluster.CONFIRMS: asked} if asked == self._cluster_mark else {}

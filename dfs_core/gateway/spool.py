@@ -14,7 +14,7 @@ from typing import IO, ClassVar
 
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
-from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.errors import slow_down
 
 SHARED_BYTES_MAX = 16 * 1024 * 1024
 OWN_BYTES = 64 * 1024  # a spool may always keep this much in memory
@@ -87,5 +87,4 @@ def _as_slow_down() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        text = f"The gateway is busy, and cannot use its temporary directory: {error.strerror}"
-        raise S3Error("SlowDown", text, headers={"retry-after": "1"}) from None
+        raise slow_down(f"The gateway is busy, and cannot use its temporary directory: {error.strerror}") from None
