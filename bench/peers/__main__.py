@@ -1,7 +1,8 @@
 """Compare dfs with other storage systems, and print the main tables of docs/performance.md.
 
 `network` puts each server and the client behind a shaped port. `native` compares each system's own client on the
-loopback interface, and `s3` uses rclone for all. The default is all three. The data is kept in TMPDIR.
+loopback interface, and `s3` uses rclone for all. `tree` stores a real directory tree, and `idle` measures nodes that
+have nothing to do. The default is all five. The data is kept in TMPDIR.
 
 The benchmark moves itself into a network namespace that reaches only its own servers. Linux only.
 """
@@ -23,13 +24,13 @@ from pathlib import Path
 import psutil
 
 from bench.endpoint import PROGRAM
-from bench.peers import loopback, network, systems
+from bench.peers import idle, loopback, network, real_tree, systems
 from bench.peers.systems import MINIO_HOST, run, version
 from tests.released.program import RELEASES
 
 IN_NAMESPACE = "--in-namespace"
-TABLES = ("network", *loopback.COMPARISONS)
-PEERS = ("minio", "garage", "weed")
+TABLES = ("network", *loopback.COMPARISONS, "tree", "idle")
+PEERS = ("minio", "garage", "weed", "restic")
 
 
 def setting(programs: Sequence[str]) -> str:
@@ -55,7 +56,8 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--cases", nargs="+", choices=network.CASES, help="rows of the table network")
     parser.add_argument("--queue", choices=("pfifo_fast", "pfifo"), default="pfifo_fast", help="of each machine's port")
     parser.add_argument("--tls", action="store_true", help="add a client over TLS to the table native")
-    parser.add_argument("--releases", nargs="+", choices=RELEASES, default=[], help="add them to network and native")
+    parser.add_argument("--releases", nargs="+", choices=RELEASES, default=[], help="add them to all tables but s3")
+    parser.add_argument("--idle-seconds", type=float, default=60, help="the table idle waits, then measures, this long")
     parser.add_argument(IN_NAMESPACE, action="store_true", help=argparse.SUPPRESS)
     return parser.parse_args()
 
@@ -64,6 +66,10 @@ def programs_for(name: str, peers: Sequence[str]) -> set[str]:
     """Return the programs that the table `name` needs."""
     if name == "network":
         return {"tc", "curl", "rclone", *network.PEERS.keys() & peers}
+    if name == "tree":
+        return {"curl", *real_tree.PEERS.keys() & peers}
+    if name == "idle":
+        return {"rclone", *idle.PEERS.keys() & peers}
     comparison = loopback.COMPARISONS[name]
     return {comparison.client, *comparison.peers.keys() & peers}
 
@@ -75,11 +81,16 @@ def measure(name: str, options: argparse.Namespace) -> str:
         return network.compare(
             options.releases, options.peers, options.cases or network.DEFAULT, options.queue, *rounds
         )
+    releases = [partial(systems.dfs_release, release) for release in options.releases]
+    if name == "tree":
+        return real_tree.compare([systems.dfs_local, *releases], options.peers, *rounds)
+    if name == "idle":
+        return idle.compare([systems.dfs_local, *releases], options.peers, options.idle_seconds, *rounds)
     comparison = loopback.COMPARISONS[name]
     own = [comparison.own]
     if name == "native":
         own += [systems.dfs_remote] if options.tls else []
-        own += [partial(systems.dfs_release, release) for release in options.releases]
+        own += releases
     peers = [start for program, start in comparison.peers.items() if program in options.peers]
     return loopback.compare(own, peers, options.sizes or comparison.sizes, *rounds)
 

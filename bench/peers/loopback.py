@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import statistics
 import sys
@@ -15,7 +14,7 @@ from typing import NamedTuple
 
 from bench.figure import peak_mib, table
 from bench.peers import systems
-from bench.peers.measuring import MEMORY, WARM_UP, check, evict, read_into_cache, timed, turns
+from bench.peers.measuring import MEMORY, WARM_UP, check, download_and_flush, evict, read_into_cache, timed, turns
 from bench.peers.systems import Start, System, files_below
 from bench.transfers import Workload, fill
 from dfs_core.limits import GIB, KIB
@@ -47,11 +46,6 @@ COMPARISONS = {
         ("4KiB", "1GiB"),
     ),
 }
-
-
-def download_and_flush(system: System, source: Path, target: Path) -> None:
-    system.download(source, target)
-    os.sync()
 
 
 def rates(system: System, workload: Workload, source: Path, data: Path) -> Iterator[tuple[str, float]]:

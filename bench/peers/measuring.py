@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import filecmp
 import os
+import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
+from statistics import median
 from typing import TypeVar
 
+from bench.figure import table
 from bench.peers.systems import System, files_below
 from bench.transfers import Workload, used_s
 from dfs_core.limits import MIB
@@ -32,6 +36,11 @@ def timed(system: System, step: Callable[[], object]) -> float:
         if used_s(system.servers) - before_s < QUIET_SHARE * QUIET_S:
             break
     return took_s
+
+
+def download_and_flush(system: System, source: Path, target: Path) -> None:
+    system.download(source, target)
+    os.sync()
 
 
 def check(system: System, source: Path, names: Sequence[str], target: Path | None = None) -> None:
@@ -64,3 +73,17 @@ def turns(own: Sequence[Item], peers: Sequence[Item], rounds: int, peer_rounds: 
         systems = [*own, *peers] if number <= peer_rounds else own
         for system in systems if number % 2 else reversed(systems):
             yield number, system
+
+
+def table_of_turns(
+    order: Iterable[tuple[int, Item]], one_turn: Callable[[Item], Iterable[tuple[str, str, float]]]
+) -> str:
+    """Run the turns in `order`, and return the table of the medians. `one_turn` yields rows, columns and figures."""
+    figures: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+    for number, system in order:
+        for row, column, figure in one_turn(system):
+            figures[row][column].append(figure)
+            print(f"round {number}, {column}: {row}: {figure:,.2f}", file=sys.stderr)
+    columns = list(next(iter(figures.values())))
+    rows = {row: [f"{median(found[column]):,.2f}" for column in columns] for row, found in figures.items()}
+    return table(columns, rows)

@@ -99,7 +99,7 @@ def with_dfs_core(
     return System(
         name,
         servers,
-        lambda source: dfs_core("store", "-r", source, *ways[0]),
+        lambda source: dfs_core("store", "-r", "--links", "keep", source, *ways[0]),
         lambda source, target: dfs_core("retrieve", "-r", source.name, "-o", target, *ways[1]),
     )
 
