@@ -26,7 +26,7 @@ from tests.support.drive import Visitor, zip_of
 from tests.support.virtual_time import settle
 
 CLIENTS = 8
-CONTENT = os.urandom(8 * MIB)  # more than the kernel buffers for a socket
+CONTENT = os.urandom(8 * MIB)
 
 
 @contextlib.asynccontextmanager
@@ -36,6 +36,12 @@ async def drive_of(world, certificate=None):
         endpoint = Endpoint("127.0.0.1", 0, certificate)
         async with listening(client, endpoint, Drive(client).handle, connection_to) as listener:
             yield Visitor(http, listener.bound_url, await client.create_access(os.urandom(4).hex()))
+
+
+async def paused_body(go_on: asyncio.Event):
+    yield CONTENT[: MIB - 1]
+    await go_on.wait()
+    yield CONTENT[MIB - 1 : 2 * MIB]
 
 
 def port_of(dav: Visitor) -> int:
@@ -72,15 +78,9 @@ async def test_paused_downloads_need_little_memory_and_continue(world, traced_mi
 async def test_paused_uploads_need_little_memory_and_continue(world, traced_mib, monkeypatch):
     monkeypatch.setattr(upload_retry_buffer, "BUFFERED_BYTES_MAX", 0)
     go_on = asyncio.Event()
-
-    async def body():
-        yield CONTENT[: MIB - 1]
-        await go_on.wait()
-        yield CONTENT[MIB - 1 : 2 * MIB]
-
     async with drive_of(world) as dav:
         tracemalloc.start()
-        paused = asyncio.gather(*(dav.status("PUT", f"box/{number}", body()) for number in range(CLIENTS)))
+        paused = asyncio.gather(*(dav.status("PUT", f"box/{number}", paused_body(go_on)) for number in range(CLIENTS)))
         await settle()
         assert traced_mib("*/dfs_core/gateway/*") < 1.5 + CLIENTS / 4
         tracemalloc.stop()
@@ -114,11 +114,14 @@ async def test_without_memory_a_selection_and_its_archive_wait_in_encrypted_file
 async def test_the_oldest_idle_connection_makes_room_but_a_busy_one_stays(world, monkeypatch):
     monkeypatch.setattr(idle_connections, "IDLE_CONNECTIONS_MAX", 2)
     async with drive_of(world) as dav:
-        paused = await dav.http.get(f"{dav.url}/box/film", headers=dav.login)
+        go_on = asyncio.Event()
+        paused = asyncio.create_task(dav.status("PUT", "box/paused", paused_body(go_on)))
+        await settle()
         idle = [await asyncio.open_connection("127.0.0.1", port_of(dav)) for _ in range(4)]
         await settle()
         assert [reader.at_eof() for reader, _ in idle] == [True, True, False, False]
-        assert await paused.read() == CONTENT
+        go_on.set()
+        assert await paused == 201
         for _, writer in idle:
             writer.close()
 
