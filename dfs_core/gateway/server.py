@@ -45,6 +45,8 @@ from dfs_core.gateway.request import (
 )
 from dfs_core.gateway.s3_xml import to_xml
 from dfs_core.gateway.signing import V2_RESOURCE, Claim, SignedRequest, read_claim
+from dfs_core.gateway.socket_reader import READ_BYTES_MAX
+from dfs_core.gateway.transfer_buffers import is_crowded
 from dfs_core.util.shield import shield
 
 REQUESTS_MAX = 256
@@ -77,7 +79,10 @@ class RequestContent:
 
     async def readany(self) -> bytes:
         await self.send_continue()
-        return await self._request.content.readany()
+        content = self._request.content
+        if not is_crowded() and hasattr(content, "set_read_chunk_size"):  # older releases of aiohttp lack it
+            content.set_read_chunk_size(READ_BYTES_MAX)  # pausing after each read costs half as much CPU time again
+        return await content.readany()
 
 
 class EmptyContent:
