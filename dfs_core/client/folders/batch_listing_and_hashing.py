@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from dfs_core.client.api.client import Client
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.upload_sources import hash_source, open_found, open_found_blocking
-from dfs_core.client.transfers.download import read_symlink_target
-from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.client.transfers.download import SYMLINK_TARGET_BYTES_MAX, read_symlink_target
+from dfs_core.encoding.control_messages import KeyEntry, SmallContent
 from dfs_core.errors import FileChanged, FileUnusable
 from dfs_core.limits import BATCH_BYTES_MAX, MIB
 
@@ -30,8 +33,28 @@ BATCHES_IN_FLIGHT = 4  # one being read, one in transit, and two on their way th
 FIRST_BATCH_FILES = 32  # the first batch is small so that it is sent early; each later one is twice as large
 
 
-async def stored_link_text(client: Client, entry: KeyEntry) -> str:
-    """Return the target path of the stored symlink `entry`."""
+async def stored_links(client: Client, entries: Sequence[KeyEntry]) -> dict[str, SmallContent]:
+    """Fetch stored symlinks in batches, and return their target paths and hashes by key.
+
+    A symlink that no batch brings is left out. A request of its own then gets it, or finds the reason.
+    """
+    links: dict[str, SmallContent] = {}
+
+    async def fetch(batch: Sequence[KeyEntry]) -> None:
+        with contextlib.suppress(*PER_FILE_ERRORS):
+            contents = await with_reconnect(partial(client.retrieve_files, batch))
+            links.update((entry.key, one) for entry, one in zip(batch, contents, strict=True) if one.known)
+
+    short = [entry for entry in entries if entry.size <= SYMLINK_TARGET_BYTES_MAX]
+    if len(short) > 1 and release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE:
+        await run_concurrently(batched(as_async(short)), fetch, BATCHES_IN_FLIGHT)
+    return links
+
+
+async def stored_link_text(client: Client, entry: KeyEntry, fetched: SmallContent | None = None) -> str:
+    """Return the target path of the stored symlink `entry`. `fetched` is its result from `stored_links`, if any."""
+    if fetched is not None:
+        return os.fsdecode(fetched.content)
 
     async def read() -> str:
         async with client.retrieve_stream(entry.key, version=entry.version) as file:
@@ -106,7 +129,7 @@ def release_of(version: str) -> tuple[int, ...]:
 
 async def batched(
     items: AsyncIterator[Item],
-    is_small: Callable[[Item], bool],
+    is_small: Callable[[Item], bool] = lambda _: True,
     size: Callable[[Item], int] = lambda _: 0,
     *,
     first: int = BATCH_FILES,

@@ -18,7 +18,13 @@ from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.folders.batch_listing_and_hashing import batched, hash_small_files, local_hash, stored_hash
+from dfs_core.client.folders.batch_listing_and_hashing import (
+    batched,
+    hash_small_files,
+    local_hash,
+    stored_hash,
+    stored_links,
+)
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, ContentMatch, compare
 from dfs_core.client.folders.comparison_policy import Direction, FolderPolicy, ReadPolicy
 from dfs_core.client.folders.merge_join import Pair
@@ -122,6 +128,9 @@ async def with_hashes(
             if errors is not None:
                 errors[entry.key] = error
 
+    links = {entry.key: entry for name, entry in wanted.items() if stat.S_ISLNK(entry.mode) and not hashes.get(name)}
+    fetched = await stored_links(client, list(links.values()))
+    hashes |= {(key, links[key].version): link.hash for key, link in fetched.items()}
     missing = [entry for name, entry in wanted.items() if not hashes.get(name)]
     await run_concurrently(as_async(missing), fetch, METADATA_OPS_IN_FLIGHT)
     return [msgspec.structs.replace(one, hash=one.hash or hashes.get((one.key, one.version), "")) for one in entries]

@@ -4,7 +4,7 @@ The work is done in this order:
 
 1. Regular files, several at a time.
 2. Files whose destination is currently a symlink. The symlink may stay if it points to the right content.
-3. Empty directories.
+3. Directories that have a folder entry but no files.
 4. Files that have the same name as a directory.
 5. Stored symlinks.
 6. The permissions of read-only directories.
@@ -23,7 +23,7 @@ import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 import msgspec
 
@@ -41,6 +41,7 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
     release_of,
     stored_hash,
     stored_link_text,
+    stored_links,
 )
 from dfs_core.client.folders.directory_maker import DirectoryMaker
 from dfs_core.client.folders.disk_reserve import growth, on_disk, room_for
@@ -78,6 +79,7 @@ from dfs_core.util.shield import shield
 if TYPE_CHECKING:
     from datetime import datetime
 
+_Result = TypeVar("_Result")
 BATCHES_FETCHED = 2  # one being read by the node and one in transit; the node holds each until it has been sent
 _BATCHES_WRITTEN = 2  # one batch is written while another is fsynced
 
@@ -262,6 +264,16 @@ async def _entries(page_after: _Pages, first: KeyPage) -> AsyncIterator[KeyEntry
         page = await with_reconnect(functools.partial(page_after, page.after))
 
 
+async def _to_its_end(work: Awaitable[_Result]) -> _Result:
+    """Await `work`, and let a cancellation wait for its end, since its thread continues anyway."""
+    task = asyncio.ensure_future(work)
+    try:
+        return await shield(task)
+    except asyncio.CancelledError:
+        await asyncio.wait([task])
+        raise
+
+
 class _ExistingKind(Enum):
     """The kind of thing that already exists at the destination path of a download."""
 
@@ -329,7 +341,7 @@ class _TreeDownloader:
         self._may_rename = set(
             self._local_files.may_rename
         )  # keys of files that get a substitute name if a directory has theirs
-        self._empty: list[KeyEntry] = []
+        self._folder_entries: list[KeyEntry] = []
         self._links: list[KeyEntry] = []
         self._planned: list[tuple[KeyEntry, PlannedSymlink]] = []
 
@@ -343,9 +355,9 @@ class _TreeDownloader:
             await run_concurrently(as_async(units.databases.values()), self._download_database)
             await run_concurrently(as_async(units.repositories.values()), self._download_repository)
             await run_concurrently(as_async(self._at_symlinks), functools.partial(self._download_file, last=True))
-            await run_concurrently(as_async(self._empty), self._make_directory)
+            await run_concurrently(batched(as_async(self._folder_entries)), self._make_directories, 1)
             await run_concurrently(as_async(self._shadowed), self._download_file)
-            await run_concurrently(as_async(self._links), self._read_link)
+            await self._plan_links()
             await self._make_links()
             await asyncio.to_thread(self._afterwards.settle)
         finally:
@@ -432,7 +444,7 @@ class _TreeDownloader:
                 self._may_rename.add(above.key)
                 waiting.remove(above)
             if _is_folder(entry):
-                self._empty.append(entry)
+                self._folder_entries.append(entry)
             else:
                 waiting.append(entry)
         for entry in waiting:
@@ -499,12 +511,7 @@ class _TreeDownloader:
             if one.known
         ]
         async with self._writing:
-            writing = asyncio.create_task(self._write_small_files(arrived))
-            try:
-                return await shield(writing)
-            except asyncio.CancelledError:
-                await asyncio.wait([writing])  # its thread writes the files anyway, so they must be reported
-                raise
+            return await _to_its_end(self._write_small_files(arrived))  # the files that it writes must be reported
 
     async def _write_small_files(self, arrived: list[DownloadedFile]) -> set[str]:
         named = await asyncio.to_thread(write_batch, arrived, self._afterwards)
@@ -613,16 +620,50 @@ class _TreeDownloader:
             return found._replace(differs=not await asyncio.to_thread(has_metadata, path, entry))
         return found
 
-    async def _make_directory(self, entry: KeyEntry) -> None:
-        with self._per_file_errors(entry):
-            path = folder_of(self._folder, self._prefix, self._local_files.key_of(entry.key))
-            await asyncio.to_thread(self._folders.make, path)
+    async def _make_directories(self, batch: Sequence[KeyEntry]) -> None:
+        def make(entry: KeyEntry) -> Path:
+            return self._folders.make(folder_of(self._folder, self._prefix, self._local_files.key_of(entry.key)))
 
-    async def _read_link(self, entry: KeyEntry) -> None:
-        with self._per_file_errors(entry):
-            destination = await asyncio.to_thread(self._destination_of, entry)
-            text, replaces = await stored_link_text(self._client, entry), self._local_files.replaced.get(entry.key)
-            self._planned.append((entry, PlannedSymlink(destination.path, text, entry.mtime_ns, replaces)))
+        await self._in_one_thread(make, batch)
+
+    async def _plan_links(self) -> None:
+        """Fetch the targets of the stored symlinks, and create the directories in which they belong."""
+        fetched = await stored_links(self._client, self._links)
+
+        async def with_destinations() -> AsyncIterator[tuple[KeyEntry, _Destination]]:
+            async for batch in batched(as_async(self._links)):
+                for one in await self._in_one_thread(self._destination_of, batch):
+                    yield one
+
+        async def plan(link: tuple[KeyEntry, _Destination]) -> None:
+            entry, destination = link
+            with self._per_file_errors(entry):
+                text = await stored_link_text(self._client, entry, fetched.get(entry.key))
+                replaces = self._local_files.replaced.get(entry.key)
+                self._planned.append((entry, PlannedSymlink(destination.path, text, entry.mtime_ns, replaces)))
+
+        await run_concurrently(with_destinations(), plan)
+
+    async def _in_one_thread(
+        self, work: Callable[[KeyEntry], _Result], batch: Sequence[KeyEntry]
+    ) -> list[tuple[KeyEntry, _Result]]:
+        """Do blocking `work` for each entry. Report the entries that fail, and return the others with their results."""
+        done: list[tuple[KeyEntry, _Result]] = []
+        failed: list[tuple[KeyEntry, Exception]] = []
+
+        @disk.batch()
+        def work_on_all() -> None:
+            for entry in batch:
+                try:
+                    done.append((entry, work(entry)))
+                except (*PER_FILE_ERRORS, OSError, ValueError) as error:
+                    failed.append((entry, error))
+
+        await _to_its_end(asyncio.to_thread(work_on_all))  # its directories must still get their final permissions
+        for entry, error in failed:
+            with self._per_file_errors(entry):
+                raise error
+        return done
 
     async def _make_links(self) -> None:
         groups: dict[IfExists, list[tuple[KeyEntry, PlannedSymlink]]] = {IfExists.REPLACE: []}

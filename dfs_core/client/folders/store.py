@@ -45,9 +45,14 @@ from dfs_core.client.folders.upload_choices import UploadChoices, chosen
 from dfs_core.client.folders.watchers import FullStoreWatcher, StoreWatcher
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import sqlite_files as sqlite
-from dfs_core.client.local_files.found_files import Found, mtime_of
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.symlink_following import open_followed
-from dfs_core.client.local_files.upload_sources import FileSource, open_file_blocking, translate_read_errors
+from dfs_core.client.local_files.upload_sources import (
+    FileSource,
+    open_file_blocking,
+    open_found_blocking,
+    translate_read_errors,
+)
 from dfs_core.client.routine_notes import Routine
 from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.client.tree import FOLDER_MODE, Problem, Root, Walked, confined_to_roots, is_folder, needs_entry, walk
@@ -64,7 +69,6 @@ from dfs_core.errors import (
     PeerUnreachable,
 )
 from dfs_core.limits import BATCH_BYTES_MAX
-from dfs_core.model.file_version import stored_mode
 from dfs_core.model.ids import as_list
 
 if TYPE_CHECKING:
@@ -486,7 +490,7 @@ def _compare_database(found: Found, entry: KeyEntry | None, lost: frozenset[str]
 
 
 class FolderUploader:
-    """Uploads files concurrently, and sends small files in batches if the node supports that."""
+    """Uploads files concurrently. Small files, symlinks and folder entries go in batches if the node supports that."""
 
     def __init__(
         self,
@@ -523,9 +527,7 @@ class FolderUploader:
         self._batched_file_bytes_max = await with_reconnect(self._client.grouped_bytes_max)
         if release >= (NODE_BATCHING_RELEASE if self._min_copies else BATCHING_RELEASE):
             different = self._different(files)
-            batches = batched(
-                different, self._can_batch, lambda candidate: candidate.found.facts.st_size, first=FIRST_BATCH_FILES
-            )
+            batches = batched(different, self._can_batch, _content_size, first=FIRST_BATCH_FILES)
             await run_concurrently(batches, self._store_each if self._min_copies else self._store_batch)
         else:
             await run_concurrently(self._different(files), self._store)
@@ -540,14 +542,13 @@ class FolderUploader:
     def _can_batch(self, candidate: UploadCandidate) -> bool:
         """Return whether the file can be uploaded in a batch.
 
-        It must be a small regular file. If it may be unchanged, the hash of its stored version must already be known.
+        It must be small. If it may be unchanged, the hash of its stored version must already be known.
         """
-        found, entry, same, _, opener, attributes = candidate
+        _, entry, same, _, opener, attributes = candidate
         return (
-            stat.S_ISREG(found.facts.st_mode)
-            and opener is None
+            opener is None
             and attributes is None
-            and found.facts.st_size <= self._batched_file_bytes_max
+            and _content_size(candidate) <= self._batched_file_bytes_max
             and (same is ContentMatch.NO or (entry is not None and bool(entry.hash)))
         )
 
@@ -566,7 +567,7 @@ class FolderUploader:
         try:
             async with self._turn(found.facts.st_size), self._large_file_slots if large else contextlib.nullcontext():
                 if is_folder_key(found.key):
-                    await self._store_folder(found, entry, mode)
+                    await self._store_folder(candidate)
                 elif same is ContentMatch.LIKELY and entry is not None and await self._has_stored_content(found, entry):
                     self._skip_unchanged(found, entry)
                 else:
@@ -594,10 +595,10 @@ class FolderUploader:
         if len(batch) == 1:
             await self._store(batch[0])
             return
-        async with self._turn(sum(candidate.found.facts.st_size for candidate in batch)), self._batch_slots:
-            opened = await asyncio.to_thread(self._read_batch, [candidate.found for candidate in batch])
+        async with self._turn(sum(map(_content_size, batch))), self._batch_slots:
+            opened = await asyncio.to_thread(self._read_batch, batch)
             new: list[tuple[UploadCandidate, FileSource]] = []
-            for candidate, source in zip(batch, opened, strict=True):
+            for candidate, source in opened:
                 if source is None:
                     continue
                 if (
@@ -611,17 +612,17 @@ class FolderUploader:
                     new.append((candidate, source))
             outcomes = await self._send_batch(new) if new else []
         await self._report_stored(new, outcomes)
-        for candidate, source in zip(batch, opened, strict=True):
+        for candidate, source in opened:
             if source is None:
                 await self._store(candidate)
 
-    def _read_batch(self, files: Sequence[Found]) -> list[FileSource | None]:
-        """Read small files like `_read_whole`, and pass them to `before_commit`. Does blocking I/O."""
-        sources = _read_whole(files, self._batched_file_bytes_max)
+    def _read_batch(self, batch: Sequence[UploadCandidate]) -> list[tuple[UploadCandidate, FileSource | None]]:
+        """Read a batch like `_read_whole`, and pass its files to `before_commit`. Does blocking I/O."""
+        opened = _read_whole(batch, self._batched_file_bytes_max)
         if self._before_commit is not None:
-            read = [(found, source) for found, source in zip(files, sources, strict=True) if source is not None]
+            read = [(one.found, source) for one, source in opened if source and not is_folder_key(one.found.key)]
             self._before_commit([SentFile(found, one.size, one.mtime_ns, one.content_hash()) for found, one in read])
-        return sources
+        return opened
 
     def _open(self, found: Found, opener: Callable[[Found], FileSource]) -> FileSource:
         """Open a file, which is passed to `before_commit` once it has been read. Does blocking I/O."""
@@ -637,7 +638,7 @@ class FolderUploader:
                 candidate.found.key,
                 new_upload_id(),
                 source.mtime_ns,
-                source.mode if candidate.mode is None else candidate.mode,
+                source.mode,
                 source.first_block,
                 self._expected(candidate.entry),
             )
@@ -652,6 +653,8 @@ class FolderUploader:
         for (candidate, source), outcome in zip(ready, outcomes, strict=True):
             if isinstance(outcome, DfsError):
                 self._watcher.failed(Problem(candidate.found.path, outcome, candidate.found.key))
+            elif is_folder_key(candidate.found.key):
+                self._watcher.stored_folder(candidate.found, outcome)
             else:
                 self._watcher.moved(source.size)
                 await self._report(candidate.found, outcome)
@@ -660,18 +663,15 @@ class FolderUploader:
         self, ready: Sequence[tuple[UploadCandidate, FileSource]], outcomes: Sequence[FileStored | DfsError]
     ) -> None:
         for (candidate, source), outcome in zip(ready, outcomes, strict=True):
-            if isinstance(outcome, FileStored):
+            if isinstance(outcome, FileStored) and not is_folder_key(candidate.found.key):
                 self._remember(candidate.found, outcome.version, source)
 
-    async def _store_folder(self, found: Found, entry: KeyEntry | None, mode: int | None) -> None:
-        """Upload the folder entry of a directory: the empty file that represents it in the cluster.
-
-        A directory without an entry gets one only if it is empty or has unusual permissions.
-        """
-        mode, mtime_ns = mode or stored_mode(found.facts.st_mode), mtime_of(found.facts)
-        if entry is None and stat.S_IMODE(mode) == FOLDER_MODE and not await asyncio.to_thread(needs_entry, found):
+    async def _store_folder(self, candidate: UploadCandidate) -> None:
+        """Upload the folder entry of a directory by itself, if it gets one."""
+        if (source := await asyncio.to_thread(_folder_entry, candidate)) is None:
             return
-        outcome = await self._client.store(found.key, b"", mode=mode, mtime_ns=mtime_ns, expects=self._expected(entry))
+        found, expects = candidate.found, self._expected(candidate.entry)
+        outcome = await self._client.store(found.key, b"", mode=source.mode, mtime_ns=source.mtime_ns, expects=expects)
         self._watcher.stored_folder(found, outcome)
 
     async def _has_stored_content(self, found: Found, entry: KeyEntry) -> bool:
@@ -745,23 +745,47 @@ class FolderUploader:
             self._stat_cache.remember(found.key, version, source.file_stat, source.began_ns)
 
 
+def _content_size(candidate: UploadCandidate) -> int:
+    return 0 if is_folder_key(candidate.found.key) else candidate.found.facts.st_size
+
+
+def _folder_entry(candidate: UploadCandidate) -> FileSource | None:
+    """Return the folder entry of a directory: the empty file that represents it in the cluster. Does blocking I/O.
+
+    Returns None if the directory has no entry and needs none, because it has files and the usual permissions.
+    """
+    found = candidate.found
+    source = FileSource(found.path, -1, found.facts, b"", began_ns=0)
+    source.mode = candidate.mode or source.mode
+    is_implied = candidate.entry is None and stat.S_IMODE(source.mode) == FOLDER_MODE and not needs_entry(found)
+    return None if is_implied else source
+
+
 @disk.batch()
-def _read_whole(files: Sequence[Found], size_max: int) -> list[FileSource | None]:
+def _read_whole(batch: Sequence[UploadCandidate], size_max: int) -> list[tuple[UploadCandidate, FileSource | None]]:
     """Read small files completely into memory, up to the size limit of one batch in total. Does blocking I/O.
 
-    The result has None for each file that is too large, unreadable or changing; it must be uploaded separately.
+    The result has None for each file that is too large, unreadable or changing; it must be uploaded separately. A
+    directory that gets no folder entry is left out.
     """
-    sources: list[FileSource | None] = []
+    opened: list[tuple[UploadCandidate, FileSource | None]] = []
     bytes_left = BATCH_BYTES_MAX
-    for found in files:
-        source = _read_one(found, min(size_max, bytes_left))
-        bytes_left -= source.size if source is not None else 0
-        sources.append(source)
-    return sources
+    for candidate in batch:
+        if is_folder_key(candidate.found.key):
+            if (source := _folder_entry(candidate)) is None:
+                continue
+        elif (source := _read_one(candidate.found, min(size_max, bytes_left))) is not None:
+            source.mode = source.mode if candidate.mode is None else candidate.mode
+            bytes_left -= source.size
+        opened.append((candidate, source))
+    return opened
 
 
 def _read_one(found: Found, size_max: int) -> FileSource | None:
     with contextlib.suppress(FileUnusable, FileChanged):
+        if stat.S_ISLNK(found.facts.st_mode):
+            link = open_found_blocking(found)
+            return link if link.size <= size_max else None
         source = open_file_blocking(found.path, found.facts)
         try:
             if source.size <= size_max and is_whole_by_itself(source):

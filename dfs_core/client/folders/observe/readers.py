@@ -13,9 +13,10 @@ from typing import Protocol
 
 from dfs_core.client.api.administration import all_readable
 from dfs_core.client.api.client import Client
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.connections.paged_listing import pages
-from dfs_core.client.folders.batch_listing_and_hashing import stored_hash, stored_link_text
+from dfs_core.client.folders.batch_listing_and_hashing import stored_hash, stored_link_text, stored_links
 from dfs_core.client.folders.confirmed_deletions import confirmed_keys
 from dfs_core.client.folders.content_comparison import with_hashes
 from dfs_core.client.folders.state.sync_base import SyncBaseCursor
@@ -117,9 +118,17 @@ class ClusterReader:
     async def version_content(self, key: str, version: int) -> bytes:
         return await with_reconnect(partial(self._client.retrieve, key, version=version))
 
-    async def link_text(self, entry: KeyEntry) -> str:
-        """Return the target path of a stored symlink."""
-        return await stored_link_text(self._client, entry)
+    async def link_texts(self, entries: Sequence[KeyEntry]) -> dict[str, str]:
+        """Return the target paths of stored symlinks by key, except those that cannot be read."""
+        fetched = await stored_links(self._client, entries)
+        texts: dict[str, str] = {}
+
+        async def read(entry: KeyEntry) -> None:
+            with contextlib.suppress(*PER_FILE_ERRORS):
+                texts[entry.key] = await stored_link_text(self._client, entry, fetched.get(entry.key))
+
+        await run_concurrently(as_async(entries), read)
+        return texts
 
     async def hash_of(self, entry: KeyEntry) -> str:
         return await stored_hash(self._client, entry)

@@ -8,11 +8,9 @@ directory that the user renames or deletes.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import stat
 from collections.abc import Collection, Container
 
-from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.filename_key_mapping import file_name
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
@@ -31,14 +29,8 @@ async def withhold_links(seen: Observation, plan: Plan, unsupported: Container[s
     links = [step for step in plan.steps if concerns_absent_link(step)]
     if not links:
         return
-    texts: dict[str, str] = {}
-
-    async def read(step: Step) -> None:
-        assert step.pair.entry is not None
-        with contextlib.suppress(*PER_FILE_ERRORS):  # the download reports it
-            texts[step.pair.key] = await seen.cluster.link_text(step.pair.entry)
-
-    await run_concurrently(as_async(links), read)
+    # The download reports a symlink that cannot be read.
+    texts = await seen.cluster.link_texts([step.pair.entry for step in links if step.pair.entry])
     deleted = [step.pair.key for step in plan.steps if step.action is SyncAction.DELETE]
     plan.withheld_links = reasons = await asyncio.to_thread(_find_withheld, seen, texts, deleted, unsupported)
     if reasons:
