@@ -116,10 +116,12 @@ async def with_hashes(
     hashes: dict[tuple[str, int], str] = {}
     # The main listing omits hashes because that is faster. A second listing pays only for many keys.
     after, last = (min(wanted)[0][:-1], max(wanted)[0]) if len(wanted) >= _HASH_LISTING_MIN else ("", "")
+    limit = len(wanted) * 5 // 4  # enough if they follow each other, with some folder entries among them
     while after and after < last:
-        page = await with_reconnect(partial(client.page_keys, prefix, after, LIST_PAGE_MAX, folders=True, hashes=True))
+        limit = min(limit, LIST_PAGE_MAX)
+        page = await with_reconnect(partial(client.page_keys, prefix, after, limit, folders=True, hashes=True))
         hashes |= {name: one.hash for one in page.entries if (name := (one.key, one.version)) in wanted}
-        after = page.after
+        after, limit = page.after, 4 * limit
 
     async def fetch(entry: KeyEntry) -> None:
         try:
@@ -244,9 +246,14 @@ class ContentComparer:
 
         Does blocking I/O.
         """
-        return {
-            found.path: entry.hash
+        unshared = [
+            (Found(found.path, key, found.facts), entry)
             for (key, found, entry), base in files
             if found is not None and entry is not None and (base is None or not base.shared)
-            if compare(found, entry, self._stat_cache.lookup(key, found.path, found.facts)) is ContentMatch.SURE
+        ]
+        known = self._stat_cache.lookup_all(found for found, _ in unshared)
+        return {
+            found.path: entry.hash
+            for found, entry in unshared
+            if compare(found, entry, known.get(found.key)) is ContentMatch.SURE
         }

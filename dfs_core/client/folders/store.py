@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import os
 import stat
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -35,7 +35,7 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
     has_stored_content,
     release_of,
 )
-from dfs_core.client.folders.change_detection import ContentMatch, compare, has_attributes
+from dfs_core.client.folders.change_detection import ContentMatch, KnownFile, compare, has_attributes
 from dfs_core.client.folders.comparison_policy import STORE, FolderPolicy, VanishedPolicy
 from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
@@ -72,6 +72,7 @@ from dfs_core.limits import BATCH_BYTES_MAX
 from dfs_core.model.ids import as_list
 
 if TYPE_CHECKING:
+    from dfs_core.client.folders.recorded_hashes import RecordedHashes
     from dfs_core.client.folders.state.stat_cache import StatCache
 
 SYMLINKS_RELEASE = (0, 2)  # the first release whose nodes store the file type
@@ -297,7 +298,7 @@ class SentFile(NamedTuple):
     hash: str
 
 
-class _JournalScan(FolderScan[UploadCandidate]):
+class _JournalScan(FolderScan[Pair]):
     """A scan that passes a local file to `has_side_file` if the cluster has a key that is named like its journal."""
 
     def __init__(
@@ -305,12 +306,17 @@ class _JournalScan(FolderScan[UploadCandidate]):
         client: Client,
         prefix: str,
         files: Iterator[Found | Problem],
-        classify: Callable[[Pair], UploadCandidate | None],
         has_side_file: Callable[[Found], object],
+        *,
+        hashes: bool,
     ) -> None:
-        super().__init__(client, prefix, files, classify, hashes=True)
+        super().__init__(client, prefix, files, self._confirmed_pair, hashes=hashes)
         self._has_side_file = has_side_file
         self._recent: list[Found] = []  # possible databases whose side files may still follow
+
+    def _confirmed_pair(self, pair: Pair) -> Pair:
+        # A listing that no leader has confirmed does not prove that the file is stored.
+        return pair if self.confirmed else pair._replace(entry=None)
 
     def _pair(self, key: str, entry: KeyEntry | None) -> Pair | None:
         while self._recent and not key.startswith(self._recent[-1].key):
@@ -388,12 +394,14 @@ class ChangeScanner:
     async def _below(
         self, root: Root, how: Walked, name_mapper: NameMapper | None, *, writes: bool
     ) -> AsyncIterator[UploadCandidate]:
-        from dfs_core.client.folders.upload_exclusions import UploadExclusions  # other calls need no SQLite
+        from dfs_core.client.folders.recorded_hashes import recorded_hashes  # other calls need no SQLite
+        from dfs_core.client.folders.upload_exclusions import UploadExclusions
 
         exclusions = await UploadExclusions.load(self._client, root, how)
         files = exclusions.filter(walk(root, exclusions.how), writes=writes)
-        async for candidate in self.compare_below(f"{root.key}/", files, name_mapper):
-            yield candidate
+        async with recorded_hashes(self._client, root) as recorded:
+            async for candidate in self.compare_below(f"{root.key}/", files, name_mapper, recorded):
+                yield candidate
         for path, text in exclusions.notices.items():
             self._watcher.noted(path, text)
 
@@ -420,36 +428,44 @@ class ChangeScanner:
         return item
 
     async def compare_below(
-        self, prefix: str, files: Iterator[Found | Problem], name_mapper: NameMapper | None = None
+        self,
+        prefix: str,
+        files: Iterator[Found | Problem],
+        name_mapper: NameMapper | None = None,
+        recorded: RecordedHashes | None = None,
     ) -> AsyncIterator[UploadCandidate]:
         """Compare local files with the stored keys that begin with `prefix`, and yield an upload candidate for each.
 
-        `files` must be sorted by key.
+        `files` must be sorted by key. Without `recorded`, the node lists the keys with their hashes.
         """
         lost = await unreadable_below(self._client, prefix)
-
-        def classify(pair: Pair) -> UploadCandidate | None:
-            assert pair.found is not None
-            if pair.entry is None and name_mapper is not None and name_mapper.may_differ(pair.key):
-                return UploadCandidate(pair.found, None)
-            # A listing that no leader has confirmed does not prove that the file is stored.
-            return self._compare(pair.found, pair.entry if scan.confirmed else None, lost)
-
-        scan = _JournalScan(self._client, prefix, files, classify, self._note_database)
+        scan = _JournalScan(self._client, prefix, files, self._note_database, hashes=recorded is None)
         async for batch in scan:
             self._report_problems(scan)
-            for candidate in batch:
-                found, entry = candidate[:2]
-                if entry is None and name_mapper is not None and name_mapper.may_differ(found.key):
-                    key, entry = await name_mapper.find(found.key)
-                    again = await asyncio.to_thread(self._compare, found._replace(key=key), entry, lost)
-                    if again is not None:
-                        yield again
-                else:
-                    yield candidate
+            pairs = batch if name_mapper is None else await _under_stored_names(batch, name_mapper)
+            known = await asyncio.to_thread(self._cached, pairs)
+            if recorded is not None:
+                pairs = await recorded.added_to(pairs, known)
+            for candidate in await asyncio.to_thread(self._compare_all, pairs, known, lost):
+                yield candidate
         self._report_problems(scan)
 
-    def _compare(self, found: Found, entry: KeyEntry | None, lost: frozenset[str]) -> UploadCandidate | None:
+    def _cached(self, pairs: Sequence[Pair]) -> dict[str, KnownFile]:
+        """Return by key the records of the stat cache for the files that have a stored version. Does blocking I/O."""
+        if self._stat_cache is None:
+            return {}
+        return self._stat_cache.lookup_all(found for _, found, entry in pairs if found and entry)
+
+    @disk.batch()
+    def _compare_all(
+        self, pairs: Sequence[Pair], known: Mapping[str, KnownFile], lost: frozenset[str]
+    ) -> list[UploadCandidate]:
+        compared = (self._compare(found, entry, known.get(key), lost) for key, found, entry in pairs if found)
+        return [candidate for candidate in compared if candidate is not None]
+
+    def _compare(
+        self, found: Found, entry: KeyEntry | None, known: KnownFile | None, lost: frozenset[str]
+    ) -> UploadCandidate | None:
         """Compare a local file with its stored version by attributes, and return its upload candidate.
 
         Returns None for a directory if nothing needs to be stored for the directory itself. Does blocking I/O.
@@ -461,7 +477,8 @@ class ChangeScanner:
             return _compare_database(found, entry, lost)
         if entry is None or found.key in lost:  # uploading the file again repairs unreadable content
             return UploadCandidate(found, entry)
-        known = None if self._stat_cache is None else self._stat_cache.lookup(found.key, found.path, found.facts)
+        if known is not None and known.size == entry.size and known.matches_both_sides(found, entry):
+            return UploadCandidate(found, entry, ContentMatch.SURE)
         same = compare(found, entry, known) if has_attributes(found, entry, known) else ContentMatch.NO
         return UploadCandidate(found, entry, same)
 
@@ -469,6 +486,18 @@ class ChangeScanner:
         """Return whether `found` is a database whose file alone does not show its content. Does blocking I/O."""
         folder, slash, name = found.path.rpartition("/")
         return name in self._with_journals(folder + slash or ".") and sqlite.needs_snapshot(Path(found.path))
+
+
+async def _under_stored_names(pairs: Sequence[Pair], name_mapper: NameMapper) -> list[Pair]:
+    """Give each file without a stored version the key, and the version, that the cluster has in another spelling."""
+    mapped = []
+    for pair in pairs:
+        if pair.entry is None and pair.found is not None and name_mapper.may_differ(pair.key):
+            key, entry = await name_mapper.find(pair.key)
+            mapped.append(Pair(key, pair.found._replace(key=key), entry))
+        else:
+            mapped.append(pair)
+    return mapped
 
 
 def _names_with_journals(folder: str) -> set[str]:

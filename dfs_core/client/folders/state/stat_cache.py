@@ -12,13 +12,15 @@ from __future__ import annotations
 
 import os
 import threading
+from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any
 
 from blake3 import blake3
 
 from dfs_core.client.folders.change_detection import SETTLE_S, KnownFile
 from dfs_core.client.folders.state.state_file import StateFile, default_path
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.tree import STAT_CACHE_NAME
 from dfs_core.disk.mounts import devices_without_ctime
 
@@ -29,7 +31,8 @@ CREATE TABLE IF NOT EXISTS seen (
     ctime_ns INTEGER, first_ns INTEGER, settled INTEGER
 ) WITHOUT ROWID
 """
-_ROW = "SELECT version, device, inode, size, mtime_ns, ctime_ns, first_ns, settled FROM seen WHERE name = ?"
+_ROWS_AT_ONCE = 500  # a query for each file would take longer than its `stat`
+_SETTLED_ROWS = "SELECT name, version, device, inode, size, mtime_ns, ctime_ns FROM seen WHERE settled AND name IN ({})"
 _SAME_STAMP = """
 (device, inode, size, mtime_ns, ctime_ns)
 = (excluded.device, excluded.inode, excluded.size, excluded.mtime_ns, excluded.ctime_ns)
@@ -45,21 +48,12 @@ SET (version, device, inode, size, mtime_ns, ctime_ns)
 """
 
 
-class _Stamp(NamedTuple):
-    """The `stat` fields that are compared to detect a change to a file."""
-
-    device: int
-    inode: int
-    size: int
-    mtime_ns: int
-    ctime_ns: int
-
-    @classmethod
-    def of(cls, file_stat: os.stat_result) -> _Stamp:
-        # SQLite integers are signed 64-bit; inode numbers and unusual timestamps may be larger.
-        numbers = (file_stat.st_dev, file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns, file_stat.st_ctime_ns)
-        fits = min(numbers) >= -(2**63) and max(numbers) < 2**63
-        return cls._make(numbers if fits else ((number + 2**63) % 2**64 - 2**63 for number in numbers))
+def _stamp(file_stat: os.stat_result) -> tuple[int, ...]:
+    """Return the `stat` fields that are compared to detect a change to a file."""
+    # SQLite integers are signed 64-bit; inode numbers and unusual timestamps may be larger.
+    numbers = (file_stat.st_dev, file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns, file_stat.st_ctime_ns)
+    fits = min(numbers) >= -(2**63) and max(numbers) < 2**63
+    return numbers if fits else tuple((number + 2**63) % 2**64 - 2**63 for number in numbers)
 
 
 class StatCache:
@@ -81,12 +75,17 @@ class StatCache:
 
         Returns None if the cache has no trusted row with these attributes.
         """
-        device = file_stat.st_dev
-        if device not in self._keeps_ctime:
-            self._keeps_ctime[device] = device not in devices_without_ctime(Path(path))
-        row = self._row(key) if self._keeps_ctime[device] else None
-        is_same = row is not None and row[1:6] == _Stamp.of(file_stat) and row[7]
-        return KnownFile.of(key, row[0], file_stat) if row is not None and is_same else None
+        return self.lookup_all([Found(path, key, file_stat)]).get(key)
+
+    def lookup_all(self, files: Iterable[Found]) -> dict[str, KnownFile]:
+        """Look up many files like `lookup`, and return the records that exist by key."""
+        by_name = {self._name(found.key): found for found in files if self._has_ctime(found)}
+        known = {}
+        for row in self._settled_rows(sorted(by_name)):
+            _, key, file_stat = by_name[row[0]]
+            if row[2:] == _stamp(file_stat):
+                known[key] = KnownFile.of(key, row[1], file_stat)
+        return known
 
     def remember(self, key: str, version: int, file_stat: os.stat_result, began_ns: int) -> None:
         """Record that a local file has the content of this version of `key`.
@@ -95,7 +94,7 @@ class StatCache:
         """
         settled = began_ns - file_stat.st_ctime_ns >= SETTLE_S * 10**9
         with self._lock:
-            self._unwritten.append((self._name(key), version, *_Stamp.of(file_stat), began_ns, settled))
+            self._unwritten.append((self._name(key), version, *_stamp(file_stat), began_ns, settled))
             if len(self._unwritten) >= _UNWRITTEN_MAX:
                 self._write()
 
@@ -108,9 +107,19 @@ class StatCache:
     def _name(self, key: str) -> bytes:
         return blake3(self._cluster + b"\0" + key.encode()).digest(16)
 
-    def _row(self, key: str) -> tuple[int, ...] | None:
-        with self._lock:
-            return next(self._state_file.read(_ROW, self._name(key)), None)
+    def _has_ctime(self, found: Found) -> bool:
+        device = found.facts.st_dev
+        if device not in self._keeps_ctime:
+            self._keeps_ctime[device] = device not in devices_without_ctime(Path(found.path))
+        return self._keeps_ctime[device]
+
+    def _settled_rows(self, names: Sequence[bytes]) -> list[tuple[Any, ...]]:
+        rows: list[tuple[Any, ...]] = []
+        for start in range(0, len(names), _ROWS_AT_ONCE):
+            some = names[start : start + _ROWS_AT_ONCE]
+            with self._lock:
+                rows += self._state_file.read(_SETTLED_ROWS.format(", ".join("?" * len(some))), *some)
+        return rows
 
     def _write(self) -> None:
         rows, self._unwritten = self._unwritten, []
