@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from _typeshed import StrPath
 
-_SYNCFS_FILES_MIN = 32  # from this many files on, flushing the whole file system is faster
+SYNCFS_FILES_MIN = 32  # from this many files on, flushing the whole file system is faster
 _CONCURRENCY = 4  # concurrent fsync calls
 _SYNCFS_KERNEL_MIN = (5, 8)  # older Linux kernels return 0 from syncfs even if a write failed
 _UNSUPPORTED = {errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL}
@@ -73,7 +73,7 @@ def fsync_files(paths: Sequence[str], opener: Callable[[Path | str], int] = _ope
     if sys.platform == "darwin":
         _fsync_and_flush_drives(paths, opener)
         return
-    directories = {os.path.dirname(path) or os.curdir for path in paths} if len(paths) >= _SYNCFS_FILES_MIN else set()
+    directories = {os.path.dirname(path) or os.curdir for path in paths} if len(paths) >= SYNCFS_FILES_MIN else set()
     devices = {_device_of(directory, opener): directory for directory in directories}
     if not devices or not all(_syncfs(directory, opener) for directory in devices.values()):
         from concurrent.futures import ThreadPoolExecutor  # imported late: most commands never fsync

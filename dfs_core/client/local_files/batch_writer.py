@@ -42,10 +42,10 @@ def write_batch(files: Sequence[DownloadedFile], afterwards: Afterwards) -> list
     deletes the temporary files.
     """
     places = [split_path(file.path) for file in files]
-    for folder in {folder for folder, _ in places}:
-        afterwards.search(folder)
     run = os.urandom(16).hex()
     with disk.batch():
+        for folder in dict.fromkeys(folder for folder, _ in places):
+            afterwards.search(folder)
         written = [
             _write(file, f"{folder}/{partial_name(name, run)}")
             for file, (folder, name) in zip(files, places, strict=True)

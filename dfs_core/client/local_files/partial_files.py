@@ -24,7 +24,7 @@ from blake3 import blake3
 
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.file_metadata import set_metadata, where_supported
-from dfs_core.disk.fsync import drop_cached, fsync_file, fsync_path, split_path
+from dfs_core.disk.fsync import SYNCFS_FILES_MIN, drop_cached, fsync_file, fsync_files, fsync_path, split_path
 from dfs_core.errors import Cancelled, FileUnusable, IntegrityError
 from dfs_core.limits import CLIENT_BLOCK_BYTES, KIB, MIB
 from dfs_core.model.chunking import split_zero_blocks
@@ -283,6 +283,11 @@ class Afterwards:
 
     def settle(self) -> None:
         """Fsync all directories in which files were created since the last call."""
+        if len(self._unsynced) >= SYNCFS_FILES_MIN:
+            folders = self._unsynced.copy()
+            with contextlib.suppress(OSError):  # the single calls below tell a fault from a file system without fsync
+                fsync_files([f"{folder}/{os.curdir}" for folder in folders], fsync_opener())
+                self._unsynced -= folders
         while self._unsynced:
             _fsync_directory(self._unsynced.pop())
 

@@ -125,6 +125,7 @@ def is_symlink_target(text: str) -> bool:
     return bool(text) and "\0" not in text
 
 
+@disk.batch()
 def make_symlink(
     place: Place, text: str, *, mtime_ns: int, planned: Mapping[str, str] | None = None, outside_links: bool = False
 ) -> CreatedSymlink:
