@@ -48,7 +48,7 @@ VOTERS_MAX = 5
 UPLOAD_WINDOW_BYTES = 12 * SEALED_BYTES_DEFAULT  # chunks in flight for one upload, at any step of their chains
 UPLOADS_WINDOW_BYTES = 16 * SEALED_BYTES_DEFAULT  # the same for all uploads of a node together
 DOWNLOAD_WINDOW_BYTES = 16 * MIB  # read-ahead of one download
-DOWNLOADS_WINDOW_BYTES = 64 * MIB
+DOWNLOADS_WINDOW_BYTES = 64 * MIB  # no download reads ahead while all together hold more
 PEERS_WINDOW_BYTES = 16 * SEALED_BYTES_DEFAULT  # chunks that a node is receiving from or sending to its peers
 PEER_WINDOW_BYTES = 4 * SEALED_BYTES_DEFAULT  # the same for one peer, so that a slow peer cannot starve the others
 ASSUMED_CHUNK_BYTES = SEALED_BYTES_DEFAULT  # assumed size of a requested chunk until it is read
@@ -60,12 +60,26 @@ REPAIRS_LISTED_MAX = 4096  # addresses in one RepairsListed
 OWE_CHUNKS_MAX = 1024  # addresses in one OweChunks or ReleaseChunks
 PARTITION_PAGE_MAX = 4096  # chunks in one BucketListed (144 KiB): a whole partition on a node with 16 million
 
+# -- a node's memory for its clients (`replication/files/client_memory.py`)
+UPLOADS_HELD_BYTES = 80 * MIB  # enough for all that one client sends at a time, so that it is not spooled
+UPLOADS_WORKING_BYTES = 16 * MIB
+DOWNLOADS_HELD_BYTES = 96 * MIB  # the read-ahead, and the current chunks of the downloads that got none
+DOWNLOADS_WORKING_BYTES = 32 * MIB
+SPOOL_PIECE_BYTES = 256 * KIB  # a spooled transfer has about this much in memory
+SPOOL_FREE_BYTES_MIN = 256 * MIB  # the last space of a disk is left to the log and the chunks
+RECENT_CONTENT_BYTES = 32 * MIB
+RECENT_CONTENT_S = 5.0
+TRANSFERS_MAX = 400
+TRANSFERS_WITHOUT_SPOOL_MAX = 32  # on a full disk, each one may keep a chunk or a batch in memory
+STALLED_AFTER_S = 10.0  # then a transfer may lose its place; released clients retry a refusal for 15 s
+
 # -- the wire
 FRAME_BYTES_MAX = 256 * KIB  # payload of one DATA frame: a heartbeat is delayed by at most one frame
 MESSAGE_BYTES_MAX = 8 * MIB  # a log entry with its batch fits
 HELLO_BYTES_MAX = 16 * KIB
 STREAM_CREDIT_BYTES = 2 * MIB  # initial credit of each stream
 LOCAL_CREDIT_BYTES = 128 * KIB  # the same towards a local client, which widens the window as it reads
+SHORT_CREDIT_BYTES = 256 * KIB  # of an upload while memory is short, and of a local client until the node reads
 STREAM_WINDOW_GROWTH_MAX = 4  # a fast stream gets this multiple of it, which fills 1 Gbit/s at a round trip of 50 ms
 WINDOW_RECENT_S = 0.5  # a window grows by what was delivered in this time, which covers a round trip and a flush
 REQUESTS_PER_LINK_MAX = 1024  # open requests from one peer
@@ -127,6 +141,7 @@ DELTA_BYTES_MIN = 2 * KIB  # a remote client uploads less than this as it is, an
 UNRECEIPTED_BYTES_MIN = 15 * MIB
 UNRECEIPTED_BYTES_MAX = 47 * MIB
 CLIENT_REPLY_TIMEOUT_S = 60.0  # from the last byte sent to the response: the node times out long before
+BUSY_RETRY_S = 300.0  # how long a client repeats a transfer that a busy node refuses
 NODE_SILENT_S = 5.0  # after this long without a sign of life from a local node, a client switches to another
 DIAL_STAGGER_S = 1.0  # a client also dials the next node if the previous one has not responded by then
 SETTLE_TIMEOUT_S = 20.0  # how long a client tries to reconnect to learn the outcome of an upload

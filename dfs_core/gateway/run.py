@@ -68,6 +68,7 @@ async def serve_s3(
     match one of these BUCKET/KEY patterns, which may contain `*`. See `S3Gateway` for `allow_stale_reads`.
     """
     await client.gather()
+    client.busy_retry_s = 0.0  # HTTP clients get the refusal at once, and retry by themselves
     gateway = S3Gateway(client, domains, allow_stale_reads=allow_stale_reads)
     async with listening(client, endpoint, gateway.handle, connection_to, domains) as listener:
         client.jobs.introduce(f"S3 at {listener.url.partition('//')[2]}")
@@ -90,6 +91,7 @@ async def serve_drive(
     from dfs_core.gateway.drive import server  # imported late: most S3 gateways have no drive
 
     await client.gather()
+    client.busy_retry_s = 0.0  # HTTP clients get the refusal at once, and retry by themselves
     drive = server.Drive(client, thumbnails=thumbnails)
     async with contextlib.aclosing(drive), listening(client, endpoint, drive.handle, server.connection_to) as listener:
         client.jobs.introduce(f"drive at {listener.url.partition('//')[2]}")

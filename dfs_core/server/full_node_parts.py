@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from dfs_core.advice import INVITE
@@ -214,7 +215,15 @@ def build_full_parts(
     )
     apply_listener = ApplyListener(context, describer, settings.update, transfers.jobs.forget_purged)
     writer, reader = _build_file_access(
-        replica, chunks, settings, levels, environment.windows, aborted_uploads, later_admission, apply_listener
+        replica,
+        chunks,
+        settings,
+        levels,
+        environment.windows,
+        aborted_uploads,
+        later_admission,
+        apply_listener,
+        local.data_dir.path / "tmp",
     )
     lookup = Lookup(context.consensus, reader)
     recovery = RecoveryService(
@@ -343,6 +352,7 @@ def _build_file_access(
     aborted_uploads: AbortedUploads,
     admission: Forward[VersionAdmission],
     apply_listener: ApplyListener,
+    spool_directory: Path,
 ) -> tuple[FileWriter, FileReader]:
     context, keyring = replica.context, replica.keyring
     reader = FileReader(
@@ -352,6 +362,7 @@ def _build_file_access(
         catalog=context.catalog,
         windows=windows,
         fetch_many=chunks.fetcher.fetch_many,
+        spool_directory=spool_directory,
     )
     writer = FileWriter(
         context,
@@ -364,6 +375,7 @@ def _build_file_access(
         compression=Compression(lambda: settings.compress, levels, reader),
         admit=lambda requests: admission.get().admit(requests),
         members_applied=apply_listener.members_applied,
+        spool_directory=spool_directory,
     )
     return writer, reader
 

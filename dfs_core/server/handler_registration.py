@@ -118,7 +118,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
     return [
         folder_moves,
         SyncCheckpointsApi(context.catalog, parts.local.state),
-        BasesApi(lookup, reader),
+        BasesApi(lookup, reader, parts.transfers.places),
         FilesApi(
             context,
             writer=writer,

@@ -100,7 +100,7 @@ async def build_node_parts(
     """
     info, members, data_dir, clock = local.info, local.members, local.data_dir.path, environment.clock
     events = EventBus(clock, info.names.in_text)
-    transfers = Transfers(clock, events)
+    transfers = Transfers(clock, events, data_dir / "tmp")
     rollback_check = await asyncio.to_thread(RollbackCheck, local.state, info, local.nonce, members)
     stack.push_async_callback(rollback_check.close)
 

@@ -19,7 +19,7 @@ import msgspec
 from dfs_core.clock import awake_timeout
 from dfs_core.encoding.message_base import Done, Failed, Message
 from dfs_core.errors import Cancelled, DfsError, LocalProtocolError, PeerTimeout, RemoteProtocolError, from_wire
-from dfs_core.limits import STREAM_CREDIT_BYTES
+from dfs_core.limits import SHORT_CREDIT_BYTES, STREAM_CREDIT_BYTES
 from dfs_core.transport.link_state_machine import OpenExchange
 
 if TYPE_CHECKING:
@@ -75,6 +75,7 @@ class Exchange(BaseExchange):
         self._unsent_reply: Message | None = None
         self._interims: deque[tuple[msgspec.Struct, int]] = deque()
         self._reading, self._writing, self._receiving = Signal(), Signal(), Signal()
+        self._waits_began: list[float] = []  # of the tasks that are waiting for the other side
         wire.owner = self
 
     async def __aenter__(self) -> Self:
@@ -124,15 +125,34 @@ class Exchange(BaseExchange):
         self._open.outgoing.limit_window(window)
 
     def widen_window(self, window: int = STREAM_CREDIT_BYTES) -> None:
-        """Let the responder send `window` bytes ahead, up to the usual credit. Only a local client starts with less."""
+        """Let the other side send `window` bytes ahead, up to the usual credit. Only local links start with less."""
         self._open.incoming.widen_window(min(window, STREAM_CREDIT_BYTES))
+
+    def set_pressure(self, is_short: bool) -> None:
+        """Let the other side send less in advance while memory `is_short`."""
+        if is_short:
+            self._open.incoming.narrow_window(SHORT_CREDIT_BYTES)
+        else:
+            self.widen_window()
+
+    @property
+    def stalled_s(self) -> float:
+        """How long this side has been waiting for the other one to send or take data, or 0.0 if it is not waiting."""
+        if not self._waits_began:
+            return 0.0
+        return asyncio.get_running_loop().time() - max(self._waits_began[0], self._open.moved_at)
+
+    def fail(self, error: DfsError) -> None:
+        """Abort the exchange, so that all calls on both sides raise `error`."""
+        self._abort(error)
+        self.on_aborted(error)
 
     async def read(self, size_max: int) -> bytes:
         """Read 1 to `size_max` bytes from the other side's stream. Returns b"" at the end of the stream."""
         incoming = self._open.incoming
         while not incoming.readable:
             self._check()
-            await self.link.in_time(self._reading.wait())
+            await self.link.in_time(self._wait_for_peer(self._reading))
         if not incoming.ended:
             self._check()
         data = incoming.take(size_max)
@@ -222,7 +242,7 @@ class Exchange(BaseExchange):
         self._check()
         await self.link.room()
         while not self.link.connection.send_interim(self._open, message):
-            await self._writing.wait()
+            await self._wait_for_peer(self._writing)
             self._check()
         self.link.wire.pump()
 
@@ -280,12 +300,20 @@ class Exchange(BaseExchange):
         if self._error is not None:
             raise self._error
 
+    async def _wait_for_peer(self, signal: Signal) -> None:
+        began = asyncio.get_running_loop().time()
+        self._waits_began.append(began)
+        try:
+            await signal.wait()
+        finally:
+            self._waits_began.remove(began)
+
     async def _wait_with_progress(self, signal: Signal, progress: Callable[[], int]) -> None:
         """Wait for `signal` as long as the counter `progress()` keeps changing. Raises PeerTimeout if it stalls."""
         while True:
             before = progress()
             try:
-                await self.link.in_time(signal.wait())
+                await self.link.in_time(self._wait_for_peer(signal))
             except PeerTimeout:
                 if progress() == before:
                     raise

@@ -106,7 +106,7 @@ class OpenExchange:
     data that arrived earlier can still be read from `incoming`. `owner` is free for the caller to use.
     """
 
-    __slots__ = ("id", "incoming", "ours", "outgoing", "over", "owner", "replied", "waiting")
+    __slots__ = ("id", "incoming", "moved_at", "ours", "outgoing", "over", "owner", "replied", "waiting")
 
     def __init__(self, id_: int, *, ours: bool, incoming: ReceiveStream, outgoing: SendStream) -> None:
         self.id, self.ours = id_, ours
@@ -114,6 +114,7 @@ class OpenExchange:
         self.replied = False
         self.over = False
         self.waiting = False  # its stream is queued in the outbox
+        self.moved_at = 0.0  # when the peer last sent data or credit
         self.owner: Any = None
 
 
@@ -738,6 +739,7 @@ class Connection:
         exchange = self.exchanges.find(header.id)
         if exchange is None:
             return
+        exchange.moved_at = self._now
         self.send_credit(exchange)
         if whole and exchange.incoming.ended and exchange.ours:
             self._end(exchange)
@@ -821,6 +823,7 @@ class Connection:
         exchange = self.exchanges.find(header.id)
         if exchange is None:
             return
+        exchange.moved_at = self._now
         exchange.outgoing.credit += size
         if exchange.outgoing.credit > _CREDIT_MAX:
             raise RemoteProtocolError("protocol violation: the peer granted too much flow control credit for a stream")

@@ -19,11 +19,19 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
+import msgspec
+
 from dfs_core import __version__
 from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.message_base import Done
 from dfs_core.errors import InvalidInput, NotAllowed, PeerUnreachable, StoreError
-from dfs_core.limits import HELLO_TIMEOUT_S, JOINER_MESSAGE_BYTES_MAX, JOINER_REQUESTS_MAX, LINKS_MAX
+from dfs_core.limits import (
+    HELLO_TIMEOUT_S,
+    JOINER_MESSAGE_BYTES_MAX,
+    JOINER_REQUESTS_MAX,
+    LINKS_MAX,
+    SHORT_CREDIT_BYTES,
+)
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import split_host_port
 from dfs_core.released_texts import (
@@ -399,7 +407,7 @@ class ControlListener:
         hello = Hello.of(HelloFields(version=self._version), purpose="control")
         link = Link(
             wire,
-            hello,
+            msgspec.structs.replace(hello, stream_credit=SHORT_CREDIT_BYTES),  # more is granted without a delay here
             address="control socket",
             dialled=False,
             peer=None,

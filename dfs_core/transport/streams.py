@@ -218,14 +218,18 @@ class ReceiveStream:
     def widen_window(self, window: int) -> None:
         """Allow at least `window` bytes of unread data from now on."""
         if (more := window - self._window.smallest) > 0:
-            self._window = Window(window, window, 0.0)
+            self._window.smallest = window
             self._granted += more
             self._unreturned += more  # `credit_due` grants it like bytes that were read
+
+    def narrow_window(self, window: int) -> None:
+        """Let the window shrink to `window` bytes. Credit that was already granted stays valid."""
+        self._window.smallest = min(self._window.smallest, window)
 
     def credit_due(self, now: float = 0.0) -> int:
         """Return the flow control credit to grant to the sender now, and count it as granted.
 
-        Returns 0 if at most half of the initial window was read since the last grant, or if the stream is ending.
+        Returns 0 if at most half of the smallest window was read since the last grant, or if the stream is ending.
         """
         if self.ending or self._unreturned <= self._window.smallest // 2:
             return 0

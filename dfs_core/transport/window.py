@@ -26,4 +26,4 @@ class Window:
         self._recent_bytes += count
         while self._recent and self._recent[0][0] <= now - self._recent_s:
             self._recent_bytes -= self._recent.popleft()[1]
-        self.size = min(self.smallest + self._recent_bytes, self._largest)
+        self.size = min(self.smallest + self._recent_bytes, max(self.smallest, self._largest))

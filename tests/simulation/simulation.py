@@ -180,7 +180,9 @@ class MemoryBounds:
             # The limits allow for a chunk that was condemned during its upload and is buffered again to be resent, and
             # for the one chunk that each download may always have.
             self._observe(node, "bytes being stored", full.writer.window.used, WINDOWS.uploads + 2 * LARGEST_BYTES)
-            self._observe(node, "bytes read ahead", full.reader.window.used, WINDOWS.downloads + 4 * LARGEST_READ_BYTES)
+            self._observe(
+                node, "bytes read ahead", full.reader.memory.held.used, WINDOWS.downloads + 4 * LARGEST_READ_BYTES
+            )
             unsaved = full.consensus.last_index - full.consensus.durable_index
             self._observe(node, "log entries that are not on disk", unsaved, UNSAVED_ENTRIES)
         peers, members = instance.context.peers, instance.context.members.layout.members
@@ -417,7 +419,7 @@ class Simulation:
             assert (first.applied_index, first.digest) == (other.applied_index, other.digest), "catalogs differ"
         for node in nodes:
             full = node.ready.full
-            assert full.writer.window.used == 0 == full.reader.window.used, "a memory window was not released"
+            assert full.writer.window.used == 0 == full.reader.memory.held.used, "a memory window was not released"
         await self.cluster.until(self._windows_are_free, "the peer windows are released", SETTLE_WITHIN_S)
         self.cluster.check_failures()
 

@@ -45,6 +45,7 @@ from dfs_core.client.connections.connection import (
     label_dial_errors,
     label_link_errors,
     uses_deltas,
+    while_busy,
     with_reconnect,
 )
 from dfs_core.client.connections.read_confirmation import Dials, OtherNodes, is_confirmed, unconfirmed_error
@@ -52,9 +53,10 @@ from dfs_core.client.connections.read_scope import Demand, confirmed_if, current
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.download_destination import IfExists, Place
-from dfs_core.client.local_files.upload_sources import StreamSource
+from dfs_core.client.local_files.upload_sources import FileSource, StreamSource
 from dfs_core.client.progress.job_reporter import JobReporter
 from dfs_core.client.transfers import batch, download, upload
+from dfs_core.client.transfers.repeatable_source import RepeatableSource
 from dfs_core.client.transfers.upload_scope import record_uploads
 from dfs_core.client.units.sqlite.sources import open_whole
 from dfs_core.encoding import admin_messages as messages
@@ -114,6 +116,7 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import (
     BATCH_BYTES_MAX,
+    BUSY_RETRY_S,
     CLIENT_REPLY_TIMEOUT_S,
     DELTA_BYTES_MIN,
     INLINE_BYTES_MAX,
@@ -164,6 +167,7 @@ class Client(HistoryCalls, AdministrationCalls):
         self._others = OtherNodes()
         self._following: asyncio.Task[None] | None = None  # updates an operator's member list
         self._closed = False
+        self.busy_retry_s = BUSY_RETRY_S  # how long a transfer is repeated before NodeBusy is raised
         self.jobs = JobReporter(lambda: self._link)  # for the programs of dfs, which show their transfers as jobs
 
     @classmethod
@@ -290,7 +294,10 @@ class Client(HistoryCalls, AdministrationCalls):
             with label_link_errors(link):
                 return await use(link)
 
-        return await with_reconnect(once, until=lambda: self._closed)
+        return await with_reconnect(partial(self._while_busy, once), until=lambda: self._closed)
+
+    async def _while_busy(self, transfer: Callable[[], Awaitable[Result]]) -> Result:
+        return await while_busy(transfer, self.busy_retry_s, lambda: not self._closed)
 
     async def _call(
         self,
@@ -649,17 +656,37 @@ class Client(HistoryCalls, AdministrationCalls):
             if attributes is not None or expects != -1 or lock is not None:
                 plain = msgspec.structs.asdict(request)
                 request = StoreFileWith(**plain, expects=expects, attributes=dict(attributes or {}), lock=lock)
+            stored, link = await self._upload(request, source, progress, attributes)
+        finally:
+            await source.close()
+        return await self._with_lock(stored, lock, link.hello.protocol_max)
+
+    async def _upload(
+        self, request: StoreFile, source: Source, progress: Progress | None, attributes: Mapping[str, str] | None
+    ) -> tuple[FileStored, Link]:
+        """Send `source`, and send it again while the node is busy. Also return the connection that was used."""
+        if self.busy_retry_s and not isinstance(source, FileSource):
+            source = RepeatableSource(source)
+
+        async def attempt() -> tuple[FileStored, Link]:
             link = await self._open_link()
             record_uploads([request])
             if uses_deltas(link) and not 0 <= source.size < DELTA_BYTES_MIN:
                 from dfs_core.client.transfers import delta_upload  # imported late: local clients do not need zstd
 
-                stored = await delta_upload.store(link, request, source, self, progress, attributes)
-            else:
-                stored = await upload.store(link, request, source, self, progress, attributes)
-        finally:
-            await source.close()
-        return await self._with_lock(stored, lock, link.hello.protocol_max)
+                return await delta_upload.store(link, request, source, self, progress, attributes), link
+            return await upload.store(link, request, source, self, progress, attributes), link
+
+        def start_again() -> bool:
+            nonlocal request
+            request = msgspec.structs.replace(
+                request, id=upload.new_upload_id()
+            )  # the node may have barred the old one
+            if isinstance(source, FileSource):
+                source.rewind()
+            return not self._closed and (not isinstance(source, RepeatableSource) or source.can_repeat)
+
+        return await while_busy(attempt, self.busy_retry_s, start_again)
 
     async def _with_lock(self, stored: FileStored, lock: VersionLock | None, protocol: int) -> FileStored:
         """Repeat the lock of a new version for an older node, which ignores it if any node is older than 0.10.0."""
@@ -712,7 +739,7 @@ class Client(HistoryCalls, AdministrationCalls):
         """
         files = as_list(files, SmallFile)
         record_uploads(files)
-        return await batch.store_batch(files, self._open_link, self)
+        return await batch.store_batch(files, self._open_link, self, self.busy_retry_s)
 
     async def settle(self, store_id: bytes) -> StoreSettled:
         """Return whether the upload with the id `store_id` was committed. If it was not, prevent a later commit."""
@@ -750,7 +777,7 @@ class Client(HistoryCalls, AdministrationCalls):
                 opened.enter_context(label_link_errors(link))
                 return retrieval
 
-            yield await self._read(begin, numbered=True)
+            yield await self._while_busy(partial(self._read, begin, numbered=True))
 
     async def _download_request(
         self, name: str, version: int, start: int, end: int, at: datetime | None
@@ -819,7 +846,7 @@ class Client(HistoryCalls, AdministrationCalls):
 
         # A task that a watcher of a folder transfer has started inherits the confinement to that folder.
         with disk.confined_to() if follow else contextlib.nullcontext():
-            return await self._read(retrieve, numbered=True)
+            return await self._while_busy(partial(self._read, retrieve, numbered=True))
 
     async def retrieve_into(
         self,
@@ -839,7 +866,8 @@ class Client(HistoryCalls, AdministrationCalls):
         for `at`.
         """
         pipe = download.PipeDownload(await self._download_request(name, version, start, end, at), write, progress)
-        return await with_reconnect(partial(self._read, pipe.run, numbered=True), until=lambda: self._closed)
+        run = partial(self._read, pipe.run, numbered=True)
+        return await with_reconnect(partial(self._while_busy, run), until=lambda: self._closed)
 
     async def find(self, key: str, *, small: bool = False) -> tuple[KeyEntry, bytes]:
         """Return the current version of a key, with its content if the file is small and b"" otherwise.
@@ -885,7 +913,7 @@ class Client(HistoryCalls, AdministrationCalls):
         """
         link = await self._open_link()
         with label_link_errors(link):
-            return await batch.retrieve_batch(link, as_list(entries, KeyEntry), views=views)
+            return await self._while_busy(partial(batch.retrieve_batch, link, as_list(entries, KeyEntry), views=views))
 
     async def uses_deltas(self) -> bool:
         """Return whether transfers leave out the blocks that the receiver has, as they do between two machines."""

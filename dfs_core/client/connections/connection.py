@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import random
 import time
 from abc import ABC, abstractmethod
 from collections import deque
@@ -19,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, get_type_hints
 
 from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.encoding.message_base import Message
-from dfs_core.errors import DfsError, NodeNotRunning, NotAdmitted, PeerError, PeerTimeout, PeerUnreachable
+from dfs_core.errors import DfsError, NodeBusy, NodeNotRunning, NotAdmitted, PeerError, PeerTimeout, PeerUnreachable
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, DIAL_STAGGER_S, NODE_SILENT_S
 from dfs_core.released_texts import reworded
 
@@ -158,6 +159,7 @@ RECONNECT_DELAYS_S = (0.0, 0.5, 1.0, 2.0, 4.0, 8.0)
 RETRY_RESET_S = (
     300.0  # an attempt that lasted this long resets the retry count; one that makes no progress times out earlier
 )
+_BUSY_PAUSE_S = (0.5, 1.5)  # spread, so that refused clients do not return together
 Result = TypeVar("Result")
 
 
@@ -224,6 +226,24 @@ def is_node_unreachable(error: DfsError) -> bool:
     return isinstance(error, NodeNotRunning) or (isinstance(error, PeerError) and error.node == THE_NODE)
 
 
+async def while_busy(
+    work: Callable[[], Awaitable[Result]], patience_s: float, start_again: Callable[[], bool] = lambda: True
+) -> Result:
+    """Run `work`, and repeat it if it raises NodeBusy, until `patience_s` after the first time.
+
+    `start_again()` prepares each repetition, and returns False if there can be none.
+    """
+    now, end = asyncio.get_running_loop().time, None
+    while True:
+        try:
+            return await work()
+        except NodeBusy:
+            end = end or now() + patience_s
+            if now() >= end or not start_again():
+                raise
+        await asyncio.sleep(random.Random().uniform(*_BUSY_PAUSE_S))
+
+
 async def with_reconnect(work: Callable[[], Awaitable[Result]], until: Callable[[], bool] = lambda: False) -> Result:
     """Run `work`, and retry it a few times if the connection to the node is lost. `work` must reconnect by itself.
 
@@ -234,6 +254,8 @@ async def with_reconnect(work: Callable[[], Awaitable[Result]], until: Callable[
         began = time.monotonic()
         try:
             return await work()
+        except NodeBusy:  # `while_busy` has already given up
+            raise
         except (NodeNotRunning, PeerUnreachable, PeerTimeout) as error:
             if time.monotonic() - began > RETRY_RESET_S:  # a long transfer may lose its connection many times
                 pauses = iter(RECONNECT_DELAYS_S)

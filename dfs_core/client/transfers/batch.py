@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 from blake3 import blake3
 
-from dfs_core.client.connections.connection import is_node_unreachable, label_link_errors, uses_deltas
+from dfs_core.client.connections.connection import is_node_unreachable, label_link_errors, uses_deltas, while_busy
 from dfs_core.client.transfers.batch_stream import send_batch
 from dfs_core.client.transfers.download import open_stream
 from dfs_core.client.transfers.upload import OutcomeQueries, retry_until_reply, settle_upload
@@ -35,6 +35,7 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.errors import (
     DfsError,
     IntegrityError,
+    NodeBusy,
     NodeNotRunning,
     NoMajority,
     NotFound,
@@ -132,7 +133,9 @@ def streams_contents(link: Link) -> bool:
     return link.supports(StoreFiles, "sizes")
 
 
-async def store_batch(files: Sequence[SmallFile], dial: Dial, client: OutcomeQueries) -> list[FileStored | DfsError]:
+async def store_batch(
+    files: Sequence[SmallFile], dial: Dial, client: OutcomeQueries, busy_retry_s: float = 0.0
+) -> list[FileStored | DfsError]:
     """Upload a batch of files with one request, and retry it if the connection is lost. Returns each file's result.
 
     A retry stores nothing twice, because each file has an upload id. Raises OutcomeUnknown if the retries have not
@@ -143,13 +146,13 @@ async def store_batch(files: Sequence[SmallFile], dial: Dial, client: OutcomeQue
     async def send() -> list[FileStored | DfsError]:
         link = await dial()
         with label_link_errors(link):
-            reply = await _send(link, files)
+            reply = await while_busy(partial(_send, link, files), busy_retry_s)
         return [_result(file, outcome, reply.copies) for file, outcome in zip(files, reply.outcomes, strict=True)]
 
     try:
         return await send()
     except (PeerUnreachable, PeerTimeout) as error:
-        if isinstance(error, PeerTimeout) and not is_node_unreachable(error):
+        if isinstance(error, NodeBusy) or (isinstance(error, PeerTimeout) and not is_node_unreachable(error)):
             raise
         lost = error
     unknown, now = OutcomeUnknown(files[0].id.hex()), asyncio.get_running_loop().time

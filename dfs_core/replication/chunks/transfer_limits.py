@@ -78,6 +78,15 @@ class Budget:
         self._used += count
         return True
 
+    @asynccontextmanager
+    async def holding(self, count: int) -> AsyncIterator[None]:
+        """Wait until `count` bytes are free, and hold them for the duration of the block."""
+        await self.acquire(count)
+        try:
+            yield
+        finally:
+            self.release(count)
+
     def overdraw(self, count: int) -> None:
         """Acquire `count` bytes even if that exceeds the budget.
 
@@ -149,6 +158,7 @@ class PeerShares:
             share.release(count)
 
 
+POOL_FREE_MAX = 6  # buffers that are not in use
 POOL_IDLE_S = 2.0  # longer than the gap between two chunks from a peer that uploads continuously
 
 
@@ -164,14 +174,13 @@ def lazy_buffer(size: int) -> memoryview:
 class BufferPool:
     """A pool of reusable buffers for chunk data.
 
-    Allocating and zeroing a new buffer would take a tenth of the time needed to receive a chunk. All buffers are freed
-    once the pool has been idle for `POOL_IDLE_S`. The pool has no size limit of its own; callers limit it with a
+    Allocating and zeroing a new buffer would take a tenth of the time needed to receive a chunk. The pool keeps up to
+    POOL_FREE_MAX free buffers, until none has been returned for POOL_IDLE_S. Callers limit the borrowed ones with a
     `Budget` or `PeerShares`.
     """
 
     def __init__(self) -> None:
-        self._free: list[memoryview] = []
-        self._borrowed = 0
+        self._free: list[memoryview] = []  # the most recently used first
         self._timer: asyncio.TimerHandle | None = None
 
     @contextmanager
@@ -180,24 +189,16 @@ class BufferPool:
 
         If the block raises, the buffer is not reused, because a cancelled call may still be using it in a thread.
         """
-        buffer = self._free.pop() if self._free else memoryview(b"")
-        if len(buffer) < size:
-            # Rounded up, so that it can be reused for slightly larger data.
-            buffer = lazy_buffer(1 << (size - 1).bit_length())
-        self._borrowed += 1
-        try:
-            yield buffer[:size]
-            self._free.append(buffer)
-        finally:
-            self._borrowed -= 1
-            if not self._borrowed:
-                if self._timer is not None:
-                    self._timer.cancel()
-                self._timer = asyncio.get_running_loop().call_later(POOL_IDLE_S, self._free_if_idle)
-
-    def _free_if_idle(self) -> None:
-        if not self._borrowed:
-            self._free.clear()
+        # Only data of a similar size reuses a buffer, since the caller's budget does not count the rest of it.
+        rounded = 1 << (size - 1).bit_length()
+        at = next((at for at, free in enumerate(self._free) if len(free) == rounded), None)
+        buffer = lazy_buffer(rounded) if at is None else self._free.pop(at)
+        yield buffer[:size]
+        self._free.insert(0, buffer)
+        del self._free[POOL_FREE_MAX:]
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = asyncio.get_running_loop().call_later(POOL_IDLE_S, self._free.clear)
 
 
 BURST_S = 1.0  # unused bandwidth accumulates for at most this long

@@ -43,7 +43,8 @@ def read_batch(
 ) -> contextlib.AbstractAsyncContextManager[list[WholeFile | None]]:
     """Return a context manager that reads many small files into memory. `files` are (key, version number) pairs.
 
-    It yields one entry per file. The contents count against the reader's memory limit until the block ends.
+    It yields one entry per file. Other reads wait for the memory of the contents, so the block must not wait for a
+    client.
 
     Files are taken in order, up to a total of `size_max` bytes. An entry is None if its file does not fit, or is
     missing, damaged or unreachable. Download such a file on its own, which raises a specific error if it fails again.
@@ -56,9 +57,8 @@ def read_opened_batch(
 ) -> contextlib.AbstractAsyncContextManager[list[WholeFile | None]]:
     """Return a context manager that reads the contents of `files`, versions that the caller has already looked up.
 
-    It yields one entry per file, which is None if the file cannot be read. Unlike `read_batch`, this exceeds the
-    reader's memory limit if necessary, instead of waiting behind large downloads. The versions must therefore total
-    only a few MiB, and each must have at most one manifest page.
+    It yields one entry per file, which is None if the file cannot be read. Each version must have at most one manifest
+    page. As with `read_batch`, the block must not wait for a client.
     """
     return _read(reader, lambda: files, is_short=True)
 
@@ -71,15 +71,9 @@ async def _read(
     found = await run(lambda: _open_manifests(reader, look_up()))
     parts = [part for one in found if one is not None for part in one[1]]
     size = sum(ref.length for part in parts for ref in part.ref.needed)
-    if is_short:
-        reader.window.overdraw(size)
-    else:
-        await reader.window.acquire(size)
-    try:
+    async with reader.memory.working.holding(size):
         contents = await _read_chunks(reader, parts) if parts else {}
         yield [None if one is None else _assemble(*one, contents) for one in found]
-    finally:
-        reader.window.release(size)
 
 
 def _open_versions(reader: FileReader, files: Sequence[tuple[str, int]], size_max: int) -> list[OpenVersion | None]:

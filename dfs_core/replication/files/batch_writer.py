@@ -29,11 +29,11 @@ from dfs_core.model.chunking import chunk_count, chunk_length
 from dfs_core.model.ids import Address
 from dfs_core.model.manifest import ChunkRef, Head
 from dfs_core.replication.chunks.counted_copies import CountedCopies
-from dfs_core.replication.chunks.transfer_limits import lazy_buffer
 from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats
 from dfs_core.replication.files.chunk_encoding import ON_LOOP_BYTES_MAX, PLAIN, Encoding, sealed_size
+from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.compression import FileEncoder
-from dfs_core.replication.files.writer import ByteSource, FileWriter, UploadRequest, check_size, refusal_error
+from dfs_core.replication.files.writer import FileWriter, UploadRequest, check_size, refusal_error
 from dfs_core.store.blocking_io import finish_in_thread
 
 SEAL_ON_LOOP_MAX = 16  # up to this many manifests are encrypted in the event loop, because a thread would take longer
@@ -275,16 +275,17 @@ class UploadBatcher:
         has_chunks = request.size > INLINE_BYTES_MAX or request.min_copies > self._writer.log_copies
         if not 0 < request.size <= BATCHED_FILE_BYTES_MAX or not has_chunks or request.confirm is not None:
             return await self._writer.store(request, source, progress)
-        data = lazy_buffer(request.size + 1)
-        check_size(request, await source.read_into(data))
-        attributes = request.attributes()  # called now, because an error later would fail the whole batch
-        try:
-            return await self.store_from_memory(
-                NewFile(replace(request, attributes=lambda: attributes), data, progress)
-            )
-        except asyncio.CancelledError:
-            self._writer.prevent_commit(request.version_id)
-            raise
+        # Not pooled, because the batch goes on if this call is cancelled.
+        with await self._writer.memory.receive(source, request.size + 1, request.prefetch, pooled=False) as section:
+            check_size(request, section.length)
+            attributes = request.attributes()  # called now, because an error later would fail the whole batch
+            try:
+                return await self.store_from_memory(
+                    NewFile(replace(request, attributes=lambda: attributes), section.buffer, progress)
+                )
+            except asyncio.CancelledError:
+                self._writer.prevent_commit(request.version_id)
+                raise
 
     async def store_from_memory(self, file: NewFile) -> FileStored:
         """Queue a small file that is already in memory for the next batch, and return its result.

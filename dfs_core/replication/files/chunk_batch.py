@@ -99,7 +99,6 @@ class ChunkBatch:
         self._on_freed: Callable[[], None] | None = on_freed
         self._buffer = self._memory.enter_context(writer.buffers.borrow(size_bytes))
         self._used = 0
-        self._planned = 0  # what `_used` would be without compression; this limits the number of chunks
         self._reused: dict[Address, ChunkPlacement] = {}  # existing chunks that the batch depends on
         self._data: dict[Address, memoryview] = {}  # the distinct chunks, in their order in the buffer
         self._reported: list[_ChunkProgress] = []
@@ -110,10 +109,6 @@ class ChunkBatch:
         self._is_released = False
         self.refs: list[ChunkRef] = []  # one for each call of `seal`, in order
         self.own_addresses: list[Address] = []  # the chunks that this batch sends itself; set by `send`
-
-    def can_fit(self, length: int) -> bool:
-        """Return whether the buffer has space for another chunk of `length` plaintext bytes."""
-        return self._planned + sealed_size(length) <= len(self._buffer)
 
     def reuse(self, placements: Sequence[ChunkPlacement]) -> None:
         """Pin existing chunks whose copies were already counted, and treat them as durable chunks of this batch."""
@@ -133,7 +128,6 @@ class ChunkBatch:
             ref, sealed = encode_chunk(self._writer, buffer, length, epoch, encoding, self._buffer[self._used :])
             self._used += len(sealed.data)
             self._data.setdefault(sealed.address, memoryview(sealed.data))
-        self._planned += sealed_size(length)
         self._reported.append(_ChunkProgress(Address(ref.address), length, progress))
         self.refs.append(ref)
         return ref

@@ -147,7 +147,8 @@ class PreviousVersion:
         self._opened = opened
         self._growth = size - opened.head.size if size >= 0 else 0
         self._pages: dict[int, _CountedPage] = {}  # by number from 0; the most recently used one is last
-        self._last_base: dict[ChunkRef, bytes] = {}  # the next chunk needs it too if the content has shifted
+        self._last_base: ChunkRef | None = None  # the next chunk needs it too if the content has shifted
+        self._cache_key = object()  # of that base's content
         self._page_bases: set[ChunkRef] = set()  # those of the new version's current manifest page
         self._chunks_seen = self._misses = 0
         self._reused_bytes = 0
@@ -176,6 +177,7 @@ class PreviousVersion:
 
     def release(self) -> None:
         """Unpin the chunks of the previous version."""
+        self._reader.recent.drop(self._cache_key)
         while self._pages:
             self._counter.unpin(self._pages.popitem()[1].pin_owner)
 
@@ -286,17 +288,20 @@ class PreviousVersion:
             return None
         if not self._add_page_bases(frame.bases):
             return None
-        self._last_base = {base: contents[base] for base in frame.bases[-1:]}
+        if frame.bases:
+            self._last_base = frame.bases[-1]
+            self._reader.recent.put(self._cache_key, memoryview(contents[self._last_base]))
         return Encoding(frame=frame, reused=[each.placement for each in copies])
 
     async def _read(self, candidates: Sequence[ChunkRef]) -> dict[ChunkRef, bytes]:
         """Return the contents of those `candidates` that can be read."""
-        known, self._last_base = self._last_base, {}
+        known = {self._last_base: self._reader.recent.get(self._cache_key)}
+        self._reader.recent.drop(self._cache_key)
         contents = {}
         try:
             async with asyncio.timeout(READ_TIMEOUT_S):
                 for ref in candidates:
-                    contents[ref] = known.get(ref) or _as_bytes(await self._reader.read_chunk(ref, self._epoch))
+                    contents[ref] = _as_bytes(known.get(ref) or await self._reader.read_chunk(ref, self._epoch))
         except (DfsError, TimeoutError) as error:
             self._is_readable = False
             _log.info("an upload makes no further deltas, because a chunk cannot be read: %s", str(error) or "timeout")

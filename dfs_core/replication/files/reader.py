@@ -9,7 +9,9 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import aclosing, closing
 from dataclasses import dataclass
+from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from dfs_core.catalog.query import CatalogReader
@@ -24,13 +26,15 @@ from dfs_core.errors import (
     SealBroken,
     VersionNotFound,
 )
-from dfs_core.limits import CHUNK_BASES_MAX
+from dfs_core.limits import CHUNK_BASES_MAX, DOWNLOADS_HELD_BYTES, DOWNLOADS_WORKING_BYTES
 from dfs_core.model.chunking import check_range
 from dfs_core.model.compression import decompress
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, ClusterId, VersionId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Head, Page, check_lengths, decode_head, decode_page
-from dfs_core.replication.chunks.transfer_limits import Budget, WindowSizes
+from dfs_core.replication.chunks.transfer_limits import WindowSizes
+from dfs_core.replication.files.client_memory import ClientMemory, OutgoingContent
+from dfs_core.replication.files.recent_content import RecentContent
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.util.shield import shield
 
@@ -50,6 +54,7 @@ class ChunkSource(Protocol):
 CACHED_HEADS_MAX, _CACHED_HEAD_BYTES_MAX = 2048, 2048  # the cache holds at most 4 MiB
 
 FetchMany = Callable[[Mapping[Address, int]], Awaitable[Mapping[Address, bytes | memoryview]]]
+_ReadBase = Callable[[ChunkRef, int], Awaitable[memoryview]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +111,7 @@ class _RecentBases:
             task.exception()  # asyncio would log the error if the download was cancelled just before it
 
     async def close(self) -> None:
+        self._recent.clear()
         for task in self._running:
             task.cancel()
         await asyncio.gather(*self._running, return_exceptions=True)
@@ -123,12 +129,14 @@ class FileReader:
         catalog: CatalogReader,
         windows: WindowSizes | None = None,
         fetch_many: FetchMany | None = None,
+        spool_directory: Path | None = None,
     ) -> None:
         """Create a reader. `fetch_many` is `ChunkFetcher.fetch_many`, or None if `chunks` cannot fetch in batches."""
         self.catalog, self.fetch_many = catalog, fetch_many
         self._cluster, self._secrets, self._chunks = cluster, secrets, chunks
         self._windows = windows or WindowSizes()
-        self.window = Budget(self._windows.downloads)  # memory for the read-ahead of all downloads together
+        self.memory = ClientMemory(DOWNLOADS_HELD_BYTES, DOWNLOADS_WORKING_BYTES, spool_directory)
+        self.recent = RecentContent()
         self.runner = InlineRunner()
         self._heads: dict[bytes, Head] = {}  # a cache of small heads by version id; heads are immutable
 
@@ -223,11 +231,11 @@ class FileReader:
         return page
 
     async def stream(self, opened: OpenVersion, start: int, end: int | None) -> AsyncGenerator[memoryview, None]:
-        """Yield the file's bytes from `start` to `end` (exclusive, or None for the end of the file), one chunk at a
-        time.
+        """Yield the file's bytes from `start` to `end` (exclusive, or None for the end of the file), at most one chunk
+        at a time.
 
-        Later chunks are read ahead. Each chunk counts against the memory window until the caller requests the next one,
-        so use `contextlib.aclosing` if you may stop early.
+        Later chunks are read ahead. Each chunk counts against the memory for downloads until the caller requests the
+        next one, so drop it before that, and use `contextlib.aclosing` if you may stop early.
 
         Raises InvalidInput if the range is outside the file. An error from `ChunkSource.fetch` is raised when the
         stream reaches the affected chunk.
@@ -246,28 +254,40 @@ class FileReader:
             while next_part is not None or ahead:
                 while next_part is not None and self._try_reserve(length := next_part.memory_bytes, held):
                     held += length
-                    ahead.append((asyncio.create_task(self._read(next_part, bases)), length))
+                    ahead.append((asyncio.create_task(self._read(next_part, bases.read)), length))
                     next_part = await anext(parts, None)
-                task, length = ahead.popleft()
-                yield await task
-                held -= length
-                self.window.release(length)
+                if ahead:
+                    length = ahead[0][1]
+                    yield await ahead.popleft()[0]
+                    held -= length
+                    self.memory.held.release(length)
+                elif next_part is not None:
+                    await bases.close()
+                    async with aclosing(self._stream_under_pressure(next_part)) as pieces:
+                        async for piece in pieces:
+                            yield piece
+                            del piece
+                    next_part = await anext(parts, None)
         finally:
             for task, _ in ahead:
                 task.cancel()
-            self.window.release(held)
+            self.memory.held.release(held)
             await asyncio.gather(*(task for task, _ in ahead), bases.close(), return_exceptions=True)
 
     def _try_reserve(self, length: int, held: int) -> bool:
-        """Try to reserve memory for reading ahead a chunk of `length` bytes, and return whether that succeeded.
+        """Try to reserve memory for a chunk of `length` bytes. `held` is what this download has reserved already."""
+        budget = self.memory.held
+        if held and (held >= self._windows.download or budget.used + length > self._windows.downloads):
+            return False
+        return budget.try_acquire(length)
 
-        `held` is the memory that this download has reserved already. If it is 0, the reservation always succeeds.
-        Otherwise clients that have stopped reading could use up all memory and block the other downloads.
-        """
-        if not held:
-            self.window.overdraw(length)
-            return True
-        return held < self._windows.download and self.window.try_acquire(length)
+    async def _stream_under_pressure(self, part: _ChunkRange) -> AsyncGenerator[memoryview, None]:
+        """Yield a range of a chunk for which no memory could be reserved."""
+        with closing(OutgoingContent(self.memory)) as outgoing:
+            async with self.memory.working.holding(part.memory_bytes):
+                await outgoing.keep([await self._read(part, self.read_chunk)], part.memory_bytes)
+            async for piece in outgoing.parts():
+                yield piece
 
     async def _chunk_ranges(self, opened: OpenVersion, start: int, end: int) -> AsyncIterator[_ChunkRange]:
         """Yield in order the chunk ranges that cover the bytes `start` to `end`, loading one manifest page at a
@@ -281,8 +301,15 @@ class FileReader:
                 page, _ = await self.page(opened, page_number)
             yield _ChunkRange(page.refs[piece.place], page.epoch, piece.start, piece.end)
 
-    async def _read(self, part: _ChunkRange, bases: _RecentBases) -> memoryview:
-        return (await self._read_chunk(part.ref, part.epoch, bases.read))[part.start : part.end]
+    async def _read(self, part: _ChunkRange, read_base: _ReadBase) -> memoryview:
+        """Read a range of a chunk. Keep the chunk if the range ends within it, since the next request often goes on."""
+        is_whole = part.end - part.start == part.ref.length
+        content = None if is_whole else self.recent.get(part.ref)
+        if content is None:
+            content = await self._read_chunk(part.ref, part.epoch, read_base)
+            if part.end < part.ref.length:
+                self.recent.put(part.ref, content)
+        return content[part.start : part.end]
 
     async def read_chunk(self, ref: ChunkRef, epoch: int) -> memoryview:
         """Return the content of one chunk.
@@ -291,9 +318,7 @@ class FileReader:
         """
         return await self._read_chunk(ref, epoch, self.read_chunk)
 
-    async def _read_chunk(
-        self, ref: ChunkRef, epoch: int, read_base: Callable[[ChunkRef, int], Awaitable[memoryview]]
-    ) -> memoryview:
+    async def _read_chunk(self, ref: ChunkRef, epoch: int, read_base: _ReadBase) -> memoryview:
         if not ref.bases:
             return await self._fetch_and_decrypt(ref, epoch)
         reads = (self._fetch_and_decrypt(ref, epoch), *(read_base(base, epoch) for base in ref.bases))

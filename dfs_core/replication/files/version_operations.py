@@ -45,9 +45,10 @@ from dfs_core.model.manifest import ChunkRef, Head, Part, check_parts, encode_pa
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.chunk_batch import Progress
 from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encoding, Frame, encode_chunk
+from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader, OpenVersion
-from dfs_core.replication.files.writer import ByteSource, FileWriter, UploadRequest, refusal_error
+from dfs_core.replication.files.writer import FileWriter, UploadRequest, refusal_error
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import CHUNK_BYTES
 

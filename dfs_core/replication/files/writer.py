@@ -16,6 +16,7 @@ leaves only unreferenced chunks, which are deleted later, and the references fro
 drops. The quorum must also be on nodes that stay in the cluster (`counted_copies.py`).
 
 The amount of data in flight is bounded. A holder that would slow uploads down falls behind (`lagging_holders.py`).
+All uploads wait for one window, so a batch takes its share only after the client has sent all of its content.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ import contextlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -61,7 +63,9 @@ from dfs_core.limits import (
     PAGE_CHUNKS_MAX,
     SEALED_BYTES_MAX,
     UPLOAD_WINDOW_BYTES,
+    UPLOADS_HELD_BYTES,
     UPLOADS_WINDOW_BYTES,
+    UPLOADS_WORKING_BYTES,
 )
 from dfs_core.model.chunking import pad
 from dfs_core.model.file_version import Version
@@ -72,6 +76,7 @@ from dfs_core.replication.chunks.counted_copies import CountedCopies
 from dfs_core.replication.chunks.transfer_limits import Budget, BudgetShare, BufferPool, WindowSizes
 from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats
 from dfs_core.replication.files.chunk_encoding import PLAIN, sealed_size
+from dfs_core.replication.files.client_memory import ByteSource, ClientMemory, Prefetch, Section
 from dfs_core.replication.files.compression import Compression, FileEncoder
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.blocking_io import finish_future, finish_in_thread
@@ -79,16 +84,6 @@ from dfs_core.store.blocking_io import finish_future, finish_in_thread
 # Small chunks are sent in batches of up to this size, or of a third of the upload's window if that is less. A larger
 # chunk is a batch of its own.
 BATCH_BYTES = 2 * MIB
-
-
-class ByteSource(Protocol):
-    """A stream that provides the content of a file to upload."""
-
-    async def read_into(self, buffer: memoryview) -> int:
-        """Fill `buffer` and return the number of bytes read, which is less than its size only at the end of the
-        stream.
-        """
-        ...
 
 
 class BytesSource:
@@ -132,6 +127,7 @@ class UploadRequest:
     - `is_from_older_client` says that the client's protocol is older than NODE_LOCKS_PROTOCOL.
     - `committed` is called with the number of the new version, before the client gets it.
     - `sent` is called for each batch of chunks, in order, when it starts on its way to the holders.
+    - `prefetch` must be given if the source waits for a client (`client_memory.py`).
     """
 
     key: str
@@ -149,6 +145,7 @@ class UploadRequest:
     is_from_older_client: bool = False
     committed: Callable[[int], Awaitable[None]] | None = None
     sent: Callable[[SentSection], None] | None = None
+    prefetch: Prefetch | None = None
 
 
 Admit = Callable[[Sequence[UploadRequest]], Awaitable[Sequence[UploadRequest]]]
@@ -224,39 +221,53 @@ class Upload:
     def content_hash(self) -> bytes:
         return self._hash.digest()
 
-    async def read_stream(self, buffer: bytearray | memoryview, length: int, source: ByteSource) -> None:
-        """Read `source` to its end, encrypting each chunk and starting to send it.
+    async def read_stream(self, section: Section, source: ByteSource) -> None:
+        """Read `source` to its end. Each section is encrypted as one batch, and sent, while the next one is read.
 
-        `buffer` holds the first `length` bytes, which the caller has already read. Sends may still be running on
-        return. Raises FileChanged if the stream does not have the announced size, and NotEnoughCopies if a chunk that
-        was sent earlier has failed to reach its write quorum.
+        `section` is the result of `FileWriter.first_section`. Sends may still be running on return. Raises FileChanged
+        if the stream does not have the announced size, and NotEnoughCopies if a chunk that was sent earlier has failed
+        to reach its write quorum.
         """
-        if 0 < length == len(buffer) < self._chunk_bytes:
-            raise FileChanged(f"{self._request.key!r} grew while it was read; nothing was stored, try again")
-        if length == self._chunk_bytes:
-            with self._writer.read_buffers.borrow(self._chunk_bytes) as spare:
-                await self._read_chunks(memoryview(buffer), spare, length, source)
-        elif length:
-            await self._add_chunk(await self._next_batch(length), buffer, length)
-        check_size(self._request, self.size)
-        self._send()
-
-    async def _read_chunks(self, buffer: memoryview, spare: memoryview, length: int, source: ByteSource) -> None:
-        """Encrypt each chunk while the next one is read into the other buffer."""
-        while length:
-            batch = await self._next_batch(length)
-            adding = asyncio.create_task(self._add_chunk(batch, buffer, length))
-            try:
-                next_length = await source.read_into(spare) if length == self._chunk_bytes else 0
+        adding: asyncio.Task[None] | None = None
+        previous = section
+        try:
+            while section.length == self._writer.section_bytes(self._chunk_bytes, self.size):
+                next_bytes = self._writer.section_bytes(self._chunk_bytes, self.size + section.length)
+                adding = asyncio.create_task(self._add_section(await self._next_batch(section.length), section))
+                previous = section
+                section = await self._writer.memory.receive(
+                    source, next_bytes, self._request.prefetch, step=self._chunk_bytes
+                )
                 await adding
-            except BaseException:
-                adding.cancel()  # its thread uses `buffer` and the batch's memory until it finishes
-                await finish_future(asyncio.gather(adding, return_exceptions=True))
-                raise
-            buffer, spare, length = spare, buffer, next_length
+            if section.length == len(section.buffer):
+                raise FileChanged(f"{self._request.key!r} grew while it was read; nothing was stored, try again")
+            check_size(self._request, self.size + section.length)
+            if section.length:
+                await self._add_section(await self._next_batch(section.length), section)
+        finally:
+            with previous, section:
+                if adding is not None:
+                    adding.cancel()  # its thread uses its section and the batch's memory until it finishes
+                    await finish_future(asyncio.gather(adding, return_exceptions=True))
 
-    async def _add_chunk(self, batch: ChunkBatch, buffer: bytearray | memoryview, length: int) -> None:
-        content = memoryview(buffer)[:length]
+    async def _add_section(self, batch: ChunkBatch, section: Section) -> None:
+        try:
+            with section:
+                for at in range(0, section.length, self._chunk_bytes):
+                    length = min(self._chunk_bytes, section.length - at)
+                    await self._add_chunk(batch, section.buffer[at:], length)
+            self._send()
+        finally:
+            self._drop_open_batch()  # now, because a stalled client would delay `abort`
+
+    def _drop_open_batch(self) -> None:
+        batch, self._open_batch = self._open_batch, None
+        if batch is not None:
+            batch.unpin()
+            batch.release()
+
+    async def _add_chunk(self, batch: ChunkBatch, buffer: memoryview, length: int) -> None:
+        content = buffer[:length]
         encoding = await self._encoder.encoding_of(self.size, content) if self._encoder else PLAIN
         batch.reuse(encoding.reused)
 
@@ -268,34 +279,20 @@ class Upload:
 
         await finish_in_thread(seal_and_hash)
         self.size += length
-        if not batch.can_fit(self._chunk_bytes):  # now, because a client may wait for its receipt before it sends more
-            self._send()
 
     async def _next_batch(self, length: int) -> ChunkBatch:
-        """Return the batch for the next chunk, which has `length` bytes, starting a new batch if necessary.
+        """Start the batch for the next section, which has `length` bytes.
 
-        A new batch may have to wait for memory. This cannot deadlock: all earlier batches are already being sent, and
-        they free their memory when they finish. Raises the error of an earlier batch if one has failed.
+        It may have to wait for memory. This cannot deadlock: all earlier batches are already being sent, and they free
+        their memory when they finish. Raises the error of an earlier batch if one has failed.
         """
         if self._failure is not None:
             raise self._failure
-        if self._open_batch is not None:
-            return self._open_batch
         await self.counted.restore_quorum()  # now, while a draining node still runs
-        in_page = sum(len(batch.refs) for batch in self._page)
-        if in_page == PAGE_CHUNKS_MAX:
+        if sum(len(batch.refs) for batch in self._page) == PAGE_CHUNKS_MAX:
             await self._refer()
-            in_page = 0
-        batch_bytes = sealed_size(length)
-        if length == self._chunk_bytes:  # a full chunk, so more may follow
-            batch_bytes *= max(
-                1,
-                min(
-                    BATCH_BYTES // batch_bytes,
-                    self._writer.windows.upload // 3 // batch_bytes,
-                    PAGE_CHUNKS_MAX - in_page,
-                ),
-            )
+        starts = range(0, length, self._chunk_bytes)
+        batch_bytes = sum(sealed_size(min(self._chunk_bytes, length - at)) for at in starts)
         with self._writer.chunks.lagging.waiting():
             await self._memory.acquire(batch_bytes)
         on_freed = partial(self._memory.release, batch_bytes)
@@ -305,9 +302,8 @@ class Upload:
         return self._open_batch
 
     def _send(self) -> None:
-        if self._open_batch is None:
-            return
         batch, self._open_batch = self._open_batch, None
+        assert batch is not None
         self._page.append(batch)
         self._unreferenced.append(batch)
         self._uncounted.add(batch)
@@ -411,9 +407,7 @@ class Upload:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        if self._open_batch is not None:
-            self._open_batch.unpin()
-            self._open_batch.release()
+        self._drop_open_batch()
         chunks = {address: size for batch in self._unreferenced for address, size in batch.sizes().items()}
         self.finish()
         self._writer.leftovers.failed(chunks, error, self._request.version_id if self._referred else None)
@@ -450,6 +444,7 @@ class FileWriter:
         compression: Compression | None = None,
         admit: Admit | None = None,
         members_applied: Callable[[], Awaitable[None]] | None = None,
+        spool_directory: Path | None = None,
     ) -> None:
         """Create the writer of a full node.
 
@@ -466,7 +461,8 @@ class FileWriter:
         self.consensus, self.chunks, self.chunk_bytes = context.consensus, chunks, chunk_bytes
         self.windows = windows or WindowSizes()
         self.window = Budget(self.windows.uploads)  # memory for the chunks of all uploads together
-        self.buffers, self.read_buffers = BufferPool(), BufferPool()  # for encrypted chunks, and for their content
+        self.buffers = BufferPool()  # for encrypted chunks
+        self.memory = ClientMemory(UPLOADS_HELD_BYTES, UPLOADS_WORKING_BYTES, spool_directory)  # for their content
         self.background: set[asyncio.Task[None]] = set()
 
     async def store(self, request: UploadRequest, source: ByteSource, progress: Progress) -> FileStored:
@@ -486,23 +482,40 @@ class FileWriter:
           committed, but a holder has left at the same moment and its copies cannot be replaced.
         """
         chunk_bytes = self.chunk_size_for(request.size)
-        with self.read_buffers.borrow(
-            min(chunk_bytes, request.size + 1) if request.size >= 0 else chunk_bytes
-        ) as first:
-            return await self._store(request, source, progress, chunk_bytes, first)
-
-    async def _store(
-        self, request: UploadRequest, source: ByteSource, progress: Progress, chunk_bytes: int, first: memoryview
-    ) -> FileStored:
         epoch = self.epoch
-        length = await source.read_into(first)
-        if length <= INLINE_BYTES_MAX and length < len(first) and self.may_inline(request, length):
-            check_size(request, length)
-            content = bytes(first[:length])
-            progress(length, frozenset(), 0)
-            (request,) = await self.admit([request])
-            head = Head(chunk_bytes, length, blake3(content).digest(), content, request.attributes())
-            return await self._commit(request, epoch, head, [], 0, None)
+        with await self.first_section(request, source, chunk_bytes) as first:
+            length = first.length
+            if length > INLINE_BYTES_MAX or length == len(first.buffer) or not self.may_inline(request, length):
+                return await self._store_chunks(request, first, source, progress, epoch, chunk_bytes)
+            content = bytes(first.buffer[:length])
+        check_size(request, length)
+        progress(length, frozenset(), 0)
+        (request,) = await self.admit([request])
+        head = Head(chunk_bytes, length, blake3(content).digest(), content, request.attributes())
+        return await self._commit(request, epoch, head, [], 0, None)
+
+    async def first_section(self, request: UploadRequest, source: ByteSource, chunk_bytes: int) -> Section:
+        """Read the first section of an upload. The buffer of a small file has one more byte, to show that it grew."""
+        size = self.section_bytes(chunk_bytes, 0)
+        if request.size >= 0:
+            size = min(size, request.size + 1)
+        return await self.memory.receive(source, size, request.prefetch, step=chunk_bytes)
+
+    def section_bytes(self, chunk_bytes: int, offset: int) -> int:
+        """Return how many bytes of a file, from `offset` on, make one batch. A batch ends with its manifest page."""
+        chunks = min(BATCH_BYTES, self.windows.upload // 3) // sealed_size(chunk_bytes)
+        left_in_page = PAGE_CHUNKS_MAX - offset // chunk_bytes % PAGE_CHUNKS_MAX
+        return chunk_bytes * max(1, min(chunks, left_in_page))
+
+    async def _store_chunks(
+        self,
+        request: UploadRequest,
+        first: Section,
+        source: ByteSource,
+        progress: Progress,
+        epoch: int,
+        chunk_bytes: int,
+    ) -> FileStored:
         copies = await self.chunks.target_copies.for_keys([request.key])
         encoder = None
         if self.compression is not None:
@@ -510,7 +523,7 @@ class FileWriter:
             encoder = await self.compression.encoder(self, request.key, request.size, epoch, needed, copies)
         upload = Upload(self, request, epoch, chunk_bytes, progress, copies, encoder)
         try:
-            await upload.read_stream(first, length, source)
+            await upload.read_stream(first, source)
             last_page = await upload.last_page()
             (request,) = await self.admit([request])
             head = Head(chunk_bytes, upload.size, upload.content_hash(), None, request.attributes())

@@ -170,8 +170,7 @@ class SnapshotMaker:
         upload = Upload(self._writer, request, epoch, chunk_bytes, lambda *_: None)
         try:
             source = _FileSource(file)
-            first = bytearray(min(chunk_bytes, size + 1))
-            await upload.read_stream(first, await source.read_into(memoryview(first)), source)
+            await upload.read_stream(await self._writer.first_section(request, source, chunk_bytes), source)
             last = await upload.last_page()
             earlier = await asyncio.to_thread(self._catalog.pages, snapshot_id.digest)
             needed = self._writer.write_quorum(request)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import FILE_BYTES_MAX
@@ -13,6 +14,11 @@ from dfs_core.transport.exchange import Exchange
 # A few bytes of the stream can stand for minutes of the client's work. If the node ran further ahead than this, the
 # stream would fill up and count as stalled.
 _SEGMENTS_AHEAD_MAX = 64
+
+
+def encode_batch(contents: Sequence[bytes | memoryview]) -> list[bytes | memoryview]:
+    """Return the stream for the contents of a batch, which are compressed together. CPU-bound."""
+    return [part for segment in encode_next(None, b"".join(contents)) for part in (segment.head, segment.body)]
 
 
 class DeltaTarget:

@@ -12,6 +12,7 @@ not get here: they are not clients of a node, and a gateway is a local client, w
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, contextmanager, suppress
 
@@ -31,28 +32,35 @@ from dfs_core.encoding.delta_messages import (
 )
 from dfs_core.encoding.message_base import Done
 from dfs_core.errors import DfsError, FileChanged, InvalidInput, Refused
-from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB, SMALL_FILES_MAX
+from dfs_core.limits import BATCH_BYTES_MAX, CLIENT_BLOCK_BYTES, KIB, MIB, SMALL_FILES_MAX
 from dfs_core.model.block_matching import BlockLayout, sign
+from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.files.batch_reader import read_opened_batch
 from dfs_core.replication.files.batch_writer import BATCHED_FILE_BYTES_MAX
+from dfs_core.replication.files.client_memory import Section
 from dfs_core.replication.files.reader import FileReader, OpenVersion
+from dfs_core.replication.files.writer import BytesSource
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.key_lookup import Lookup
+from dfs_core.server.api.transfer_places import TransferPlaces
 from dfs_core.server.api.upload_receipts import Receipts
 from dfs_core.transport.delta_stream import DeltaDecoder
 from dfs_core.transport.exchange import Exchange
 
 _SECTION_BYTES = 4 * MIB  # a base is read in sections of this size, or of one chunk if that is larger
-_SECTIONS_KEPT = 3
+_SECTIONS_IN_USE = 3  # going back to one of the last sections is no jump
 # A file that jumps around in its base costs a section for each jump. Beyond this, the whole file is cheaper.
 _SECTIONS_FREE, _READ_AMPLIFICATION_MAX = 64, 8
+_STREAM_SLACK_BYTES = 4 * KIB
+_BATCHES_BYTES = BATCH_BASES_BYTES_MAX + BATCH_BYTES_MAX  # for the batches that are being signed, or being rebuilt
 
 
 class BasesApi:
     """Handles the requests with which a client prepares a delta upload."""
 
-    def __init__(self, lookup: Lookup, reader: FileReader) -> None:
-        self._lookup, self._reader = lookup, reader
+    def __init__(self, lookup: Lookup, reader: FileReader, places: TransferPlaces) -> None:
+        self._lookup, self._reader, self._places = lookup, reader, places
+        self._signing = Budget(_BATCHES_BYTES)
 
     @answers(FindBases)
     async def _find_bases(self, exchange: Exchange, request: FindBases) -> None:
@@ -79,17 +87,26 @@ class BasesApi:
     async def _sign_versions(self, exchange: Exchange, request: SignVersions) -> None:
         _check_count(request.files)
         versions = await _open_bases(self._lookup, request.files)
-        await exchange.respond(Done())
-        if len(versions) > 1:
-            contents = await _read_bases(self._reader, versions)
-            await exchange.send(await asyncio.to_thread(_sign_each, contents))
-            return
-        layout, rest = BlockLayout.of(versions[0].head.size), b""
-        async with aclosing(self._reader.stream(versions[0], 0, layout.signed_bytes)) as parts:
+        async with self._places.place_for(exchange):
+            await exchange.respond(Done())
+            if len(versions) > 1:
+                await exchange.send(await self._sign_batch(versions))
+            else:
+                await self._send_signature(exchange, versions[0])
+
+    async def _sign_batch(self, versions: Sequence[OpenVersion]) -> bytes:
+        async with self._signing.holding(_size_of_bases(versions)):
+            return await asyncio.to_thread(_sign_each, await _read_bases(self._reader, versions))
+
+    async def _send_signature(self, exchange: Exchange, version: OpenVersion) -> None:
+        layout, rest = BlockLayout.of(version.head.size), b""
+        async with aclosing(self._reader.stream(version, 0, layout.signed_bytes)) as parts:
             while part := await _next_part(parts):
                 data = memoryview(rest + part) if rest else part
-                await exchange.send(await asyncio.to_thread(sign, data, layout.block_bytes))
+                signature = await asyncio.to_thread(sign, data, layout.block_bytes)
                 rest = bytes(data[len(data) - len(data) % layout.block_bytes :])
+                del part, data  # see `FileReader.stream`
+                await exchange.send(signature)
 
 
 def _check_count(files: Sequence[object]) -> None:
@@ -125,10 +142,15 @@ async def _read_range(reader: FileReader, version: OpenVersion, start: int, end:
     return parts[0] if len(parts) == 1 else await asyncio.to_thread(b"".join, parts)
 
 
+def _size_of_bases(versions: Sequence[OpenVersion]) -> int:
+    size = sum(version.head.size for version in versions)
+    if size > BATCH_BASES_BYTES_MAX:
+        raise InvalidInput(f"malformed request: the bases of a batch can have at most {BATCH_BASES_BYTES_MAX} bytes")
+    return size
+
+
 async def _read_bases(reader: FileReader, versions: Sequence[OpenVersion]) -> list[bytes]:
     """Return the contents of the bases of a batch."""
-    if sum(version.head.size for version in versions) > BATCH_BASES_BYTES_MAX:
-        raise InvalidInput(f"malformed request: the bases of a batch can have at most {BATCH_BASES_BYTES_MAX} bytes")
     with _reading_base():
         async with read_opened_batch(
             reader, [one if one.version.page_count <= 1 else None for one in versions]
@@ -141,12 +163,12 @@ async def _read_bases(reader: FileReader, versions: Sequence[OpenVersion]) -> li
 
 
 class _BaseReader:
-    """Reads ranges of a stored version in any order, and keeps the sections that it has used last."""
+    """Reads ranges of a stored version in any order, with its last sections in the node's `RecentContent`."""
 
     def __init__(self, reader: FileReader, version: OpenVersion) -> None:
         self._reader, self._version = reader, version
         self._section_bytes = max(_SECTION_BYTES, version.head.chunk_bytes)
-        self._sections: dict[int, memoryview] = {}  # by offset, the most recently used last
+        self._in_use: deque[int] = deque(maxlen=_SECTIONS_IN_USE)  # their offsets, the most recently used last
         self._allowance = _SECTIONS_FREE * self._section_bytes
 
     async def read(self, offset: int, length: int) -> memoryview:
@@ -154,20 +176,26 @@ class _BaseReader:
         if offset >= self._version.head.size:
             return memoryview(b"")
         start = offset - offset % self._section_bytes
-        section = self._sections.pop(start) if start in self._sections else await self._load(start)
-        self._sections[start] = section
+        self._count_use(start)
+        section = self._reader.recent.get((self, start)) or await self._load(start)
         part = section[offset - start : offset - start + length]
         self._allowance += _READ_AMPLIFICATION_MAX * len(part)
         return part
 
-    async def _load(self, start: int) -> memoryview:
-        self._allowance -= self._section_bytes
+    def _count_use(self, start: int) -> None:
+        if start in self._in_use:
+            self._in_use.remove(start)
+        else:
+            self._allowance -= self._section_bytes
         if self._allowance < 0:
             raise Refused(BASE_UNUSABLE, "the file uses too many scattered ranges of the older version")
-        if len(self._sections) == _SECTIONS_KEPT:
-            del self._sections[next(iter(self._sections))]
+        self._in_use.append(start)
+
+    async def _load(self, start: int) -> memoryview:
         end = min(start + self._section_bytes, self._version.head.size)
-        return memoryview(await _read_range(self._reader, self._version, start, end))
+        section = memoryview(await _read_range(self._reader, self._version, start, end))
+        self._reader.recent.put((self, start), section)
+        return section
 
 
 class DeltaSource:
@@ -216,21 +244,38 @@ class DeltaSource:
             raise InvalidInput("malformed delta stream: data follows its end")
 
 
-async def rebuild_batch(
-    exchange: Exchange, request: StoreFilesDelta, into: memoryview, lookup: Lookup, reader: FileReader
-) -> None:
-    """Fill `into` with the contents of a batch. Raises Refused if they do not have the hash in the request."""
-    if len(request.bases) > len(request.files):
-        raise InvalidInput("malformed request: a batch has more bases than files")
-    contents = await _read_bases(reader, await _open_bases(lookup, request.bases)) if request.bases else []
-    base = memoryview(await asyncio.to_thread(b"".join, contents))
-    del contents
+class BatchRebuilder:
+    """Rebuilds batches from their delta streams. It reads bases only for a stream that has arrived completely."""
 
-    async def read_base(offset: int, length: int) -> memoryview:
-        return base[offset : offset + length]
+    def __init__(self, lookup: Lookup, reader: FileReader) -> None:
+        self._lookup, self._reader = lookup, reader
+        self._memory = Budget(_BATCHES_BYTES)
 
-    decoder = DeltaDecoder(exchange.read_into, read_base)
-    if await decoder.read_into(into) != len(into) or await decoder.read_into(memoryview(bytearray(1))):
-        raise InvalidInput("malformed delta stream: it does not have the announced length")
-    if (await asyncio.to_thread(blake3, into)).digest() != request.hash:
-        raise Refused(BASE_UNUSABLE, "the rebuilt files do not have the announced hash; nothing was stored")
+    @staticmethod
+    def stream_bytes(size: int) -> int:
+        """Return the size of a buffer for the stream of `size` bytes of files. Clients send only shorter streams."""
+        return size + _STREAM_SLACK_BYTES
+
+    async def rebuild(self, request: StoreFilesDelta, section: Section) -> None:
+        """Replace the stream in `section` by the contents of the batch. Raises Refused if they have another hash."""
+        if len(request.bases) > len(request.files):
+            raise InvalidInput("malformed request: a batch has more bases than files")
+        if section.length == len(section.buffer):
+            raise InvalidInput("malformed delta stream: it is longer than its files")
+        versions = await _open_bases(self._lookup, request.bases)
+        into = section.buffer[: sum(request.sizes)]
+        async with self._memory.holding(_size_of_bases(versions) + len(into)):
+            await self._decode(bytes(section.buffer[: section.length]), versions, into)
+        section.length = len(into)
+        if (await asyncio.to_thread(blake3, into)).digest() != request.hash:
+            raise Refused(BASE_UNUSABLE, "the rebuilt files do not have the announced hash; nothing was stored")
+
+    async def _decode(self, stream: bytes, versions: Sequence[OpenVersion], into: memoryview) -> None:
+        base = memoryview(await asyncio.to_thread(b"".join, await _read_bases(self._reader, versions)))
+
+        async def read_base(offset: int, length: int) -> memoryview:
+            return base[offset : offset + length]
+
+        decoder = DeltaDecoder(BytesSource(stream).read_into, read_base)
+        if await decoder.read_into(into) != len(into) or await decoder.read_into(memoryview(bytearray(1))):
+            raise InvalidInput("malformed delta stream: it does not have the announced length")

@@ -10,6 +10,7 @@ from contextlib import aclosing, asynccontextmanager, closing, nullcontext, supp
 from dataclasses import replace
 from functools import partial
 from itertools import accumulate
+from pathlib import Path
 
 import msgspec
 
@@ -64,20 +65,21 @@ from dfs_core.model.file_version import stored_mode
 from dfs_core.model.ids import FOLDER_PART, UPLOADS, NodeId, VersionId, check_key, is_hidden
 from dfs_core.model.layout import LEVEL_S3
 from dfs_core.model.manifest import Attributes, attributes_of
-from dfs_core.replication.chunks.transfer_limits import BufferPool
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.batch_reader import WholeFile, read_batch, read_opened_batch
 from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, write_batch
+from dfs_core.replication.files.client_memory import ByteSource, OutgoingContent, Prefetch, SpoolingSource
 from dfs_core.replication.files.reader import FileReader, OpenVersion
-from dfs_core.replication.files.writer import ByteSource, Confirm, FileWriter, UploadRequest
+from dfs_core.replication.files.writer import Confirm, FileWriter, UploadRequest
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.delta_downloads import DeltaTarget
-from dfs_core.server.api.delta_uploads import DeltaSource, rebuild_batch
+from dfs_core.server.api.delta_downloads import DeltaTarget, encode_batch
+from dfs_core.server.api.delta_uploads import BatchRebuilder, DeltaSource
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.jobs import Jobs, Origin
 from dfs_core.server.api.key_describer import KeyDescriber
 from dfs_core.server.api.key_lookup import Lookup
+from dfs_core.server.api.transfer_places import TransferPlaces
 from dfs_core.server.api.upload_receipts import Receipts
 from dfs_core.server.api.version_admission import VersionAdmission, is_older_client
 from dfs_core.transport.exchange import Exchange
@@ -165,8 +167,9 @@ class RunningTransfer:
 class Transfers:
     """Tracks the transfers of this node: the active ones and those that ended most recently."""
 
-    def __init__(self, clock: Clock, events: EventBus) -> None:
+    def __init__(self, clock: Clock, events: EventBus, spool_directory: Path | None = None) -> None:
         self.clock, self._events = clock, events
+        self.places = TransferPlaces(spool_directory)
         self.jobs = Jobs(clock, events)
         self.passed_files = PassedFiles()  # files that clients have passed and that no transfer uses yet
         self._meter = TrafficMeter()
@@ -367,10 +370,12 @@ class DownloadApi:
         cancelled = f"the download of {key!r} was cancelled"
         whole = request.end < 0 and end - start == opened.head.size
         listed = whole or end - start > UNLISTED_RANGE_BYTES_MAX
-        async with self._transfers.running(
-            "retrieve", key, end - start, exchange, cancelled, listed=listed
-        ) as transfer:
-            if request.at_once and opened.head.inline is not None:
+        at_once = request.at_once and opened.head.inline is not None
+        async with (
+            nullcontext() if at_once else self._transfers.places.place_for(exchange),
+            self._transfers.running("retrieve", key, end - start, exchange, cancelled, listed=listed) as transfer,
+        ):
+            if at_once and opened.head.inline is not None:
                 await exchange.respond(msgspec.structs.replace(follows, content=opened.head.inline[start:end]))
                 await exchange.finish()
                 transfer.moved(end - start)
@@ -384,6 +389,7 @@ class DownloadApi:
                     async for part in parts:
                         await target.send(part)
                         transfer.moved(len(part))
+                        del part  # see `FileReader.stream`
                 await target.finish()
         self._count_bytes(0, end - start)
 
@@ -446,28 +452,34 @@ class DownloadApi:
                 f"malformed request: a batch download can have at most {BATCH_BYTES_MAX} bytes, not {request.size_max}"
             )
         key = _folder_of([file.key for file in request.files])
-        files = [(file.key, file.version) for file in request.files]
-        size_max = request.size_max or len(files) * INLINE_BYTES_MAX
         async with (
+            self._transfers.places.place_for(exchange),
             self._transfers.running(
                 "retrieve", key, -1, exchange, "the download was cancelled", batch=[file.key for file in request.files]
             ) as transfer,
-            read_batch(self._reader, files, size_max) as found,
         ):
-            size = sum(one.head.size for one in found if one is not None)
-            if request.size_max:
-                answers = [_small_content(one) for one in found]
-                await exchange.respond(FilesRetrieved(answers, [0 if one is None else one.head.size for one in found]))
-                parts = [part for one in found if one is not None for part in one.content]
-                stream = DeltaTarget(exchange) if request.delta else exchange
-                if request.delta or size < len(parts) * FRAME_BYTES_MAX or not parts:
-                    parts = [await asyncio.to_thread(b"".join, parts)]  # to compress them together, or to save frames
-                for number, part in enumerate(parts, 1):
-                    await stream.send(part, last=number == len(parts))
-            else:
-                await exchange.respond(FilesRetrieved([_small_content(one, inline=True) for one in found]))
+            with closing(OutgoingContent(self._reader.memory)) as outgoing:
+                reply, size = await self._read_batch(request, outgoing)
+                await exchange.respond(reply)
+                async for part in outgoing.parts():
+                    await exchange.send(part)
             transfer.moved(size)
         self._count_bytes(0, size)
+
+    async def _read_batch(self, request: RetrieveFiles, outgoing: OutgoingContent) -> tuple[FilesRetrieved, int]:
+        """Put the stream of a batch into `outgoing`. Return the reply that precedes it, and the size of the files."""
+        files = [(file.key, file.version) for file in request.files]
+        async with read_batch(self._reader, files, request.size_max or len(files) * INLINE_BYTES_MAX) as found:
+            sizes = [0 if one is None else one.head.size for one in found]
+            if not request.size_max:
+                return FilesRetrieved([_small_content(one, inline=True) for one in found]), sum(sizes)
+            parts = [part for one in found if one is not None for part in one.content]
+            if request.delta:
+                parts = await asyncio.to_thread(encode_batch, parts)
+            elif sum(sizes) < len(parts) * FRAME_BYTES_MAX:
+                parts = [await asyncio.to_thread(b"".join, parts)]  # to save frames
+            await outgoing.keep(parts, sum(sizes))
+            return FilesRetrieved([_small_content(one) for one in found], sizes), sum(sizes)
 
 
 class FilesApi(DownloadApi):
@@ -492,7 +504,7 @@ class FilesApi(DownloadApi):
         )
         self._admission = admission
         self._consensus, self._token, self._writer, self._levels = context.consensus, context.token, writer, levels
-        self._batcher, self._buffers = UploadBatcher(writer), BufferPool()
+        self._batcher, self._rebuilder = UploadBatcher(writer), BatchRebuilder(lookup, reader)
         self._receipts = Receipts(writer, reader)
         self._attributes: dict[bytes, Attributes] = {}  # the attributes of uploads in progress, by upload id
 
@@ -504,17 +516,18 @@ class FilesApi(DownloadApi):
             )
         if not 0 <= request.min_copies <= COPIES_MAX:
             raise InvalidInput(f"--min-copies must be between 1 and {COPIES_MAX}")
+        if request.lent and not isinstance(request, StoreDelta):
+            passed = self._transfers.passed_files.take(request.lent)
+            with closing(PassedFileSource(passed, request.size, exchange)) as file:
+                await self._store(exchange, request, file, file.confirm, prefetch=None)
+            return
+        sent: ByteSource = exchange
+        confirm = None
         if isinstance(request, StoreDelta):
-            rebuilt = await DeltaSource.open(exchange, request, self._lookup, self._reader, self._receipts)
-            await self._store(exchange, request, rebuilt, rebuilt.confirm)
-            return
-        if not request.lent:
-            await self._store(exchange, request, exchange)
-            return
-        with closing(
-            PassedFileSource(self._transfers.passed_files.take(request.lent), request.size, exchange)
-        ) as source:
-            await self._store(exchange, request, source, source.confirm)
+            sent = await DeltaSource.open(exchange, request, self._lookup, self._reader, self._receipts)
+            confirm = sent.confirm
+        with closing(SpoolingSource(sent, self._writer.memory, exchange.set_pressure)) as source:
+            await self._store(exchange, request, source, confirm, source.prefetch)
 
     @answers(StoreFileWith)
     async def _store_file_with(self, exchange: Exchange, request: StoreFileWith) -> None:
@@ -529,7 +542,12 @@ class FilesApi(DownloadApi):
         await self._store_file_with(exchange, request)
 
     async def _store(
-        self, exchange: Exchange, request: StoreFile, source: ByteSource, confirm: Confirm | None = None
+        self,
+        exchange: Exchange,
+        request: StoreFile,
+        source: ByteSource,
+        confirm: Confirm | None,
+        prefetch: Prefetch | None,
     ) -> None:
         store = UploadRequest(
             key=check_key(request.key),
@@ -539,6 +557,7 @@ class FilesApi(DownloadApi):
             mode=stored_mode(request.mode),
             min_copies=request.min_copies,
             confirm=confirm,
+            prefetch=prefetch,
             is_from_older_client=is_older_client(exchange),
         )
         if isinstance(request, StoreFileWith):
@@ -548,6 +567,7 @@ class FilesApi(DownloadApi):
         cancelled = f"the upload of {store.key!r} was cancelled; nothing was stored"
         has_receipts = isinstance(request, StoreDelta) and request.receipts
         async with (
+            self._transfers.places.place_for(exchange),
             self._transfers.running("store", store.key, store.size, exchange, cancelled) as transfer,
             self._admission.reserve(store, source) as reserved,
             self._receipts.issuing(exchange) if has_receipts else nullcontext() as sent,
@@ -586,14 +606,23 @@ class FilesApi(DownloadApi):
         if not request.sizes:
             await exchange.respond(await self._store_batch(exchange, request.files, sizes, contents))
             return
-        with self._buffers.borrow(size) as data:
-            if isinstance(request, StoreFilesDelta):
-                await rebuild_batch(exchange, request, data, self._lookup, self._reader)
-            elif await exchange.read_into(data) != size:
-                raise FileChanged("the client sent fewer bytes than it had announced; nothing was stored")
-            contents = [data[end - length :] for length, end in zip(sizes, accumulate(sizes), strict=True)]
-            stored = await self._store_batch(exchange, request.files, sizes, contents)
+        async with self._transfers.places.place_for(exchange):
+            stored = await self._receive_and_store(exchange, request)
         await exchange.respond(stored)
+
+    async def _receive_and_store(self, exchange: Exchange, request: StoreFiles) -> FilesStored:
+        sizes, size = request.sizes, sum(request.sizes)
+        stream_bytes = BatchRebuilder.stream_bytes(size) if isinstance(request, StoreFilesDelta) else size
+        with (
+            closing(SpoolingSource(exchange, self._writer.memory, exchange.set_pressure)) as source,
+            await self._writer.memory.receive(source, stream_bytes, source.prefetch) as section,
+        ):
+            if isinstance(request, StoreFilesDelta):
+                await self._rebuilder.rebuild(request, section)
+            if section.length != size:
+                raise FileChanged("the client sent fewer bytes than it had announced; nothing was stored")
+            contents = [section.buffer[end - length :] for length, end in zip(sizes, accumulate(sizes), strict=True)]
+            return await self._store_batch(exchange, request.files, sizes, contents)
 
     @answers(StoreFilesDelta)
     async def _store_files_delta(self, exchange: Exchange, request: StoreFilesDelta) -> None:

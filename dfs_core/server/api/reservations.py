@@ -40,8 +40,9 @@ from dfs_core.model.health import space_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.replication.crowded_nodes import crowded_nodes
+from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.stored_content import StoredContent
-from dfs_core.replication.files.writer import ByteSource, UploadRequest
+from dfs_core.replication.files.writer import UploadRequest
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import LogAdmission
 from dfs_core.server.api.dispatch import answers

@@ -22,8 +22,9 @@ from dfs_core.errors import NotEnoughCopies
 from dfs_core.limits import CHUNK_BYTES_MAX, INLINE_BYTES_MAX, MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.files.chunk_batch import Progress
+from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.stored_content import StoredContent
-from dfs_core.replication.files.writer import ByteSource, UploadRequest
+from dfs_core.replication.files.writer import UploadRequest
 from dfs_core.server.api.growth_forecast import GrowthForecast
 
 STREAM_RESERVATION_BYTES = 256 * MIB  # how much a stream of unknown size reserves at a time

@@ -31,9 +31,10 @@ from dfs_core.model.layout import LEVEL_LOCKED_COMMITS
 from dfs_core.model.manifest import attributes_of
 from dfs_core.model.object_acl import attributes_of_copy, attributes_of_upload
 from dfs_core.model.s3_versioning import CREATED, STANDS_FOR
+from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import StoredBuckets
-from dfs_core.replication.files.writer import ByteSource, FileWriter, UploadRequest
+from dfs_core.replication.files.writer import FileWriter, UploadRequest
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.bucket_settings import BucketSettings

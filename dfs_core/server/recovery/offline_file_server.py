@@ -50,9 +50,15 @@ async def serve_snapshot(sheet: RecoverySheet, catalog: Path, chunks: ChunkSourc
     """Serve the files in `catalog` on the Unix socket `socket` for the duration of the `async with` block."""
     cluster, clock = _StaticCluster(), SystemClock()
     events = EventBus(clock)
-    transfers = Transfers(clock, events)
+    transfers = Transfers(clock, events, catalog.parent)
     reader = await asyncio.to_thread(CatalogReader, catalog)
-    files = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=chunks, catalog=reader)
+    files = FileReader(
+        cluster=sheet.cluster,
+        secrets=lambda: sheet.secrets,
+        chunks=chunks,
+        catalog=reader,
+        spool_directory=catalog.parent,
+    )
     lookup = Lookup(cluster, files)
     no_members = MemberList(MembersKnown(0, 1, []))
     describer = KeyDescriber(catalog=reader, chunks=cluster, members=no_members, full_nodes_up=lambda: 0)

@@ -140,7 +140,7 @@ async def files(tmp_path: Path) -> AsyncIterator[Files]:
     await made.found()
     yield made
     await made.close()
-    assert made.writer.window.used == made.reader.window.used == 0, "what took memory gives it back"
+    assert made.writer.window.used == made.reader.memory.held.used == 0, "what took memory gives it back"
 
 
 async def open_seats(folder: Path, count: int, stack: AsyncExitStack, clock: Clock = _CLOCK) -> list[Seat]:

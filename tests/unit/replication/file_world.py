@@ -17,10 +17,11 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, ClusterId, NodeId, VersionId
 from dfs_core.model.raft_types import COMMAND, Configuration, LogEntry
+from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
-from dfs_core.replication.files.writer import ByteSource, BytesSource, FileWriter, Leftovers, UploadRequest
+from dfs_core.replication.files.writer import BytesSource, FileWriter, Leftovers, UploadRequest
 from tests.support.context import context
 
 from .chunk_world import World

@@ -9,12 +9,14 @@ import pytest
 from blake3 import blake3
 
 from dfs_core.errors import InvalidInput, KeyNotFound, NotFound, VersionNotFound
-from dfs_core.limits import CHUNK_BYTES_MIN
+from dfs_core.limits import CHUNK_BYTES_MIN, RECENT_CONTENT_S
 from dfs_core.model.ids import split_addresses
 from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.files import reader as retrieving
+from dfs_core.replication.files import recent_content
 from dfs_core.replication.files import under_replicated as short_module
 from dfs_core.replication.files.under_replicated import under_replicated_versions
+from tests.support.virtual_time import advance
 
 CHUNK = CHUNK_BYTES_MIN
 
@@ -27,12 +29,27 @@ async def test_every_range_returns_exactly_its_bytes_and_reads_only_the_chunks_i
     monkeypatch.setattr(own, "get", read)
     edges = [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 2 * CHUNK, 2 * CHUNK + 99, 2 * CHUNK + 100]
     for start, end in combinations_with_replacement(edges, 2):
+        await advance(RECENT_CONTENT_S + 1)
         read.reset_mock()
         assert await files.retrieve("key", start, end) == data[start:end]
         covered = {at // CHUNK for at in range(start, end)}
         assert read.await_count == len(covered)
     with pytest.raises(InvalidInput):
         await files.retrieve("key", len(data) + 1)
+
+
+async def test_consecutive_ranges_read_each_chunk_once_and_only_a_few_chunks_are_kept(files, monkeypatch):
+    monkeypatch.setattr(recent_content, "RECENT_CONTENT_BYTES", 2 * CHUNK)
+    data = os.urandom(3 * CHUNK)
+    await files.store("key", data)
+    own = files.world.stores[files.world.me]
+    read = AsyncMock(side_effect=own.get)
+    monkeypatch.setattr(own, "get", read)
+    for start in range(0, len(data), CHUNK // 4):
+        assert await files.retrieve("key", start, start + CHUNK // 4) == data[start : start + CHUNK // 4]
+    assert read.await_count == 3
+    assert await files.retrieve("key", 0, 1) == data[:1]
+    assert read.await_count == 4
 
 
 @pytest.mark.parametrize("kept", [2, 100])
@@ -68,15 +85,15 @@ async def test_unread_data_of_a_slow_reader_does_not_block_others(files):
     data = os.urandom(8 * CHUNK)
     await files.store("key", data)
     reader = files.reader
-    reader.window = Budget(4 * CHUNK)
+    reader.memory.held = Budget(4 * CHUNK)
     opened = await reader.find("key", 0, stale=False)
     async with AsyncExitStack() as stack:
-        for count in (4, 5, 6):
+        for _ in range(3):
             stalled = await stack.enter_async_context(aclosing(reader.stream(opened, 0, None)))
             assert await anext(stalled) == data[:CHUNK]
-            assert reader.window.used == count * CHUNK, "the first may read ahead, each later one holds one chunk"
+            assert reader.memory.held.used == 4 * CHUNK, "the first may read ahead, and the later ones are spooled"
         assert await files.retrieve("key") == data
-    assert reader.window.used == 0
+    assert reader.memory.held.used == 0
 
 
 @pytest.fixture

@@ -154,8 +154,10 @@ async def test_buffers_are_reused_during_a_transfer_and_released_after_it():
             one[:], other[:] = b"a" * 10, b"b" * 10
             lent = other.obj
         assert one == b"a" * 10
-        with buffers.borrow(7) as shorter:
-            assert (len(shorter), shorter.obj) == (7, lent)
+        with buffers.borrow(9) as shorter:
+            assert (len(shorter), shorter.obj) == (9, lent)
+        with buffers.borrow(2) as tiny:
+            assert tiny.obj is not lent, "its budget would not count the rest"
         with buffers.borrow(11) as longer:
             assert len(longer) == 11
     await advance(2 * POOL_IDLE_S)

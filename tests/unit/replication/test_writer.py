@@ -65,7 +65,7 @@ async def test_an_upload_that_fails_after_its_first_page_names_itself_to_the_col
                 await advance_until(files.refers)
             return count
 
-    source = EndsAfterTheFirstPage(os.urandom(CHUNK) * (PAGE + 2) + b"x")
+    source = EndsAfterTheFirstPage(os.urandom(CHUNK) * (2 * PAGE + 2) + b"x")
     with pytest.raises(FileChanged):
         await files.upload(source, FILE_BYTES_MAX)
     (upload,) = files.catalog.uploads()

@@ -410,7 +410,7 @@ async def test_the_content_of_a_short_file_comes_with_its_entry(own_world, gathe
 
 async def test_keys_are_found_although_a_content_is_slow_to_arrive(world, monkeypatch):
     """Because its holder is slow, or since others retrieve large files."""
-    key, window = world.key("a"), world.node.full.reader.window
+    key, window = world.key("a"), world.node.full.reader.memory.held
     await world.client.store(key, b"x" * 5000)
     window.overdraw(1 << 40)
     assert (await world.client.find(key, small=True))[1] == b"x" * 5000
