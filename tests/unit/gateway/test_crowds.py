@@ -5,6 +5,7 @@ import contextlib
 import io
 import json
 import os
+import socket
 import ssl
 import tempfile
 import tracemalloc
@@ -29,9 +30,17 @@ CLIENTS = 8
 CONTENT = os.urandom(8 * MIB)
 
 
+def narrow_socket(address) -> socket.socket:
+    """Return a socket whose buffer does not grow. The kernel would otherwise take a whole paused download."""
+    made = socket.socket(*address[:3])
+    made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 128 * 1024)
+    return made
+
+
 @contextlib.asynccontextmanager
 async def drive_of(world, certificate=None):
-    async with Client.connect(world.control) as client, aiohttp.ClientSession() as http:
+    connector = aiohttp.TCPConnector(socket_factory=narrow_socket)
+    async with Client.connect(world.control) as client, aiohttp.ClientSession(connector=connector) as http:
         await client.store("box/film", CONTENT)
         endpoint = Endpoint("127.0.0.1", 0, certificate)
         async with listening(client, endpoint, Drive(client).handle, connection_to) as listener:
