@@ -45,7 +45,7 @@ from tests.support.rights_model import signed
 from tests.support.virtual_time import advance, settle
 
 STALLED = 6
-LARGE = random.Random(1).randbytes(12 * MIB)  # more than the sockets and buffers on the way to a client take
+LARGE = random.Random(1).randbytes(12 * MIB)
 BATCH = [LARGE[at : at + MIB] for at in range(0, 4 * MIB, MIB)]
 PATIENCE_S = STALLED_AFTER_S / 2  # so that no timeout of a stalled client helps
 
@@ -83,7 +83,7 @@ class Clients:
         lines = [f"{method} {path} HTTP/1.1", *map(": ".join, (headers | {"content-length": str(size)}).items())]
         reader, writer = await asyncio.open_connection(url.host, url.port)
         writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 256 * KIB)
-        self.stack.callback(writer.transport.abort)
+        self.stack.callback(lambda: writer.transport.abort())  # keeps the writer, which closes when it is collected
         writer.write("\r\n".join([*lines, "", ""]).encode())
         return reader, writer
 
@@ -108,7 +108,8 @@ class Clients:
         await self._begin(RetrieveFile("box/large"))
 
     async def stall_batch_download(self):
-        await self._begin(RetrieveFiles([FileVersion(f"box/batch/{at}", 1) for at in range(4)], 4 * MIB))
+        entries = (await self.client.page_keys("box/batch/")).entries
+        await self._begin(RetrieveFiles([FileVersion(one.key, one.version) for one in entries], 4 * MIB))
 
     async def stall_listing_and_events(self):
         await self._begin(ListKeys())
@@ -119,7 +120,7 @@ class Clients:
         writer.write(LARGE[: 5 * MIB])
 
     async def stall_s3_download(self, kind="s3"):
-        reader, _ = await self._http(kind, "GET", "large")
+        reader, _ = await self._http(kind, "GET", "film")
         assert await reader.readline() == b"HTTP/1.1 200 OK\r\n"
 
     async def stall_drive_upload(self):
@@ -180,6 +181,7 @@ async def served(world_of_file):
     """An access key, and the URLs of an S3 gateway and a drive that share one connection, as those of a node do."""
     world = world_of_file
     await world.client.store("box/large", LARGE)
+    await world.client.compose("box/film", [FileVersion("box/large", 1)] * 4)  # more than the sockets on its way take
     await world.client.store_files(small_files("batch", BATCH))
     async with (
         Client.connect(world.control) as client,
@@ -193,15 +195,17 @@ async def served(world_of_file):
 @pytest_asyncio.fixture(scope="module", loop_scope="module", params=kinds("stall_"))
 async def beside_stalled(request, world_of_file, served):
     set_budgets(world_of_file, 4 * MIB)
+    full = world_of_file.node.full
     async with AsyncExitStack() as stack:
         clients = Clients(world_of_file, stack, *served)
         async with asyncio.timeout(PATIENCE_S):
             for _ in range(STALLED):
                 await getattr(clients, f"stall_{request.param}")()
         await settle()
+        if request.param != "listing_and_events":
+            assert full.writer.memory.held.used or full.reader.memory.held.used, "their transfers are still running"
         yield clients
     await settle()
-    full = world_of_file.node.full
     budgets = [
         full.writer.window,
         *(one for side in (full.writer, full.reader) for one in (side.memory.held, side.memory.working)),
