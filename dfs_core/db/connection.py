@@ -91,11 +91,14 @@ class Connection(Protocol):
 # The damaged databases that this process has detected, by path. The code that hit the error may carry on without the
 # database, but the node must not.
 damaged_files: dict[str, FileDamaged] = {}
+damage_listeners: list[Callable[[], object]] = []  # called in the thread that has detected damage
 
 
 def record_damage(path: Path, reason: str) -> FileDamaged:
     """Record that the database at `path` is damaged, and return the FileDamaged error for the caller to raise."""
     damaged_files[str(path)] = error = FileDamaged(str(path), reason)
+    for listener in tuple(damage_listeners):
+        listener()
     return error
 
 

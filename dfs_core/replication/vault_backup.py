@@ -31,7 +31,10 @@ class VaultBackup:
         if context.consensus.leads:
             older = [node for node in context.members.layout.vaults if not self._receipts.issues_receipts(node)]
             known = max(map(self._known, older), default=0)
-            self.latest = await asyncio.to_thread(self._describe, context.usable_nodes(), context.failed_nodes(), known)
+            latest = await asyncio.to_thread(self._describe, context.usable_nodes(), context.failed_nodes(), known)
+            if latest != self.latest:
+                self.latest = latest
+                context.changes.notify()
 
     def _describe(self, usable: frozenset[NodeId], failed: Collection[NodeId], known: int) -> LatestSnapshot:
         """`known` is the newest snapshot that a vault of an older release knows of. Runs in a thread."""

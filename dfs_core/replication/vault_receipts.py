@@ -59,12 +59,15 @@ class VaultReceipts:
 
     async def run(self) -> None:
         """Keep the vaults' restore points and the log's receipts up to date, until cancelled."""
+        watch = self._context.watch(STEP_S)
         while True:
-            await self._context.clock.sleep(STEP_S)
+            await watch.wait((self._context.clock.now() // CONFIRM_S + 1) * CONFIRM_S)
             layout, reports = self._context.members.layout, self._context.reports
             vaults = layout.vaults & self._peers.alive() & reports.keys() if self._context.consensus.leads else ()
             self._vaults = {node: self._vaults.get(node) or _Vault() for node in sorted(vaults)}
             await asyncio.gather(*(self._serve(node, vault, layout) for node, vault in self._vaults.items()))
+            if any(vault.asked is None and self.issues_receipts(node) for node, vault in self._vaults.items()):
+                watch.check_soon()
 
     async def _serve(self, node: NodeId, vault: _Vault, layout: Layout) -> None:
         clock = self._context.clock
@@ -89,6 +92,7 @@ class VaultReceipts:
             told = await self._peers.call(node, AskReceipts(), timeout_s=TIMEOUT_S)
             assert isinstance(told, ReceiptsTold)
             vault.told, vault.asked = told, (report.boot, report.restore_points)
+            self._context.changes.notify()
 
     async def _offer(self, node: NodeId, vault: _Vault, newest: KeptSnapshot, layout: Layout) -> None:
         last = vault.told.last_offer

@@ -6,8 +6,8 @@ import asyncio
 import logging
 
 from dfs_core.catalog.apply import Applier
-from dfs_core.clock import Clock
 from dfs_core.errors import StoreError
+from dfs_core.replication.log.node_context import NodeContext
 
 CHECK_INTERVAL_S = 1.0
 STEP_PAUSE_S = 0.05  # leaves most of the time for applying the log
@@ -16,10 +16,14 @@ RETRY_S = 60.0
 _log = logging.getLogger(__name__)
 
 
-async def migrate_catalog(applier: Applier, clock: Clock) -> None:
+async def migrate_catalog(applier: Applier, context: NodeContext) -> None:
     """Migrate whenever the log or a snapshot has made it necessary. Runs until cancelled."""
+    clock = context.clock
+    watch = context.watch(CHECK_INTERVAL_S)
     while True:
-        await clock.sleep(CHECK_INTERVAL_S)
+        if applier.is_migrating:
+            watch.check_soon()
+        await watch.wait()
         try:
             while applier.is_migrating and not applier.keeps_wal_short:  # the last free space is for deletions
                 await asyncio.to_thread(applier.migrate_some)

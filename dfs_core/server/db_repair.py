@@ -22,6 +22,7 @@ import logging
 import time
 from collections.abc import Awaitable, Callable, Collection, Coroutine
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -31,7 +32,7 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.log_salvage import readable_entries
 from dfs_core.catalog.snapshot import GAP, SnapshotInfo
 from dfs_core.clock import Clock
-from dfs_core.db.connection import damaged_files
+from dfs_core.db.connection import damage_listeners, damaged_files
 from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileDamaged, StoreError
 from dfs_core.model.ids import NodeId
@@ -56,6 +57,7 @@ LOG_NAME, CATALOG_NAME, STATE_NAME = "log.sqlite", "catalog.sqlite", "state.sqli
 NEXT_LOG_NAME = "log.next.sqlite"  # left by an unfinished `recovery force-quorum`
 _REBUILDABLE = (STATE_NAME, LOG_NAME, CATALOG_NAME, OBJECTS_NAME, HELD_NAME)
 POLL_INTERVAL_S, RETRY_S = 0.5, 1.0
+REPLY_S = 0.25  # lets the request that has hit damage send its error, before the node stops
 REPAIRS_MAX, REPAIRS_WINDOW_S = 5, 3600.0
 
 
@@ -149,11 +151,19 @@ def quarantined_databases(data_dir: Path) -> list[Path]:
 async def watch_for_damage(data_dir: Path, clock: Clock) -> None:
     """Wait until damage is detected in one of this node's databases, then raise the FileDamaged that reported it."""
     paths = [str(data_dir / name) for name in _REBUILDABLE]
-    while True:
-        for path in paths:
-            if path in damaged_files:
-                raise damaged_files[path]
-        await clock.sleep(POLL_INTERVAL_S)
+    detected = asyncio.Event()
+    listener = partial(asyncio.get_running_loop().call_soon_threadsafe, detected.set)
+    damage_listeners.append(listener)
+    try:
+        while True:
+            for path in paths:
+                if path in damaged_files:
+                    raise damaged_files[path]
+            await detected.wait()
+            detected.clear()
+            await clock.sleep(REPLY_S)
+    finally:
+        damage_listeners.remove(listener)
 
 
 def open_log_and_catalog(

@@ -105,6 +105,7 @@ class LogReplica:
             why_refused=partial(why_refused, context),
             admit=self.admission.admit_commands,
             log_writes=context.storage.log,
+            on_changed=context.changes.notify,
             seals=EntrySealer(
                 cluster=context.cluster,
                 secrets=lambda: keyring.secrets,
@@ -137,7 +138,7 @@ class LogReplica:
             self.fetcher.run(self.consensus.offer_snapshot),
             self._compactor.run(),
             self.space.run(),
-            migrate_catalog(self.applier, self.context.clock),
+            migrate_catalog(self.applier, self.context),
         ]
 
     async def compact_log(self, index: int) -> None:

@@ -54,7 +54,7 @@ class LogSpace:
         self._is_stalled = is_stalled
         self._data_dir, self._applier, self._compactor = data_dir, applier, compactor
         self._databases = {applier.unused_space: CATALOG_SPARE_BYTES, log.unused_space: LOG_SPARE_BYTES}
-        self._log, self._is_short = log, False
+        self._log, self.is_short = log, False
         self._log_sizes: deque[int] = deque(maxlen=QUIET_CHECKS)
         self._wanted, self._released = asyncio.Event(), asyncio.Event()
 
@@ -69,9 +69,10 @@ class LogSpace:
         await self._released.wait()
 
     def release_if_short(self) -> None:
-        """Start returning the unused space if the last `adjust` found the disk nearly full."""
-        if self._is_short:
+        """Start compacting the log and returning the unused space, if the last `adjust` found the disk nearly full."""
+        if self.is_short:
             self._wanted.set()
+            self._compactor.check_soon()
 
     async def run(self) -> None:
         """Release unused space when it is wanted, in steps between which the node can write. Runs until cancelled."""
@@ -94,12 +95,12 @@ class LogSpace:
         """
         free_bytes, total_bytes = self._disk()
         reserve = reserve_bytes(min(capacity_bytes, total_bytes))
-        self._is_short = self._applier.keeps_wal_short = free_bytes < reserve + SHORT_WAL_MARGIN_BYTES
-        self._log.keep_wal_short(self._is_short)
+        self.is_short = self._applier.keeps_wal_short = free_bytes < reserve + SHORT_WAL_MARGIN_BYTES
+        self._log.keep_wal_short(self.is_short)
         self._log_sizes.append(self._log.size_bytes)
         self._compactor.may_grow = free_bytes >= reserve + FIXED_LOG_MARGIN_BYTES
         for database, spare_bytes in self._databases.items():
-            database.spare_bytes = spare_bytes if self._is_short else 0
+            database.spare_bytes = spare_bytes if self.is_short else 0
             database.keep_spare()
         pages = self._applier.page_usage()
         self._compactor.bytes_kept_max = self._log_bytes_max(free_bytes, pages.used_bytes)
@@ -114,7 +115,7 @@ class LogSpace:
         """Return how much of the log is worth keeping. Beyond the size of the catalog, a snapshot is cheaper."""
         if free_bytes < LOG_SPARE_BYTES:
             return LAST_KEPT_BYTES
-        if not self._is_short:
+        if not self.is_short:
             return sys.maxsize
         sizes = self._log_sizes
         if len(sizes) == QUIET_CHECKS and max(sizes) - min(sizes) < QUIET_BYTES:  # connected nodes have caught up

@@ -17,7 +17,7 @@ from dfs_core.encoding.control_messages import Load
 from dfs_core.server.api.status import NodeInfo
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Awaitable, Callable, Mapping
 
 MEASURE_INTERVAL_S = 2.0
 PERCENT_STEP = 5
@@ -35,11 +35,11 @@ class LoadMeter:
         self._data_dir, self._info, self._clock = data_dir, info, clock
         self._counts: dict[str, float] = {}  # the counters at the previous measurement
 
-    async def run(self) -> None:
+    async def run(self, next_beat: Callable[[float], Awaitable[None]]) -> None:
         """Measure the load periodically and publish it in `NodeInfo.load`, until cancelled."""
         while True:
             self._info.load = await asyncio.to_thread(self.measure, self._clock.now())
-            await self._clock.sleep(MEASURE_INTERVAL_S)
+            await next_beat(MEASURE_INTERVAL_S)
 
     def measure(self, now: float) -> Load:
         """Return the average load between the previous call and the time `now`. Does blocking I/O.

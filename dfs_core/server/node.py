@@ -155,13 +155,15 @@ class Node:
             )
             group.create_task(chunk_service.fence.run(), name="fence")
             group.create_task(local.invitations.run(), name="uptime")
-            group.create_task(local.start_counter.run(self._clock), name="stamp")
+            group.create_task(local.start_counter.run(parts.context.changes, self._clock), name="stamp")
             if chunk_service.disk_space is not None:  # a simulated disk has no reserve
                 group.create_task(chunk_service.disk_space.run(), name="disk space")
             group.create_task(parts.pointers.run(), name="pointers")
-            group.create_task(parts.rollback_check.run(parts.context.peers, self._clock), name="rollback check")
+            group.create_task(parts.rollback_check.run(parts.context), name="rollback check")
             if self._environment.network is None:  # a simulated node has no machine
-                group.create_task(LoadMeter(data_dir, local.info, self._clock).run(), name="load")
+                group.create_task(
+                    LoadMeter(data_dir, local.info, self._clock).run(parts.context.next_beat), name="load"
+                )
                 if uses_mdns(self._config):
                     group.create_task(LanDiscovery(parts.context, local.info.listen).run(), name="lan")
             if parts.hold is not None:

@@ -24,6 +24,7 @@ from dfs_core.catalog.snapshot import SnapshotInfo
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.encoding.control_messages import PendingFree
 from dfs_core.model.disk_report import are_all_lost
+from dfs_core.model.ids import NodeId
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
@@ -51,8 +52,10 @@ from dfs_core.server.peer_api import PeerApi
 from dfs_core.server.peer_events import PeerEvents
 from dfs_core.server.witness_role import WitnessRole
 from dfs_core.store.deletion_hold import DeletionHoldStore
+from dfs_core.transport.hello import Hello
 from dfs_core.transport.listener import TlsNetwork
 from dfs_core.transport.mesh import Mesh
+from dfs_core.util.changes import Changes
 from dfs_core.util.forward_reference import Forward
 
 _Role = FullParts | CatalogRenewal | WitnessRole
@@ -104,6 +107,13 @@ async def build_node_parts(
     rollback_check = await asyncio.to_thread(RollbackCheck, local.state, info, local.nonce, members)
     stack.push_async_callback(rollback_check.close)
 
+    changes = Changes()
+    members.listen(lambda _: changes.notify())
+
+    def check_hello(node: NodeId, hello: Hello) -> str:
+        changes.notify()  # even a refused node may reveal a rollback or a forced recovery
+        return rollback_check.check_hello(node, hello)
+
     later: Forward[NodeParts] = Forward("the node")
     screening = await asyncio.to_thread(
         PeerScreening,
@@ -111,7 +121,7 @@ async def build_node_parts(
         clock,
         started_at=clock.now(),
         links=lambda node: later.get().context.peers.links(node),
-        check=rollback_check.check_hello,
+        check=check_hello,
     )
     after_mesh = await stack.enter_async_context(AsyncExitStack())  # for the log, which each handshake reads
     mesh = _build_mesh(local, environment, screening, later, dispatcher)
@@ -127,6 +137,7 @@ async def build_node_parts(
         peers=mesh,
         reports=info.reports,
         storage=info.storage,
+        changes=changes,
     )
     pointers = PointerRegistry(
         local.state, info.cluster, members, on_authority_changed=mesh.set_authority, on_saved=info.record_saved
@@ -309,6 +320,7 @@ def _build_status(
         awaited=role.awaited if isinstance(role, CatalogRenewal) else 0,
         log_room=witness_role.log_room if witness_role else lambda: local.info.log_room,
         zone_changes=partial(due_zone_changes, context, local.info),
+        on_space_changed=chunk_service.disk_space.check_soon if chunk_service.disk_space else lambda: None,
         witnessed=witness_role.voters if witness_role else tuple,
         awaited_voters=voter.awaited_voters if (voter := full.consensus if full else witness_role) else tuple,
     )

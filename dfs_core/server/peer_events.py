@@ -36,7 +36,7 @@ from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.members.activity_sharing import ActivitySharing
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
-from dfs_core.server.members.report_deltas import ReportReceiver
+from dfs_core.server.members.report_deltas import ReportReceiver, has_news
 from dfs_core.server.members.rollback_check import RollbackCheck
 from dfs_core.server.open_data_dir import LocalState
 from dfs_core.server.witness_role import WitnessRole
@@ -90,10 +90,12 @@ class PeerEvents:
     def connected(self, node: NodeId, address: str) -> None:
         self.context.events.publish(PeerConnected(str(node), address))
         self.context.events.record("info", f"connected to {node.short} at {address}")
+        self.context.changes.notify()
         self.heartbeat.greet(node)
         self.chunk_service.peer_returned(node)
 
     def lost(self, node: NodeId, reason: str) -> None:
+        self.context.changes.notify()
         self.context.events.publish(PeerLost(str(node), reason))
         # The dashboard's timeline parses this text, and the one in `connected`.
         self.context.events.record("warning", f"{LOST_LINK}{node.short}: {reason}")
@@ -112,6 +114,8 @@ class PeerEvents:
         elif isinstance(message, ReportNode | ReportDelta):
             if (report := self.report_receiver.receive(link, message)) is not None:
                 had_failed = self.context.storage_of(link.peer).state == FAILED
+                if has_news(report, self.local.info.reports.get(link.peer)):
+                    self.context.changes.notify()
                 self.local.info.reports[link.peer] = report
                 self.activity.receive(link.peer, report)
                 if had_failed and report.storage != FAILED:
@@ -126,6 +130,7 @@ class PeerEvents:
             for record in message.records:
                 self.records.on_address_record(record)
             self.records.on_name_records(message.names)
+            self.context.changes.notify()
 
     def broadcast_name(self, record: bytes) -> None:
         """Save the signed name of a new member, or a new name of this node, and send it to all peers."""

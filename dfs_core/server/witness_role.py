@@ -40,9 +40,11 @@ class WitnessRole:
 
     async def run(self) -> None:
         """Wait until the layout names this vault as a witness, then vote until cancelled."""
+        watch = self._context.watch(POLL_INTERVAL_S)
         while self.log is None:
-            await self._context.clock.sleep(POLL_INTERVAL_S)
+            await watch.wait()
             if self._is_wanted():
+                watch.check_soon()
                 with suppress(StoreFull):
                     await self._open()
         if self.witness is not None:

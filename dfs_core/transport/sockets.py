@@ -39,6 +39,7 @@ _WRITE_BYTES = 512 * 1024  # taken from the connection per write
 # heartbeat queues behind whatever is buffered.
 PEER_BUFFER_BYTES = 32 * 1024
 _JOIN_BYTES_MAX = 4096  # smaller pieces are joined into one write, and so into one TLS record
+_POSTPONED_S = 0.25  # a timer is moved if its deadline is this much later by now, so that it does not expire in vain
 FLUSH_S = 2.0  # time to send a GOODBYE
 
 
@@ -187,7 +188,7 @@ class Wire(asyncio.BufferedProtocol):
         self._emit(connection)
         self.pump()
         due = connection.next_deadline()
-        if due is not None and (self._timer is None or due < self._timer_at):
+        if due is not None and (self._timer is None or not 0 <= due - self._timer_at < _POSTPONED_S):
             self._arm()
         if connection.queued_bytes > SEND_QUEUE_BYTES_MAX and not self._paused_reading and self._transport is not None:
             self._paused_reading = True

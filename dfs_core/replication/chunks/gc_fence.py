@@ -38,6 +38,7 @@ from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.mesh import Mesh
+from dfs_core.util.changes import Changes
 
 _log = logging.getLogger(__name__)
 
@@ -46,7 +47,7 @@ FENCE_WAIT_S = 1.5  # below the two seconds after which requesters time out
 
 RETRY_S = 1.0  # after a disk error, or without a majority of the voters
 
-POLL_S = 1.0  # for records that only the voters know; `GcFence.source_changed` announces those of the own catalog
+POLL_S = 1.0  # while the cluster changes, for records that only the voters know; others reach `source_changed`
 
 FENCE_NAME = "fence"
 
@@ -107,6 +108,7 @@ class GcFence:
         slowest: Callable[[], int],
         on_advanced: Callable[[int, int], None],
         before_delete: Callable[[Sequence[Address]], Awaitable[None]] | None = None,
+        changes: Changes | None = None,
     ) -> None:
         """Load the saved fence from `state`. Does blocking I/O.
 
@@ -118,7 +120,7 @@ class GcFence:
         self._store, self._state, self._clock, self._source = store, state, clock, source
         self._slowest, self._on_advanced, self._before_delete = slowest, on_advanced, before_delete
         self._up_to = int.from_bytes(state.get(FENCE_NAME) or b"", "big")
-        self._wake = asyncio.Event()
+        self._watch = (changes or Changes()).watch(clock, POLL_S)
         self._changed = asyncio.Event()
 
     # -- state
@@ -168,7 +170,7 @@ class GcFence:
         try:
             async with awake_timeout(FENCE_WAIT_S):
                 while not self._is_reached(as_of):
-                    self._wake.set()
+                    self._watch.check_now()
                     await self._changed.wait()
         except TimeoutError:
             raise FenceBehind(as_of, self._up_to) from None
@@ -184,7 +186,7 @@ class GcFence:
     def source_changed(self) -> None:
         """Wake `run` and the tasks in `wait_for`, because the source may have new deletion records."""
         if self._source.newest > self._up_to:
-            self._wake.set()
+            self._watch.check_now()
         self._notify_waiters()
 
     async def run(self) -> None:
@@ -193,7 +195,6 @@ class GcFence:
         """
         failed: type[DfsError] | None = None
         while True:
-            self._wake.clear()
             try:
                 while await self.step():
                     pass
@@ -207,11 +208,7 @@ class GcFence:
                 )
                 await self._clock.sleep(RETRY_S)
                 continue
-            try:
-                async with asyncio.timeout(POLL_S):
-                    await self._wake.wait()
-            except TimeoutError:
-                continue
+            await self._watch.wait()
 
     async def step(self) -> bool:
         """Carry out the next deletion record and advance the fence. Returns False if there is no new record.

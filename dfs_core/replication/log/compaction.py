@@ -36,19 +36,22 @@ class LogCompactor:
     def __init__(
         self, context: FullContext, *, log: LogStore, applier: Applier, source: SnapshotSource, bytes_kept: int
     ) -> None:
-        self._consensus, self._clock = context.consensus, context.clock
+        self._consensus = context.consensus
+        self._watch = context.watch(PERIOD_S)
+        self.check_soon = self._watch.check_soon  # call it after lowering a limit
         self._log, self._applier, self._source, self._bytes_kept = log, applier, source, bytes_kept
         self.may_grow, self.bytes_kept_max = True, bytes_kept
 
     async def run(self) -> None:
         """Compact the log whenever it has grown too large. Runs until cancelled."""
         while True:
-            await self._clock.sleep(PERIOD_S)
+            await self._watch.wait(self._source.idle_at)
             self._source.delete_if_idle()
             try:
                 await self.step()
             except StoreError as error:  # most likely a full disk, so keep trying: compaction frees space
                 _log.warning("cannot compact the Raft log: %s", error)
+                self.check_soon()
 
     async def step(self) -> bool:
         """Delete old log entries if the log is too large, and return whether any were deleted."""

@@ -144,6 +144,8 @@ BACKLOG_MAX = 4096  # outputs of Raft that wait for a write: the heartbeats of a
 
 ELECTION_S_MAX = 15.0  # several rounds of an election on a congested network
 
+_LATE_S = 0.05  # the usual lateness of a heartbeat
+
 
 Result = TypeVar("Result")
 
@@ -193,6 +195,7 @@ class Consensus:
         why_refused: Callable[[Sequence[NodeId]], Explanation] = lambda voters: Explanation(),
         admit: Callable[[Sequence[AnyCommand]], Awaitable[None]] | None = None,
         log_writes: Operations | None = None,
+        on_changed: Callable[[], None] = lambda: None,
     ) -> None:
         """Load the Raft state from `log`. Nothing happens until `run` is called.
 
@@ -201,8 +204,11 @@ class Consensus:
         has freed space. `loss_command` is passed to `Raft`.
         `why_voters_wait(awaited, voters)` explains which nodes wait for others before they vote, and
         `why_refused(voters)` which voters refuse this node. `admit(commands)` may delay or refuse a proposal.
-        `log_writes` watches how long the writes to the log take.
+        `log_writes` watches how long the writes to the log take. `on_changed` is called when the leader or the log has
+        changed.
         """
+        self._on_changed = on_changed
+        self._idle_heartbeat_s = settings.idle_heartbeat_s
         self._log_writes = log_writes or Operations("")
         self._admit = admit
         self._seals, self._why_voters_wait, self._why_refused = seals, why_voters_wait, why_refused
@@ -624,6 +630,7 @@ class Consensus:
             self._outbox.clear()
 
     async def _drive(self) -> None:
+        announced: object = None
         while True:
             now = self._clock.now()
             if self._raft.leader is not None:
@@ -659,19 +666,29 @@ class Consensus:
                     self._written.set()
                 else:
                     self._after_persist([ready])
+            if (state := self._watched_state()) != announced:
+                announced = state
+                self._on_changed()
             self._wake.clear()
             self._wake_at(self._raft.next_deadline())
             await self._wake.wait()
 
+    def _watched_state(self) -> tuple[object, ...]:
+        raft = self._raft
+        return raft.term, raft.leader, raft.last_index, self.durable_index, raft.has_other_history, self._leaving_until
+
     def _wake_at(self, due: float) -> None:
         """Make sure that the driver task wakes up no later than `due`.
 
-        An earlier timer is left in place, because most deadlines are postponed before they expire.
+        Most deadlines are postponed before they expire, so an earlier timer is left in place. It is moved only if it
+        would expire in vain before an idle leader's next heartbeat.
         """
         loop = asyncio.get_running_loop()
         at = loop.time() + max(0.0, due - self._clock.now())
         if self._timer is not None:
-            if self._timer.when() <= at:
+            set_for = self._timer.when()
+            is_in_vain = set_for < loop.time() + self._idle_heartbeat_s + _LATE_S < at
+            if set_for <= at and not is_in_vain:
                 return
             self._timer.cancel()
         self._timer = loop.call_at(at, self._on_timer)
@@ -701,6 +718,7 @@ class Consensus:
                 await self._retry_while_disk_full(step, watched=not any(ready.snapshot for ready in batch))
         if any(ready.snapshot for ready in batch):
             self._snapshots.installed()
+            self._on_changed()
             async with self._progress:
                 self._progress.notify_all()
         self._after_persist(batch)
@@ -801,6 +819,7 @@ class Consensus:
             results = await self._apply_now(entries)
             self._proposals.applied(results)
             self._on_applied(results)
+            self._on_changed()
         for ready in batch:
             for fetch in ready.fetch:
                 read_back = await asyncio.to_thread(self._log.read, fetch.low, fetch.high, fetch.bytes_max)
@@ -825,6 +844,7 @@ class Consensus:
         if (demotion := demotion_for_removal(commands, self.configuration)) is not None:
             if not demotion.voters:
                 self._leaving_until = self._clock.now() + COMMIT_TIMEOUT_S
+                self._wake.set()
                 raise NotLeader(self._node.digest.hex())  # retry soon: `VoterManager` promotes a successor
             try:
                 self.change_configuration(demotion)

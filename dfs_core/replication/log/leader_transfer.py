@@ -34,11 +34,14 @@ class LeaderTransfer:
         self._since = self._retry_at = 0.0
 
     async def run(self) -> None:
-        """Check for a better connected voter once a second while this node is the leader. Runs until cancelled."""
+        """Check for a better connected voter while this node is the leader. Runs until cancelled."""
+        watch = self._context.watch(CHECK_INTERVAL_S)
         while True:
-            await self._clock.sleep(CHECK_INTERVAL_S)
+            await watch.wait()
             if self._consensus.leads:
                 self.check()
+                if self._context.peers.relayed_peers() or self._lacks_room(self._context.node):
+                    watch.check_soon()  # no event announces that a follower has caught up
 
     def check(self) -> None:
         """Transfer leadership if the same voter has been better connected for `BETTER_FOR_S`, or the disk is unfit."""

@@ -27,10 +27,14 @@ async def replace_lost_member_lists(context: FullContext) -> None:
     Runs until cancelled, and acts only while this node is the leader.
     """
     consensus, entries_left = context.consensus, ENTRIES_MAX
+    watch = context.watch(CHECK_INTERVAL_S)
     while True:
-        await context.clock.sleep(CHECK_INTERVAL_S)
+        await watch.wait()
         revision = _newest_revision_on_vaults(context)
-        if not consensus.leads or revision <= context.members.revision or not await _is_lost(context, revision):
+        if not consensus.leads or revision <= context.members.revision:
+            continue
+        watch.check_soon()
+        if not await _is_lost(context, revision):
             continue
         missing = max(0, revision - consensus.last_index)
         if missing >= entries_left:

@@ -14,7 +14,10 @@ from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.transport.mesh import Mesh
+from dfs_core.util.changes import Changes, Watch
 from dfs_core.util.format import escaped
+
+_EARLY_S = 0.01  # an event loop may round a timer down, which must not make one beat count twice
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -30,6 +33,21 @@ class NodeContext:
     peers: Mesh
     reports: Mapping[NodeId, NodeReport]  # the latest report from each peer
     storage: StorageWatch = field(default_factory=StorageWatch)  # of this node
+    # Notified when the log, the leader, the members, a link or a node's report changes, apart from its drift. That is
+    # every second while a member is silent or has failed, because the reports then say for how long.
+    changes: Changes = field(default_factory=Changes)
+
+    def watch(self, interval_s: float) -> Watch:
+        """Return a watch for a check that reads the state of the cluster, and runs at most every `interval_s`."""
+        return self.changes.watch(self.clock, interval_s)
+
+    async def next_beat(self, period_s: float) -> None:
+        """Sleep until the next multiple of `period_s`, so that this node's periodic measurements share one wake-up.
+
+        Each node has its own phase, which spreads the reports of a cluster over the second.
+        """
+        position_s = self.clock.now() + self.node.digest[0] / 256 + _EARLY_S
+        await self.clock.sleep(period_s - position_s % period_s + _EARLY_S)
 
     def storage_of(self, node: NodeId) -> Storage:
         """Return the state of the storage of this node, or that of a peer as it last reported it."""

@@ -52,9 +52,11 @@ class NumberSkip:
 
     async def run(self) -> None:
         """Save the feature levels of the peers whenever they change, until cancelled."""
+        watch = self._context.watch(SAVE_INTERVAL_S)
         while True:
-            await self._context.clock.sleep(SAVE_INTERVAL_S)
+            await watch.wait()
             if (levels := self._levels()) != self._saved:
+                watch.check_soon()
                 with suppress(StoreFull):  # tried again in a second
                     await asyncio.to_thread(self._state.put, LEVELS_NAME, msgspec.msgpack.encode(levels))
                     self._saved = levels

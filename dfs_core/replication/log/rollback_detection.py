@@ -38,6 +38,7 @@ from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.stamp_file import StampFile
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.changes import Changes
 
 LOG_NAMES = ("log.sqlite", "witness.sqlite")
 FILE_NAME, END_NAME = "node.start", "node.end"
@@ -160,13 +161,15 @@ class StartCounter:
         record = _StartRecord(self.number, stamp_of(self._path))
         self._state.put(DOCUMENT, msgspec.msgpack.encode(record))
 
-    async def run(self, clock: Clock) -> None:
+    async def run(self, changes: Changes, clock: Clock) -> None:
         """Update the stamp file every second if it has fallen behind a busy log. Runs until cancelled."""
+        watch = changes.watch(clock, STAMP_INTERVAL_S)
         while True:
-            await clock.sleep(STAMP_INTERVAL_S)
+            await watch.wait()
             self._stamp.begin_interval()
             if self._stamp.is_outdated:
                 await asyncio.to_thread(self._stamp.refresh)
+                watch.check_soon()  # it may have failed
 
     def close(self) -> None:
         """Replace the stamp file one last time, so that it differs from any backup made while the node ran."""

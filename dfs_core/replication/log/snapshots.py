@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -100,9 +101,14 @@ class SnapshotSource:
         new.replace(path)
         return _SnapshotFile(path, name, info.index, info.size_bytes)
 
+    @property
+    def idle_at(self) -> float:
+        """The time from which `delete_if_idle` deletes the snapshot file. It is infinite if there is none."""
+        return math.inf if self._file is None else self._requested_at + KEPT_S
+
     def delete_if_idle(self) -> None:
         """Delete the snapshot file if no node has requested it for `KEPT_S` seconds."""
-        if self._clock.now() - self._requested_at >= KEPT_S:
+        if self._clock.now() >= self.idle_at:
             self.delete()
 
     def delete(self) -> None:

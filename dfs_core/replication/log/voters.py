@@ -196,14 +196,15 @@ class VoterManager:
         self._node, self._consensus = context.node, context.consensus
         self._members, self._clock, self._reports = context.members, context.clock, context.reports
         self._reload, self._reloaded_index = reload, 0
+        self._watch = context.watch(STEP_S)
         self._steady_s, self._steady_since, self._checked_at = STEADY_S, 0.0, 0.0
 
     async def run(self) -> None:
-        """Adjust the voters periodically while this node is the leader. Runs until cancelled."""
+        """Adjust the voters while this node is the leader. Runs until cancelled."""
         while True:
             if self._consensus.leads:
                 await self.check()
-            await self._clock.sleep(STEP_S)
+            await self._watch.wait()
 
     async def check(self) -> None:
         """Reload the member list if a member may have been removed, then propose the next configuration change, if
@@ -238,6 +239,8 @@ class VoterManager:
             ready -= {node.digest for node in layout.witnesses}
         ready -= self._outdated_witnesses() | self._outdated_learners()
         members, current = list(layout.members), self._consensus.configuration
+        if not ready.issuperset(match_indexes):  # no event announces the progress of a follower
+            self._watch.check_soon()
         if self._consensus.needs_successor:
             wanted = with_successor(current, members, ready)
         else:
@@ -250,6 +253,7 @@ class VoterManager:
             )
         if wanted is None:
             return
+        self._watch.check_soon()
         try:
             self._consensus.change_configuration(wanted)
         except (NotLeader, Refused):
@@ -263,6 +267,8 @@ class VoterManager:
         if exchange is None or now - self._checked_at > RECENT_S:
             self._steady_since = now
         self._checked_at = now
+        if exchange is not None:
+            self._watch.check_soon()
         if now - self._steady_since < self._steady_s:
             return None
         self._steady_s, self._steady_since = min(2 * self._steady_s, STEADY_S_MAX), now

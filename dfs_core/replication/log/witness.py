@@ -201,6 +201,8 @@ class Witness:
         self._wanted: SnapshotWanted | None = None
         self._queried_at = -TRIM_S
         self._catalog, self._consensus = _NoCatalog(0), None  # type: tuple[_NoCatalog, Consensus | None]
+        self._changes = context.changes
+        self._watch = context.watch(CHECK_INTERVAL_S)
         context.members.listen(self._on_members_changed)
 
     def _on_members_changed(self, known: MembersKnown) -> None:
@@ -308,13 +310,16 @@ class Witness:
             applied=lambda results: None,
             snapshots=self,
             log_writes=self._log_writes,
+            on_changed=self._changes.notify,
         )
 
     # -- log maintenance
 
     async def _maintain(self, consensus: Consensus) -> None:
         while True:
-            await self._clock.sleep(CHECK_INTERVAL_S)
+            await self._watch.wait(self._queried_at + TRIM_S)
+            if consensus.leads or self._wanted:
+                self._watch.check_soon()
             if consensus.leads:
                 self._transfer_leadership(consensus)
             elif self._clock.now() - self._queried_at >= (CHECK_INTERVAL_S if self._wanted else TRIM_S):
@@ -367,6 +372,7 @@ class Witness:
         The witness will later skip them, by restarting its log at a newer position.
         """
         self._wanted = wanted
+        self._watch.check_soon()
 
     def install(self, place: SnapshotPlace) -> None:
         """Restart the log after the position `place`. Does blocking I/O."""

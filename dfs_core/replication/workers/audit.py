@@ -131,13 +131,15 @@ class Audit:
         summaries: SummarySource,
         reports: InventoryReports,
         backlog: RepairBacklog,
-        audited: Callable[[Audit], None],
+        audited: Callable[[Audit], float],
         without_space: Callable[[], Collection[NodeId]] = tuple,
         grace: Callable[[], GracePeriod] = GracePeriod,
         has_failed_disks: Callable[[], bool] = bool,
         basis: Callable[[], CountBasis] = CountBasis,
     ) -> None:
-        """`audited` is called after each step. `without_space()` returns the nodes that have no free space for chunks.
+        """`audited` is called after each step, and returns the time by which it needs the next one.
+
+        `without_space()` returns the nodes that have no free space for chunks.
 
         `grace()` returns the grace period of surplus copies, and `has_failed_disks()` whether any disk has failed.
         `basis()` returns the circumstances that the results must include.
@@ -154,6 +156,8 @@ class Audit:
         self.stats = WorkerStats()
         self.on_orphans: Callable[[int], None] = lambda _: None  # gets each checked partition that has or had orphans
         self._checking = asyncio.Lock()
+        self._watch = context.watch(PULL_S)
+        self._step_by = 0.0
         self._term = 0  # the Raft term that the results belong to; 0 if there are none
         self._reset()
 
@@ -219,7 +223,7 @@ class Audit:
         self.stats.waiting = sum(due <= now for due in self._due.values())
         self.stats.detail = f"{len(self._unchecked):,} partitions of chunks not audited yet" if self._unchecked else ""
         if self._term == self._consensus.term:  # a report with the next leader's term would hide that leader's reports
-            self._audited(self)
+            self._step_by = self._audited(self)
         return worked and self.stats.waiting > 0
 
     def recheck_all(self) -> None:
@@ -229,10 +233,16 @@ class Audit:
         self._due = dict.fromkeys(range(PARTITION_COUNT), now) | {
             each: at for each, at in self._due.items() if at < now
         }
+        self._watch.check_soon()
 
     async def wait(self) -> None:
-        """Sleep until it is time to pull the next inventory reports."""
-        await self._clock.sleep(max(0.05, self._next_pull - self._clock.now()) if self._term else PULL_S)
+        """Sleep until it is time to pull the next inventory reports. That needs a change, once all is in order."""
+        if not self._term:
+            await self._watch.wait()
+        elif self._due or self._unchecked or self._findings or self._next_bases or self._unlisted:
+            await self._clock.sleep(max(0.05, self._next_pull - self._clock.now()))
+        else:
+            await self._watch.wait(self._step_by)
 
     def _reachable_holders(self, layout: Layout) -> list[NodeId]:
         reachable = (self._peers.alive() | {self._node}).difference(self._failed_nodes())

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from io import BufferedReader
 from pathlib import Path
@@ -369,7 +368,8 @@ class SnapshotWorker:
         self._receipts, self._has_all = receipts, has_all
         self._changes, self._has_lost_chunks = changes, has_lost_chunks
         self._first_seen_at: float | None = None  # when a file was first seen while there was no snapshot
-        self._requested_index, self._requested = 0, asyncio.Event()
+        self._requested_index = 0
+        self._watch = context.watch(STEP_S)
         self.stats = WorkerStats()
 
     async def step(self) -> bool:
@@ -401,19 +401,16 @@ class SnapshotWorker:
         return not outcome.reason
 
     async def wait(self) -> None:
-        """Sleep for `STEP_S` seconds, or until a snapshot is requested.
+        """Sleep until the cluster has changed, or a snapshot is requested.
 
-        The worker polls, because snapshots are due by the log's clock, which advances only when entries are appended.
+        That is enough, because snapshots are due by the log's clock, which advances only when entries are appended.
         """
-        with suppress(TimeoutError):
-            async with asyncio.timeout(STEP_S):
-                await self._requested.wait()
-        self._requested.clear()
+        await self._watch.wait()
 
     def request(self, index: int) -> None:
         """Create a snapshot in the next step, even on a follower, unless one covers the log up to `index` by then."""
         self._requested_index = index
-        self._requested.set()
+        self._watch.check_now()
 
     async def take(self) -> None:
         """Create a snapshot now and sign its pointer. This works on any full node, not only on the leader."""
@@ -479,6 +476,7 @@ class SnapshotWorker:
         now = self._clock.now()
         if self._first_seen_at is None:
             self._first_seen_at = now
+        self._watch.check_soon()
         return now - self._first_seen_at >= FIRST_AFTER_S
 
     def _is_of_earlier_generation(self, snapshot: KeptSnapshot) -> bool:

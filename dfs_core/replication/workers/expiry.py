@@ -72,6 +72,7 @@ class ExpiryWorker:
         self._search: SearchState | None = None
         self._saved_rows = 0
         self._changed = asyncio.Event()
+        self._watch = context.watch(STEP_S)
         self._parts_due_ms = 0
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
@@ -89,7 +90,6 @@ class ExpiryWorker:
         """
         self.stats.detail = self._forbidden()
         if not self._consensus.leads or self.stats.detail:
-            self._changed.set()  # either may end without a new entry
             return False
         self._changed.clear()
         cluster = await asyncio.to_thread(self._catalog.cluster)
@@ -111,7 +111,10 @@ class ExpiryWorker:
         return ended > 0 or has_more
 
     async def wait(self) -> None:
-        """Sleep until the catalog has changed."""
+        """Sleep until the catalog has changed, or until this node may have to begin."""
+        if not self._consensus.leads or self.stats.detail:  # either may end without a new entry
+            await self._watch.wait()
+            return
         await self._clock.sleep(STEP_S)
         await self._changed.wait()
 

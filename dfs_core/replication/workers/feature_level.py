@@ -47,11 +47,12 @@ class FeatureLevelWorker:
 
     def __init__(self, context: FullContext, levels: FeatureLevels) -> None:
         self._context, self._consensus, self._levels = context, context.consensus, levels
+        self._watch = context.watch(CHECK_INTERVAL_S)
         self.stats = WorkerStats()
 
     async def wait(self) -> None:
-        """Sleep until the next check is due."""
-        await self._context.clock.sleep(CHECK_INTERVAL_S)
+        """Sleep until the cluster has changed."""
+        await self._watch.wait()
 
     async def step(self) -> bool:
         """Propose the next change that is due, if there is one. Return whether a change was committed."""

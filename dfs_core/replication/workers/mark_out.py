@@ -40,11 +40,12 @@ class MarkOutWorker:
         self._peers, self._members, self._clock = context.peers, context.members, context.clock
         self._last_out_at: float | None = None  # since it became leader or last marked a held node out
         self.held: tuple[NodeId, ...] = ()
+        self._watch = context.watch(CHECK_INTERVAL_S)
         self.stats = WorkerStats()
 
     async def wait(self) -> None:
-        """Sleep until the next check is due."""
-        await self._clock.sleep(CHECK_INTERVAL_S)
+        """Sleep until the cluster has changed, which includes that a node has been silent for longer."""
+        await self._watch.wait()
 
     async def step(self) -> bool:
         """Propose to mark nodes out or in as needed. Return whether anything was proposed.

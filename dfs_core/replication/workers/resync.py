@@ -62,8 +62,9 @@ from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.repair_queue import Item, PendingCopies, backoff_s
 from dfs_core.replication.workers.repair_requests import RepairRequests, check_revision
-from dfs_core.replication.workers.worker import WorkerStats, sleep_until
+from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.base import Buffer, ChunkStore
+from dfs_core.util.changes import sleep_until
 
 _log = logging.getLogger(__name__)
 

@@ -36,9 +36,10 @@ from dfs_core.limits import MIB
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.replication.workers.worker import WorkerStats, sleep_until
+from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.base import ChunkStore, intact
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.changes import sleep_until
 from dfs_core.util.format import format_duration
 
 _log = logging.getLogger(__name__)

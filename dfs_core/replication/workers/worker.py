@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import datetime
 import logging
-import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
@@ -26,6 +25,7 @@ from dfs_core.encoding.admin_messages import WorkerReported, WorkerStatus
 from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.changes import Watch
 from dfs_core.util.rate_estimator import Rate
 
 _log = logging.getLogger(__name__)
@@ -107,19 +107,6 @@ class Worker(Protocol):
         ...
 
 
-async def sleep_until(clock: Clock, due_at: float, woken: asyncio.Event) -> None:
-    """Sleep until the time `due_at`, which may be infinite, or until `woken` is set."""
-    if due_at == math.inf or woken.is_set():
-        await woken.wait()
-        return
-    waits = [asyncio.ensure_future(each) for each in (woken.wait(), clock.sleep(max(0.0, due_at - clock.now())))]
-    try:
-        await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for each in waits:
-            each.cancel()
-
-
 class WorkerRunner:
     """Runs one worker in a loop, with throttling, pausing and backoff after errors.
 
@@ -132,6 +119,7 @@ class WorkerRunner:
         self.pace, self.paused = pace, False
         self.hours: Hours | None = None  # None means the whole day
         self._clock = clock
+        self.on_step: Callable[[], None] = lambda: None  # called whenever the status may begin to change
         self._state = "stopped"
         self._waiting: asyncio.Timeout | None = None
         self._wake_requested = self._ignore_hours = False
@@ -172,6 +160,10 @@ class WorkerRunner:
         self._wake_requested = self._ignore_hours = True
         self._interrupt()
 
+    @property
+    def is_idle(self) -> bool:
+        return self._state == "idle"
+
     def status(self) -> WorkerStatus:
         """Return the worker's current state, statistics and last error."""
         stats, now = self.worker.stats, self._clock.now()
@@ -201,6 +193,7 @@ class WorkerRunner:
         """Run the worker until cancelled. A DfsError is retried; any other exception is a bug and propagates."""
         try:
             while True:
+                self.on_step()
                 if self.paused:
                     self._state, self._wake_requested = "paused", False
                     await self._unless_interrupted(asyncio.Event().wait())
@@ -352,10 +345,12 @@ class WorkerPool:
                 settings = msgspec.msgpack.decode(kept, type=WorkerSettings)
                 runner.paused, runner.pace = settings.paused, settings.pace
                 runner.hours = Hours.parse(settings.hours)
+        watch = Watch(self._clock, REPORT_INTERVAL_S)
         async with asyncio.TaskGroup() as group:
             for name, runner in self._runners.items():
+                runner.on_step = watch.check_soon
                 group.create_task(runner.run(), name=name)
-            group.create_task(self._report_periodically(), name="worker reports")
+            group.create_task(self._report_changes(watch), name="worker reports")
 
     def _runner(self, name: str) -> WorkerRunner:
         runner = self._runners.get(name)
@@ -363,10 +358,12 @@ class WorkerPool:
             raise NotFound(f"there is no worker {name[:40]!r} on this node; there are {', '.join(self._runners)}")
         return runner
 
-    async def _report_periodically(self) -> None:
+    async def _report_changes(self, watch: Watch) -> None:
         while True:
             self._report()
-            await self._clock.sleep(REPORT_INTERVAL_S)
+            if not all(runner.is_idle for runner in self._runners.values()):
+                watch.check_soon()
+            await watch.wait()
 
     def _report(self) -> None:
         for name, runner in self._runners.items():

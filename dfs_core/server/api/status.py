@@ -7,9 +7,11 @@ handlers that disconnect and ban peers are here too.
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import ExitStack, aclosing, suppress
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
@@ -42,7 +44,7 @@ from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import CatalogDigest, Met, NodeReport, OperatorSeen, Silence
 from dfs_core.encoding.space_messages import DataSize, HeldHere, LeftOver, Reservation, Room
 from dfs_core.errors import InvalidInput, NotFound, Refused
-from dfs_core.limits import BAN_S_MAX
+from dfs_core.limits import BAN_S_MAX, MIB
 from dfs_core.model.disk_report import DISKS_MAX, DiskReport, are_all_lost
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import ClusterId, NodeId
@@ -169,6 +171,15 @@ def redirect_to_full_node(info: NodeInfo, members: MemberList, has_no_catalog: b
     return f"{info.name} is a vault: it holds only encrypted chunks; use a full node{some}"
 
 
+def _measure_data_dir(data_dir: Path) -> tuple[int, int]:
+    """Return the bytes of the log and the catalog, and the free bytes of their disk, or 0 if that is unusable."""
+    try:
+        free_bytes = shutil.disk_usage(data_dir).free
+    except OSError:
+        free_bytes = 0
+    return metadata_bytes(data_dir), free_bytes
+
+
 class StatusSource:
     """Builds the NodeStatus that clients request and the NodeReport that is sent to peers."""
 
@@ -194,6 +205,7 @@ class StatusSource:
         awaited: int,
         log_room: Callable[[], int],
         zone_changes: Callable[[], list[ZoneChange]],
+        on_space_changed: Callable[[], None] = lambda: None,
         witnessed: Callable[[], Sequence[NodeId]],
         awaited_voters: Callable[[], Sequence[NodeId]] = tuple,
     ) -> None:
@@ -202,6 +214,7 @@ class StatusSource:
         - `health()` returns the cluster's health.
         - `pending()` counts the chunks that await deletion, and may block.
         - `awaited` is 0, unless this node has lost its catalog. Then it is the log index that a new catalog must reach.
+        - `on_space_changed()` is called when the free space of a disk has changed by more than a little.
         - `witnessed()` returns the Raft voters, if this node is a vault that votes.
         - `awaited_voters()` returns the nodes that this node must reach before it votes.
         - `zone_changes()` returns the zones that nodes should get because they share a machine.
@@ -216,6 +229,10 @@ class StatusSource:
         full = context if isinstance(context, FullContext) else None
         self._catalog, self._consensus = full.catalog if full else None, full and full.consensus
         self._context, self._info, self._store, self._transfers, self._agreed = context, info, store, transfers, agreed
+        self._on_space_changed = on_space_changed
+        self._measured: object = None
+        self._metadata_bytes = 0
+        self._free_mib: object = None
         self._space = LastKnown(self._measure_space, (Usage(0, 0, 0, 0), 0))
         self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
@@ -245,7 +262,17 @@ class StatusSource:
         usage = await self._store.usage()
         if self._info.storage.out_of_space:
             usage = replace(usage, free_bytes=0, disk_free_bytes=0)
-        return usage, await asyncio.to_thread(metadata_bytes, self._info.config.data_dir)
+        info = self._info
+        shares_disk = not info.config.chunks and not info.has_added_disks
+        subject = usage, self.applied_index
+        if not shares_disk or subject != self._measured:  # otherwise nothing on the disk has grown or shrunk
+            self._metadata_bytes, free_bytes = await asyncio.to_thread(_measure_data_dir, info.config.data_dir)
+            self._measured = subject
+            free_mib = usage.free_bytes // MIB, free_bytes // MIB
+            if free_mib != self._free_mib:
+                self._free_mib = free_mib
+                self._on_space_changed()
+        return usage, self._metadata_bytes
 
     async def close(self) -> None:
         await self._space.close()

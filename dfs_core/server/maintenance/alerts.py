@@ -127,6 +127,7 @@ class Alerts:
             msgspec.msgpack.decode(pending, type=dict[str, list[PendingAlert]]) if pending else {}
         )  # by the receiver's id
         self._evaluator = AlertEvaluator()
+        self._watch = context.watch(CHECK_INTERVAL_S)
         self._awake_at, self._awake_wall = context.clock.now(), context.clock.wall()  # at the last check for a sleep
         self._woke_at = context.clock.now() - ALERT_AGE_MAX_S  # when the last sleep of at least that length ended
         self._in_sync_at = context.clock.now() - ALERT_AGE_MAX_S  # when a peer last had the same alert state
@@ -140,7 +141,7 @@ class Alerts:
         self._deliver_all()
         try:
             while True:
-                await self._clock.sleep(CHECK_INTERVAL_S)
+                await self._watch.wait(self._awake_at + SUSPEND_GAP_S / 2)  # a longer gap would look like a sleep
                 await self._merge_alert_state()
                 await self.send_due()
         finally:
@@ -156,7 +157,10 @@ class Alerts:
             for name, each in self._reported_problems().items()
             if self._still_applies(name)
         }
-        notification = self._evaluator.evaluate(now, self._problems(reported), reported)
+        problems = self._problems(reported)
+        if problems or reported:  # their delays are running
+            self._watch.check_soon()
+        notification = self._evaluator.evaluate(now, problems, reported)
         if notification is None or not self._receivers() or not self._is_sender():
             return
         number = self._alert_state.sent[-1].number + 1 if self._alert_state.sent else 1
@@ -269,6 +273,7 @@ class Alerts:
             if self._info.reports[node].alerts == self._info.alerts:
                 self._in_sync_at = self._clock.now()
                 continue
+            self._watch.check_soon()
             try:
                 answer = await self._peers.call(node, MergeAlerts(self._alert_state), timeout_s=MERGE_TIMEOUT_S)
             except DfsError:

@@ -78,6 +78,7 @@ class CatalogComparison:
     def __init__(self, context: FullContext, path: Path, applier: Applier, state: NodeState) -> None:
         """Load the saved alarm from `state`. `path` is the catalog's file. Does blocking I/O."""
         self._context, self._path, self._applier, self._state = context, path, applier, state
+        self._watch = context.watch(COMPARE_INTERVAL_S)
         self._checked, self._checked_at = 0, float("-inf")  # the log index and time of the last scan
         self._alarm = self._saved = msgspec.msgpack.decode(state.get(ALARM_NAME) or b"\x80", type=_Difference)
 
@@ -86,7 +87,7 @@ class CatalogComparison:
         return [self._alarm.text] if self._alarm.nodes else []
 
     async def run(self, *, after_power_cut: bool = False) -> None:
-        """Compare digests every second until cancelled. Check all rows once if that is cheap, or `after_power_cut`.
+        """Compare digests until cancelled. Check all rows once if that is cheap, or `after_power_cut`.
 
         Raises FileDamaged if this node's catalog must be rebuilt.
         """
@@ -96,7 +97,7 @@ class CatalogComparison:
         elif after_power_cut:
             check_at = clock.now() + AFTER_POWER_CUT_S
         while True:
-            await clock.sleep(COMPARE_INTERVAL_S)
+            await self._watch.wait(check_at)
             if clock.now() >= check_at:
                 check_at = math.inf
                 await self._check_rows()
@@ -127,6 +128,7 @@ class CatalogComparison:
                 self._resolve([node for node, digest in digests.items() if digest == own])
             if set(votes) <= {own}:
                 continue
+            self._watch.check_soon()  # a scan or a rebuild may become due
             others = max(count for digest, count in votes.items() if digest != own)
             alike = votes[own] + 1  # including this node
             if others > alike and self._follows_the_leader():
@@ -222,6 +224,7 @@ class CatalogComparison:
 
     async def _save(self) -> None:
         if (alarm := self._alarm) != self._saved:
+            self._watch.check_soon()
             with suppress(StoreFull):  # tried again after the next comparison
                 await asyncio.to_thread(self._state.put, ALARM_NAME, msgspec.msgpack.encode(alarm))
                 self._saved = alarm

@@ -113,6 +113,7 @@ class ChunkService:
             slowest=self._slowest_fence,
             on_advanced=self._deletions_done,
             before_delete=self.pending_copies.discard,
+            changes=context.changes,
         )
         info.fence = self.fence.up_to
         self._replacing: dict[Address, None] = {}

@@ -42,9 +42,11 @@ class DiskSpaceMonitor:
     ) -> None:
         """`on_space_freed` is called when a full disk has free space again. A vault has no `log_space`."""
         self._info, self._log_space = info, log_space
-        self._events, self._clock, self._context = context.events, context.clock, context
+        self._events, self._context = context.events, context
         self._reserve, self._store, self._agreed, self._on_space_freed = reserve, store, agreed, on_space_freed
         self._full = self._recorded_full = False
+        self._watch = context.watch(CHECK_INTERVAL_S)
+        self.check_soon = self._watch.check_soon  # call it when the free space has changed
 
     def _is_full(self, free_bytes: int, usage: Usage) -> bool:
         """Return whether this node is full with `free_bytes`. A node that is not meant to store chunks never is."""
@@ -60,10 +62,13 @@ class DiskSpaceMonitor:
         return [f"this node has no room for another chunk ({why}); new chunks go to other nodes"] if self._full else []
 
     async def run(self) -> None:
-        """Check the free space every second until cancelled."""
+        """Check the free space whenever it has changed, and every second while it is short, until cancelled."""
         while True:
-            await self._clock.sleep(CHECK_INTERVAL_S)
+            await self._watch.wait()
             await self.try_check()
+            is_short = self._log_space is not None and self._log_space.is_short
+            if is_short or self._recorded_full or self._info.crowded:
+                self.check_soon()
 
     async def try_check(self) -> None:
         """Check the free space now, and log an error instead of raising it.
@@ -75,6 +80,7 @@ class DiskSpaceMonitor:
             await self.check()
         except StoreError as error:
             _log.warning("cannot read the free disk space: %s", error)
+            self.check_soon()
 
     async def check(self) -> None:
         """Adjust the disk reserve, check the free space, and record an event if the disk became full or has space

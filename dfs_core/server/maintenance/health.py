@@ -91,6 +91,8 @@ class HealthBoard:
         """Accept `report` as the latest one, unless it is older or from an earlier leader."""
         if report.state not in STATES or (report.term, report.number) < (self._report.term, self._report.number):
             return
+        if msgspec.structs.replace(report, number=self._report.number) != self._report:
+            self._context.changes.notify()
         self._report, self._received_at = report, self._clock.now()
 
     def expect_missing_copies(self) -> None:
@@ -188,16 +190,17 @@ class HealthBoard:
         A change for the worse is written to the event log only after it has lasted for a while, because nodes that are
         starting or joining are briefly missing. A recovery is logged only if the change for the worse was logged.
         """
-        recorded, worse_at = "", self._clock.now()
+        recorded, worse_at = "", math.inf
+        watch = self._context.watch(CHECK_INTERVAL_S)
         while True:
             found, now = self.current(), self._clock.now()
             if found.state != self._shown:
                 if self._shown:
                     self._events.publish(HealthChanged(self._shown, found.state, found.reasons))
                 self._shown = found.state
+                self._context.changes.notify()
             worse = STATES.index(found.state) - STATES.index(recorded or HEALTHY)
-            if worse <= 0:
-                worse_at = now
+            worse_at = min(worse_at, now) if worse > 0 else math.inf
             if worse < 0 or (worse > 0 and (found.state == LOST or now - worse_at >= WORSE_STATE_DELAY_S)):
                 before = f" (before: {recorded})" if recorded else ""
                 text = "; ".join((f"the cluster is {found.state}{before}", *found.reasons))
@@ -205,7 +208,9 @@ class HealthBoard:
                 recorded = found.state
             elif found.state == HEALTHY:
                 recorded = HEALTHY
-            await self._clock.sleep(CHECK_INTERVAL_S)
+            if found.state != HEALTHY:
+                watch.check_soon()
+            await watch.wait(self._received_at + 2 * REPEAT_S)  # from then on, the leader's silence matters
 
 
 def describe_drill(drilled: Drilled) -> str:
@@ -256,23 +261,24 @@ class HealthSharer:
         self._recipients: frozenset[NodeId] = frozenset()
         self._shared_at = -REPEAT_S
 
-    def share(self, audit: Audit) -> None:
+    def share(self, audit: Audit) -> float:
         """Send the health report if it is due: every second while it changes, otherwise every three seconds.
 
-        The audit calls this after each step.
+        The audit calls this after each step. Returns the time by which it must call again.
         """
         now = self._clock.now()
         if now - self._shared_at < SHARE_S:
-            return
+            return self._shared_at + SHARE_S
         alive = self._peers.alive()
         report = self._build_report(audit, now)
         same = msgspec.structs.replace(report, number=self._report.number) == self._report and alive == self._recipients
-        if same and now - self._shared_at < REPEAT_S:
-            return
+        if same and now - self._shared_at < REPEAT_S - SHARE_S / 2:  # the audit's next step would be late
+            return self._shared_at + REPEAT_S
         self._report, self._recipients, self._shared_at = report, alive, now
         self._board.receive(report)
         for node in sorted(alive):
             self._peers.notify(node, ShareHealth(report), within_s=SHARE_PACKET_S if same else 0.0)
+        return now + REPEAT_S
 
     def _build_report(self, audit: Audit, now: float) -> HealthReport:
         totals = audit.totals()

@@ -57,7 +57,7 @@ class StorageMonitor:
         context, watch, failed = self._context, self._watch, False
         while True:
             began = self._clock.now()
-            await self._clock.sleep(TICK_S)
+            await context.next_beat(TICK_S)
             self._notice_refusal()
             watch.tick(
                 self._clock.now() - began,

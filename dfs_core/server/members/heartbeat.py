@@ -32,10 +32,12 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.node_names import NAMES_NAME, NameRegistry
 from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.members.addresses import AddressBook
-from dfs_core.server.members.report_deltas import ReportSender
+from dfs_core.server.members.report_deltas import ReportSender, has_news
 from dfs_core.store.node_state import NodeState
 
 ASK_MEMBERS_TIMEOUT_S = 5.0
+
+EXTRA_POLLS = 10  # after a change and one poll of each member, since a node loads its list after it applies the entry
 
 ROUTINE_RECIPIENTS = 10  # the number of peers that receive a routine report
 
@@ -53,9 +55,11 @@ class Heartbeat:
         follows_log: Callable[[], bool],
     ) -> None:
         """`follows_log()` returns whether the member list currently comes from this node's own catalog."""
-        self._peers, self._members, self._clock = context.peers, context.members, context.clock
+        self._peers, self._members = context.peers, context.members
         self._address_book, self._names, self._report, self._follows_log = book, names, report, follows_log
         self._peer_reports = context.reports
+        self._changes = context.changes
+        self._next_beat = context.next_beat
         self.sender = ReportSender()
         self._last: NodeReport | None = None
         self._last_recipient: NodeId | None = None
@@ -92,13 +96,20 @@ class Heartbeat:
 
     async def run(self) -> None:
         """Send a report every second until cancelled."""
+        changes_seen = polls_left = 0
         while True:
             report = await self._report()
+            if has_news(report, self._last):
+                self._changes.notify()
             for node in self._recipients(report):
                 self._send(node, report)
-            if not self._follows_log():
+            if changes_seen != self._changes.count:
+                changes_seen = self._changes.count
+                polls_left = len(self._members.layout.members) + EXTRA_POLLS
+            if polls_left and not self._follows_log():
+                polls_left -= 1
                 await self._poll_members()
-            await self._clock.sleep(PING_INTERVAL_S)
+            await self._next_beat(PING_INTERVAL_S)
 
     def _recipients(self, report: NodeReport) -> list[NodeId]:
         """Choose the peers that receive `report`: all if it is urgent, otherwise the next ones in round-robin order."""

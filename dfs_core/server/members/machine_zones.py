@@ -46,9 +46,11 @@ def due_zone_changes(context: NodeContext, info: NodeInfo) -> list[ZoneChange]:
 
 async def assign_zones(context: FullContext, info: NodeInfo) -> None:
     """Make the automatic changes of zones while this node is the leader. Runs until cancelled."""
+    watch = context.watch(CHECK_INTERVAL_S)
     while True:
-        await context.clock.sleep(CHECK_INTERVAL_S)
+        await watch.wait()
         if context.consensus.leads and (due := [each for each in due_zone_changes(context, info) if each.is_automatic]):
+            watch.check_soon()
             with suppress(DfsError):  # the next check, or the next leader, tries again
                 await _apply(context, due)
 

@@ -28,7 +28,14 @@ def _without_drift(report: NodeReport) -> NodeReport:
     """Return `report` without the values that change on an idle node because of time and other programs."""
     full = is_full(report.free, report.capacity, report.chunk_bytes)
     log_room = min(report.log_room, RESERVE_BYTES_MIN)
-    return msgspec.structs.replace(report, started_s=0.0, load=Load(), free=int(full), disk_free=0, log_room=log_room)
+    percent = 100 * report.free // max(report.capacity, 1)  # the thresholds of alerts are whole percents
+    free = -1 if full else percent
+    return msgspec.structs.replace(report, started_s=0.0, load=Load(), free=free, disk_free=0, log_room=log_room)
+
+
+def has_news(report: NodeReport, previous: NodeReport | None) -> bool:
+    """Return whether `report` differs from the `previous` one of its node by more than an idle node's drift."""
+    return previous is None or _without_drift(previous) != _without_drift(report)
 
 
 class ReportSender:
@@ -45,8 +52,7 @@ class ReportSender:
         encoded = msgspec.msgpack.encode(report)
         compressor = zlib.compressobj(zdict=base) if base else zlib.compressobj()
         delta = ReportDelta(compressor.compress(encoded) + compressor.flush(), whole=not base)
-        idle = previous is not None and _without_drift(previous) == _without_drift(report)
-        if link.notify(delta, within_s=SHARE_PACKET_S if idle else 0.0):
+        if link.notify(delta, within_s=0.0 if has_news(report, previous) else SHARE_PACKET_S):
             self._sent[link] = report, encoded
 
     def forget(self, link: Link) -> None:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Protocol
@@ -21,7 +22,6 @@ from typing import Any, Protocol
 import msgspec
 
 from dfs_core.advice import AWAIT_REJOIN, REJOIN_HERE, with_advice
-from dfs_core.clock import Clock
 from dfs_core.crypto.identity import AddressRecord
 from dfs_core.encoding.peer_messages import MembersKnown, Met
 from dfs_core.errors import InvalidInput, StoreError
@@ -29,6 +29,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import KNOWN_LOSS, Incarnation, Incarnations
 from dfs_core.released_texts import GIVEN_UP, REFUSED, STILL_MEMBER, TWICE, Refusal, decode_refusal, reworded
 from dfs_core.replication.log.member_list import MemberList
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.abandoned_log import LogAbandoned, is_rejoining
 from dfs_core.server.members.addresses import SEQUENCES_PER_INCARNATION
@@ -183,12 +184,15 @@ class RollbackCheck:
         """Return the highest known count of starts (incarnation) of each voter, to report to peers."""
         return [Met(node.digest, seen.boot, seen.nonce) for node, seen in self._incarnations.to_share(voters)]
 
-    async def run(self, mesh: Mesh, clock: Clock) -> None:
-        """Check the peers' reports and save changes every second until cancelled.
+    async def run(self, context: NodeContext) -> None:
+        """Check the peers' reports and save changes until cancelled.
 
         Raises StoreError, to stop this node, if the cluster has two different logs of the same generation. Raises
         LogAbandoned, to restart it, if it is still a member after a forced recovery on another node.
         """
+        mesh = context.peers
+        clock = context.clock
+        watch = context.watch(CHECK_INTERVAL_S)
         while True:
             self.read_reports(mesh)
             if self._abandoned is not None:
@@ -204,7 +208,10 @@ class RollbackCheck:
                     _log.warning(
                         "cannot save the start counters of other nodes, which reveal restored disks: %s", error
                     )
-            await clock.sleep(CHECK_INTERVAL_S)
+            is_saved = self._incarnations.items() == self._saved
+            if self._is_due(clock.now()):
+                watch.check_soon()
+            await watch.wait(math.inf if is_saved else self._saved_at + SAVE_PERIOD_S)
 
     async def close(self) -> None:
         """Save any changes that have not been saved yet."""

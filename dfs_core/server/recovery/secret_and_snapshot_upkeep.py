@@ -136,8 +136,9 @@ class Introducer:
 
     async def run(self) -> None:
         """Try to reach disconnected vaults until cancelled. Sleep first, because most connect by themselves."""
+        watch = self._context.watch(CHECK_INTERVAL_S)
         while True:
-            await self._context.clock.sleep(CHECK_INTERVAL_S)
+            await watch.wait()  # a disconnected vault is a silent member, so it counts as a change
             await self.step()
 
     def unlinked_vaults(self) -> list[NodeId]:
@@ -334,6 +335,7 @@ class RecoveryService:
         epoch, authority = self.keyring.authority
         if authority:
             self.pointers.set_authority(epoch, authority)
+        self._context.changes.notify()
 
     async def _run(self) -> None:
         while True:
@@ -343,6 +345,7 @@ class RecoveryService:
 
     async def _share(self) -> None:
         notified: set[tuple[NodeId, int]] = set()
+        watch = self._context.watch(SHARE_PAUSE_S)
         while True:
             message, newest = self.pointers.to_share(), self.pointers.newest
             behind = {*self.behind()}
@@ -351,8 +354,9 @@ class RecoveryService:
                 notified = {(node, newest) for node in self._peers.alive()}
             for node in sorted(behind):
                 self._peers.notify(node, message)
+                watch.check_soon()
             await self.backup.update()
-            await self._context.clock.sleep(SHARE_PAUSE_S)
+            await watch.wait()
 
     def newest_snapshot_on(self, node: NodeId) -> int:
         """Return the number of the newest catalog snapshot that `node` knows of, according to its last report.

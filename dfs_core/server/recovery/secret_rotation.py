@@ -39,7 +39,8 @@ class Rotation:
     def __init__(self, context: FullContext, keyring: Keyring, refresh: Callable[[], Awaitable[None]]) -> None:
         """`refresh` reloads the list of cluster secrets from the catalog into the keyring."""
         self._node, self._consensus, self._members = context.node, context.consensus, context.members
-        self._peers, self._clock, self._token = context.peers, context.clock, context.token
+        self._peers, self._token = context.peers, context.token
+        self._watch = context.watch(FETCH_PAUSE_S)
         self._keyring, self._refresh = keyring, refresh
         self._lock = asyncio.Lock()
 
@@ -90,9 +91,11 @@ class Rotation:
         """Fetch the current cluster secret from a peer whenever this node lacks it, until cancelled."""
         while True:
             lacking = self._keyring.missing_epoch
-            if lacking is not None and await self._fetch(lacking):
-                await self._refresh()
-            await self._clock.sleep(FETCH_PAUSE_S)
+            if lacking is not None:
+                self._watch.check_soon()
+                if await self._fetch(lacking):
+                    await self._refresh()
+            await self._watch.wait()
 
     async def _fetch(self, epoch: SecretEpochRecord) -> bool:
         """Request the secret of `epoch` from each reachable full node in turn. Return whether it was fetched and

@@ -137,7 +137,7 @@ class AuditWorld:
             summaries=self.catalog,
             reports=self.reports,
             backlog=self.backlog,
-            audited=self.audits.append,
+            audited=lambda audit: self.audits.append(audit) or 0.0,
             without_space=lambda: self.full,
         )
 
