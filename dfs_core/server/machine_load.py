@@ -14,12 +14,15 @@ from typing import TYPE_CHECKING, Any
 
 from dfs_core.clock import Clock
 from dfs_core.encoding.control_messages import Load
+from dfs_core.replication.log.node_context import NodeContext
+from dfs_core.server.api.jobs import Jobs
 from dfs_core.server.api.status import NodeInfo
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping
+    from collections.abc import Mapping
 
 MEASURE_INTERVAL_S = 2.0
+IDLE_INTERVAL_S = 10.0  # while the cluster does not change, and no dashboard shows the load
 PERCENT_STEP = 5
 BYTES_STEP = 32 << 10
 MEMORY_STEP = 16 << 20
@@ -35,11 +38,14 @@ class LoadMeter:
         self._data_dir, self._info, self._clock = data_dir, info, clock
         self._counts: dict[str, float] = {}  # the counters at the previous measurement
 
-    async def run(self, next_beat: Callable[[float], Awaitable[None]]) -> None:
+    async def run(self, context: NodeContext, jobs: Jobs) -> None:
         """Measure the load periodically and publish it in `NodeInfo.load`, until cancelled."""
+        watch = context.watch(0.0)
         while True:
             self._info.load = await asyncio.to_thread(self.measure, self._clock.now())
-            await next_beat(MEASURE_INTERVAL_S)
+            if not jobs.is_watched:
+                await watch.wait(self._clock.now() + IDLE_INTERVAL_S - MEASURE_INTERVAL_S / 2)
+            await context.next_beat(MEASURE_INTERVAL_S)
 
     def measure(self, now: float) -> Load:
         """Return the average load between the previous call and the time `now`. Does blocking I/O.

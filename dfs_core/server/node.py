@@ -161,9 +161,8 @@ class Node:
             group.create_task(parts.pointers.run(), name="pointers")
             group.create_task(parts.rollback_check.run(parts.context), name="rollback check")
             if self._environment.network is None:  # a simulated node has no machine
-                group.create_task(
-                    LoadMeter(data_dir, local.info, self._clock).run(parts.context.next_beat), name="load"
-                )
+                load_meter = LoadMeter(data_dir, local.info, self._clock)
+                group.create_task(load_meter.run(parts.context, parts.transfers.jobs), name="load")
                 if uses_mdns(self._config):
                     group.create_task(LanDiscovery(parts.context, local.info.listen).run(), name="lan")
             if parts.hold is not None:

@@ -239,7 +239,7 @@ class Audit:
         """Sleep until it is time to pull the next inventory reports. That needs a change, once all is in order."""
         if not self._term:
             await self._watch.wait()
-        elif self._due or self._unchecked or self._findings or self._next_bases or self._unlisted:
+        elif self._due or self._unchecked or self._reported_at or self._next_bases or self._unlisted:
             await self._clock.sleep(max(0.05, self._next_pull - self._clock.now()))
         else:
             await self._watch.wait(self._step_by)

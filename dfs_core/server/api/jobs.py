@@ -64,6 +64,11 @@ class Jobs:
     def has_watchers(self) -> bool:
         return self._watchers > 0
 
+    @property
+    def is_watched(self) -> bool:
+        """Whether a dashboard is attached to this node or to another."""
+        return self.has_watchers or self.is_watched_elsewhere
+
     @answers(ReportJobs)
     async def _report_jobs(self, exchange: Exchange, request: ReportJobs) -> None:
         if len(request.jobs) > JOBS_MAX:
@@ -73,7 +78,7 @@ class Jobs:
         self.stop_abandoned()
         for job in request.jobs:
             self._note(_bounded(replace(job, source=self._source_of(link), node="")), link)
-        await exchange.respond(JobsNoted(self.has_watchers or self.is_watched_elsewhere))
+        await exchange.respond(JobsNoted(self.is_watched))
 
     def _note(self, job: Job, link: Link) -> None:
         self._ended_to_share.pop(job.id, None)
