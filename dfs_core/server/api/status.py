@@ -7,11 +7,9 @@ handlers that disconnect and ban peers are here too.
 from __future__ import annotations
 
 import asyncio
-import shutil
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import ExitStack, aclosing, suppress
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
@@ -44,7 +42,7 @@ from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import CatalogDigest, Met, NodeReport, OperatorSeen, Silence
 from dfs_core.encoding.space_messages import DataSize, HeldHere, LeftOver, Reservation, Room
 from dfs_core.errors import InvalidInput, NotFound, Refused
-from dfs_core.limits import BAN_S_MAX, MIB
+from dfs_core.limits import BAN_S_MAX
 from dfs_core.model.disk_report import DISKS_MAX, DiskReport, are_all_lost
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import ClusterId, NodeId
@@ -66,8 +64,8 @@ from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.api.unfinished_moves import MOVES_MAX, is_running
 from dfs_core.server.cluster_space import cluster_capacity
 from dfs_core.server.config import NodeConfig
+from dfs_core.server.data_dir_meter import DataDirMeter
 from dfs_core.store.base import ChunkStore, Usage
-from dfs_core.store.directory_usage import metadata_bytes
 from dfs_core.store.node_disks import NodeDisks
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.last_known import LastKnown
@@ -171,15 +169,6 @@ def redirect_to_full_node(info: NodeInfo, members: MemberList, has_no_catalog: b
     return f"{info.name} is a vault: it holds only encrypted chunks; use a full node{some}"
 
 
-def _measure_data_dir(data_dir: Path) -> tuple[int, int]:
-    """Return the bytes of the log and the catalog, and the free bytes of their disk, or 0 if that is unusable."""
-    try:
-        free_bytes = shutil.disk_usage(data_dir).free
-    except OSError:
-        free_bytes = 0
-    return metadata_bytes(data_dir), free_bytes
-
-
 class StatusSource:
     """Builds the NodeStatus that clients request and the NodeReport that is sent to peers."""
 
@@ -229,10 +218,12 @@ class StatusSource:
         full = context if isinstance(context, FullContext) else None
         self._catalog, self._consensus = full.catalog if full else None, full and full.consensus
         self._context, self._info, self._store, self._transfers, self._agreed = context, info, store, transfers, agreed
-        self._on_space_changed = on_space_changed
-        self._measured: object = None
-        self._metadata_bytes = 0
-        self._free_mib: object = None
+        self._data_dir_meter = DataDirMeter(
+            context,
+            info.config.data_dir,
+            has_chunks=lambda: not info.config.chunks and not info.has_added_disks,
+            on_space_changed=on_space_changed,
+        )
         self._space = LastKnown(self._measure_space, (Usage(0, 0, 0, 0), 0))
         self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
@@ -262,17 +253,7 @@ class StatusSource:
         usage = await self._store.usage()
         if self._info.storage.out_of_space:
             usage = replace(usage, free_bytes=0, disk_free_bytes=0)
-        info = self._info
-        shares_disk = not info.config.chunks and not info.has_added_disks
-        subject = usage, self.applied_index
-        if not shares_disk or subject != self._measured:  # otherwise nothing on the disk has grown or shrunk
-            self._metadata_bytes, free_bytes = await asyncio.to_thread(_measure_data_dir, info.config.data_dir)
-            self._measured = subject
-            free_mib = usage.free_bytes // MIB, free_bytes // MIB
-            if free_mib != self._free_mib:
-                self._free_mib = free_mib
-                self._on_space_changed()
-        return usage, self._metadata_bytes
+        return usage, await self._data_dir_meter.metadata_bytes(usage)
 
     async def close(self) -> None:
         await self._space.close()

@@ -77,6 +77,7 @@ class Heartbeat:
 
     async def send_report(self, node: NodeId) -> None:
         """Refresh this node's report now, and send it to `node` if that is a reachable peer."""
+        self._changes.notify()  # so that nothing in the report is an earlier measurement
         report = await self._report()
         if node in self._peers.alive():
             self._send(node, report)
