@@ -139,6 +139,7 @@ class Node:
     async def _run_tasks(self) -> None:
         parts = self._parts
         local, chunk_service, data_dir = parts.local, parts.chunk_service, parts.local.data_dir.path
+        changes = parts.context.changes
         if chunk_service.disk_space is not None:
             await chunk_service.disk_space.try_check()
         async with asyncio.TaskGroup() as group:
@@ -155,11 +156,13 @@ class Node:
             )
             group.create_task(chunk_service.fence.run(), name="fence")
             group.create_task(local.invitations.run(), name="uptime")
-            group.create_task(local.start_counter.run(parts.context.changes, self._clock), name="stamp")
+            group.create_task(local.start_counter.run(changes, self._clock), name="stamp")
             if chunk_service.disk_space is not None:  # a simulated disk has no reserve
                 group.create_task(chunk_service.disk_space.run(), name="disk space")
             group.create_task(parts.pointers.run(), name="pointers")
-            group.create_task(parts.rollback_check.run(parts.context), name="rollback check")
+            group.create_task(
+                parts.rollback_check.run(parts.context.peers, changes, self._clock), name="rollback check"
+            )
             if self._environment.network is None:  # a simulated node has no machine
                 load_meter = LoadMeter(data_dir, local.info, self._clock)
                 group.create_task(load_meter.run(parts.context, parts.transfers.jobs), name="load")

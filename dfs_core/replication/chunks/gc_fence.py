@@ -108,7 +108,7 @@ class GcFence:
         slowest: Callable[[], int],
         on_advanced: Callable[[int, int], None],
         before_delete: Callable[[Sequence[Address]], Awaitable[None]] | None = None,
-        changes: Changes | None = None,
+        changes: Changes,
     ) -> None:
         """Load the saved fence from `state`. Does blocking I/O.
 
@@ -120,7 +120,7 @@ class GcFence:
         self._store, self._state, self._clock, self._source = store, state, clock, source
         self._slowest, self._on_advanced, self._before_delete = slowest, on_advanced, before_delete
         self._up_to = int.from_bytes(state.get(FENCE_NAME) or b"", "big")
-        self._watch = (changes or Changes()).watch(clock, POLL_S)
+        self._watch = changes.watch(clock, POLL_S)
         self._changed = asyncio.Event()
 
     # -- state

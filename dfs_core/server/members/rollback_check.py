@@ -22,6 +22,7 @@ from typing import Any, Protocol
 import msgspec
 
 from dfs_core.advice import AWAIT_REJOIN, REJOIN_HERE, with_advice
+from dfs_core.clock import Clock
 from dfs_core.crypto.identity import AddressRecord
 from dfs_core.encoding.peer_messages import MembersKnown, Met
 from dfs_core.errors import InvalidInput, StoreError
@@ -29,13 +30,13 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import KNOWN_LOSS, Incarnation, Incarnations
 from dfs_core.released_texts import GIVEN_UP, REFUSED, STILL_MEMBER, TWICE, Refusal, decode_refusal, reworded
 from dfs_core.replication.log.member_list import MemberList
-from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.abandoned_log import LogAbandoned, is_rejoining
 from dfs_core.server.members.addresses import SEQUENCES_PER_INCARNATION
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.mesh import Mesh
+from dfs_core.util.changes import Changes
 
 _log = logging.getLogger(__name__)
 
@@ -184,15 +185,13 @@ class RollbackCheck:
         """Return the highest known count of starts (incarnation) of each voter, to report to peers."""
         return [Met(node.digest, seen.boot, seen.nonce) for node, seen in self._incarnations.to_share(voters)]
 
-    async def run(self, context: NodeContext) -> None:
+    async def run(self, mesh: Mesh, changes: Changes, clock: Clock) -> None:
         """Check the peers' reports and save changes until cancelled.
 
         Raises StoreError, to stop this node, if the cluster has two different logs of the same generation. Raises
         LogAbandoned, to restart it, if it is still a member after a forced recovery on another node.
         """
-        mesh = context.peers
-        clock = context.clock
-        watch = context.watch(CHECK_INTERVAL_S)
+        watch = changes.watch(clock, CHECK_INTERVAL_S)
         while True:
             self.read_reports(mesh)
             if self._abandoned is not None:

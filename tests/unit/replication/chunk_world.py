@@ -33,6 +33,7 @@ from dfs_core.replication.chunks.local_copies import reread, which_intact
 from dfs_core.server.peer_api import addresses_in
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.hello import PROTOCOL_MAX
+from dfs_core.util.changes import Changes
 from tests.support.context import context
 
 
@@ -92,6 +93,7 @@ class KeptInMemory(dict[str, bytes]):
 
 def make_fence(store, kept=None, *, slowest=lambda: 0) -> tuple[GcFence, ToldVerdicts]:
     source = ToldVerdicts()
+    source.changes = Changes()
     fence = GcFence(
         store=store,
         state=KeptInMemory() if kept is None else kept,
@@ -99,6 +101,7 @@ def make_fence(store, kept=None, *, slowest=lambda: 0) -> tuple[GcFence, ToldVer
         source=source,
         slowest=slowest,
         on_advanced=lambda index, chunks: None,
+        changes=source.changes,
     )
     return fence, source
 

@@ -154,6 +154,7 @@ async def test_an_error_that_stops_the_fence_is_logged_once(holder, monkeypatch,
         ask.reset_mock()
         while ask.call_count < 5:
             holder.source.failure = NoMajority([f"{ask.call_count}"]) if fails else None
+            holder.source.changes.notify()
             await advance(fence_module.RETRY_S)
 
     async with beside(holder.fence.run()):

@@ -16,6 +16,7 @@ from dfs_core.replication.log import rollback_detection, stamp_file
 from dfs_core.replication.log.rollback_detection import STAMP_INTERVAL_S, StartCounter
 from dfs_core.replication.log.stamp_file import REPLACEMENTS_MAX, STAMP_NAME, StampFile
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.changes import Changes
 from tests.simulation.cluster import SimClock, run_simulated
 
 ME = NodeId(b"m" * 32)
@@ -45,7 +46,8 @@ async def running(folder: Path, *, killed: bool = False) -> AsyncIterator[LogSto
         starts.count()
         starts.check(log, [ME])
         starts.begin(log)
-        task = asyncio.create_task(starts.run(SimClock(asyncio.get_running_loop(), 0.0)))
+        log.changes = Changes()
+        task = asyncio.create_task(starts.run(log.changes, SimClock(asyncio.get_running_loop(), 0.0)))
         await quiet()
         yield log
         task.cancel()
@@ -59,6 +61,7 @@ async def quiet() -> None:
 
 def append(log: LogStore) -> None:
     log.save(HardState(1), [LogEntry(log.last_index + 1, 1, NOOP)])
+    log.changes.notify()
 
 
 async def is_detected(folder: Path) -> bool:

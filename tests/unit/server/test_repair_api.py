@@ -267,6 +267,7 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
     await recorded(watcher, "has free space again")
     assert await after_a_look() == []
     reserve[0] = False
+    await client.store("note", b"the write that hits a quota")
     assert "the disk or quota of this node is full of other data" in str(await after_a_look())
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from random import Random
+from unittest.mock import AsyncMock
 
 import pytest
 from blake3 import blake3
@@ -14,6 +15,7 @@ from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
 from dfs_core.replication import restore_point_offer
+from dfs_core.replication.restore_point_offer import RestorePointOffers
 from dfs_core.server.api import status
 from dfs_core.server.maintenance import restore_points
 from dfs_core.server.recovery.restore import drill
@@ -137,12 +139,13 @@ async def test_the_newest_restore_point_outlasts_the_hold(cluster):
     await advance_until(lambda: not points(cluster.vault))
 
 
-async def test_empty_restore_points_do_not_shorten_the_hold_of_an_earlier_one(cluster):
+async def test_empty_restore_points_do_not_shorten_the_hold_of_an_earlier_one(cluster, monkeypatch):
     before = dict(cluster.vault_chunks)
     await order_deletion_of_everything(cluster)
     cluster.vault.chunk_service.store.set_capacity(1)
     cluster.pause("resync")
     await advance(2 * HOLD_S)
+    monkeypatch.setattr(RestorePointOffers, "send", AsyncMock())  # the attacker makes no honest offers in between
     await send(cluster, ReplaceListed([""], b""))
     for number in range(2, 5):
         empty = Receipt(bytes([number]) * 32, number, 1, 1, 1, [], 0)

@@ -15,6 +15,7 @@ from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.members.rollback_check import CHECK_INTERVAL_S, EXPELLED_CHECKS, SAVE_PERIOD_S, RollbackCheck
 from dfs_core.server.members.surplus_copy_grace import DOCUMENT, OFTEN_RETURNS, ReturnGrace
 from dfs_core.transport.hello import Hello
+from dfs_core.util.changes import Changes
 from tests.support.clock import ManualClock
 from tests.support.context import context
 from tests.support.virtual_time import advance_until, settle
@@ -36,6 +37,7 @@ class Bench:
         self.down: dict[NodeId, str] = {}
         self.shut: list[tuple[NodeId, bytes]] = []
         self.clock = ManualClock()
+        self.changes = Changes()
         self.standing = self.again()
 
     def why_down(self, node):
@@ -55,6 +57,7 @@ class Bench:
     def report(self, node, boot=1, log_term=0, applied=0, met=None):
         report = SimpleNamespace(boot=boot, log_term=log_term, applied=applied, met=met or [])
         self.facts.reports[node] = report
+        self.changes.notify()
         self.standing.read_reports(self)
 
 
@@ -65,7 +68,7 @@ def bench(state):
 
 async def test_known_incarnations_of_members_survive_a_restart(bench):
     assert bench.meet(OTHER, 3) == ""
-    running = asyncio.create_task(bench.standing.run(bench, bench.clock))
+    running = asyncio.create_task(bench.standing.run(bench, bench.changes, bench.clock))
     await bench.clock.sleeping()
     assert "went back from 3 to 2" in bench.meet(OTHER, 2, by=bench.again())
     bench.report(OTHER, boot=3, log_term=2, applied=500)
@@ -83,7 +86,7 @@ async def test_a_full_disk_only_delays_saving_known_incarnations(bench):
     """A regression: a killed peer returned while the disk was full."""
     bench.meet(OTHER, 3)
     with patch.object(bench.state, "put", side_effect=StoreFull("no room")):
-        running = asyncio.ensure_future(bench.standing.run(bench, bench.clock))
+        running = asyncio.ensure_future(bench.standing.run(bench, bench.changes, bench.clock))
         await bench.clock.sleeping()
     assert bench.meet(OTHER, 2, by=bench.again()) == ""
     bench.clock.advance(CHECK_INTERVAL_S)
