@@ -7,6 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
+from dfs_core.clock import SystemClock
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown, Met
 from dfs_core.errors import StoreFull
 from dfs_core.model.ids import NodeId
@@ -18,7 +19,7 @@ from dfs_core.transport.hello import Hello
 from dfs_core.util.changes import Changes
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.support.virtual_time import advance_until, settle
+from tests.support.virtual_time import advance, advance_until, settle
 
 ME, OTHER, THIRD, VAULT = (NodeId(letter * 32) for letter in (b"m", b"o", b"t", b"v"))
 NONCE = b"my own nonce 123"
@@ -36,7 +37,6 @@ class Bench:
         self.members = MemberList(MembersKnown(1, 3, records))
         self.down: dict[NodeId, str] = {}
         self.shut: list[tuple[NodeId, bytes]] = []
-        self.clock = ManualClock()
         self.changes = Changes()
         self.standing = self.again()
 
@@ -68,15 +68,13 @@ def bench(state):
 
 async def test_known_incarnations_of_members_survive_a_restart(bench):
     assert bench.meet(OTHER, 3) == ""
-    running = asyncio.create_task(bench.standing.run(bench, bench.changes, bench.clock))
-    await bench.clock.sleeping()
+    running = asyncio.create_task(bench.standing.run(bench, bench.changes, SystemClock()))
+    await advance(0.1)
     assert "went back from 3 to 2" in bench.meet(OTHER, 2, by=bench.again())
     bench.report(OTHER, boot=3, log_term=2, applied=500)
-    bench.clock.advance(SAVE_PERIOD_S - 1.0)
-    await bench.clock.sleeping()
+    await advance(SAVE_PERIOD_S - 1.0)
     assert bench.meet(OTHER, 4, b"x", term=2, by=bench.again()) == "", "progress is saved at intervals"
-    bench.clock.advance(1.0)
-    await bench.clock.sleeping()
+    await advance(1.0)
     assert "had reached entry 500" in bench.meet(OTHER, 4, b"x", term=2, by=bench.again())
     assert bench.meet(OTHER, 4, b"x", term=2, log_end=500, by=bench.again()) == ""
     running.cancel()
@@ -86,11 +84,10 @@ async def test_a_full_disk_only_delays_saving_known_incarnations(bench):
     """A regression: a killed peer returned while the disk was full."""
     bench.meet(OTHER, 3)
     with patch.object(bench.state, "put", side_effect=StoreFull("no room")):
-        running = asyncio.ensure_future(bench.standing.run(bench, bench.changes, bench.clock))
-        await bench.clock.sleeping()
+        running = asyncio.ensure_future(bench.standing.run(bench, bench.changes, SystemClock()))
+        await advance(0.1)
     assert bench.meet(OTHER, 2, by=bench.again()) == ""
-    bench.clock.advance(CHECK_INTERVAL_S)
-    await bench.clock.sleeping()
+    await advance(CHECK_INTERVAL_S)
     assert "went back from 3 to 2" in bench.meet(OTHER, 2, by=bench.again())
     running.cancel()
 
