@@ -35,7 +35,7 @@ from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
 from dfs_core.util.process_setup import prepare
 
 _RETRY_DELAYS_S = (1.0, 5.0, 30.0)
-_OPEN_FILES = 4096  # enough for all connections that both ports allow; idle ones could use up the usual 1,024
+_OPEN_FILES = 8192  # enough for all connections that both ports allow; idle ones could use up the usual 1,024
 _LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 
 _log = logging.getLogger("dfs.s3")

@@ -12,36 +12,45 @@ from collections.abc import Awaitable, Callable
 from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
-IDLE_CONNECTIONS_MAX = 512
+NEW_CONNECTIONS_MAX = 1024  # before their first request; many, because a burst of clients should get responses
+USED_CONNECTIONS_MAX = 512  # after a request; with TLS, they keep the buffers that it needed
 
 Handler = Callable[[BaseRequest], Awaitable[web.StreamResponse]]
+_Connections = dict[web.RequestHandler, asyncio.Transport]  # the oldest first
 
 
 class LimitedServer(web.Server):
-    """An HTTP server that passes requests to `handle`, and keeps at most IDLE_CONNECTIONS_MAX other connections."""
+    """An HTTP server that passes requests to `handle`, and limits its connections without a request in progress."""
 
     def __init__(self, handle: Handler) -> None:
         super().__init__(self._while_busy)
         self._handle = handle
-        self._idle: dict[web.RequestHandler, asyncio.Transport] = {}  # the oldest first
+        self._new: _Connections = {}
+        self._used: _Connections = {}
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
         super().connection_made(handler, transport)
-        self._add_idle(handler, transport)
+        self._new[handler] = transport
+        _close_oldest(self._new, NEW_CONNECTIONS_MAX)
 
     def connection_lost(self, handler: web.RequestHandler, exc: BaseException | None = None) -> None:
         super().connection_lost(handler, exc)
-        self._idle.pop(handler, None)
+        self._forget(handler)
 
     async def _while_busy(self, request: BaseRequest) -> web.StreamResponse:
-        self._idle.pop(request.protocol, None)
+        self._forget(request.protocol)
         try:
             return await self._handle(request)
         finally:
             if request.transport is not None:
-                self._add_idle(request.protocol, request.transport)
+                self._used[request.protocol] = request.transport
+                _close_oldest(self._used, USED_CONNECTIONS_MAX)
 
-    def _add_idle(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
-        self._idle[handler] = transport
-        if len(self._idle) > IDLE_CONNECTIONS_MAX:
-            self._idle.pop(next(iter(self._idle))).abort()
+    def _forget(self, handler: web.RequestHandler) -> None:
+        self._new.pop(handler, None)
+        self._used.pop(handler, None)
+
+
+def _close_oldest(connections: _Connections, count_max: int) -> None:
+    if len(connections) > count_max:
+        connections.pop(next(iter(connections))).abort()

@@ -12,7 +12,7 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 
-HANDSHAKES_MAX = 512  # unfinished ones; the oldest makes room for a new one
+HANDSHAKES_MAX = 1024  # unfinished ones; the oldest makes room for a new one
 
 
 class TlsByAddress(asyncio.Protocol):

@@ -120,13 +120,20 @@ async def test_without_memory_a_selection_and_its_archive_wait_in_encrypted_file
             assert (await zip_of(dav, "box/", selection)).status == 200
 
 
-async def test_the_oldest_idle_connection_makes_room_but_a_busy_one_stays(world, monkeypatch):
-    monkeypatch.setattr(idle_connections, "IDLE_CONNECTIONS_MAX", 2)
+@pytest.mark.parametrize(
+    ("limit", "sent"),
+    [("NEW_CONNECTIONS_MAX", b""), ("USED_CONNECTIONS_MAX", b"OPTIONS / HTTP/1.1\r\nhost: localhost\r\n\r\n")],
+)
+async def test_the_oldest_idle_connection_makes_room_but_a_busy_one_stays(world, monkeypatch, limit, sent):
+    monkeypatch.setattr(idle_connections, limit, 2)
     async with drive_of(world) as dav:
         go_on = asyncio.Event()
-        paused = asyncio.create_task(dav.status("PUT", "box/paused", paused_body(go_on)))
+        paused = asyncio.create_task(dav.status("PUT", f"box/{limit}", paused_body(go_on)))
         await settle()
         idle = [await asyncio.open_connection("127.0.0.1", port_of(dav)) for _ in range(4)]
+        for reader, writer in idle if sent else ():
+            writer.write(sent)
+            await reader.readuntil(b"\r\n\r\n")
         await settle()
         assert [reader.at_eof() for reader, _ in idle] == [True, True, False, False]
         go_on.set()
