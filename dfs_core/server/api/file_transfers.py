@@ -518,7 +518,7 @@ class FilesApi(DownloadApi):
             raise InvalidInput(f"--min-copies must be between 1 and {COPIES_MAX}")
         if request.lent and not isinstance(request, StoreDelta):
             passed = self._transfers.passed_files.take(request.lent)
-            with closing(PassedFileSource(passed, request.size, exchange)) as file:
+            with closing(PassedFileSource(passed, request.size, exchange)) as file:  # reading it needs no client
                 await self._store(exchange, request, file, file.confirm, prefetch=None)
             return
         sent: ByteSource = exchange
