@@ -2,7 +2,7 @@
 
 1. `expected_copies` computes from the references and the layout which chunks each node should hold. A node whose
    partition sum (`PartitionSum`) equals the expected sum holds exactly these chunks.
-2. `audit_partition` compares the expected chunks with the chunk lists of the nodes whose sums differ.
+2. `partition_audit.py` compares the expected chunks with the chunk lists of the nodes whose sums differ.
 3. `cluster_health`, which runs on the leader, turns the totals into one of these states:
 
     LOST       a chunk of a file has no copy, and no offline node or failed disk could have one
@@ -53,11 +53,10 @@ from dfs_core.model.health_finding import COPIES, COUNTING, EARLIER, FEW_NODES, 
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
-from dfs_core.model.placement import holders, ranked
+from dfs_core.model.placement import holders
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.single_copies import single_copy_findings
 from dfs_core.model.storage_state import WHY_SLOW, Storage
-from dfs_core.model.surplus_copies import GracePeriod
 
 _MODULUS = 2**128
 
@@ -158,162 +157,6 @@ def expected_copies(
             counts[node] = counts.get(node, 0) + 1
     sums = {node: PartitionSum(digest % _MODULUS, counts[node]) for node, digest in digests.items()}
     return ExpectedCopies(chunks, placed, sums, copies)
-
-
-def audit_partition(
-    expected: ExpectedCopies,
-    layout: Layout,
-    counting: Collection[NodeId],
-    held: Mapping[NodeId, Mapping[bytes, int]],
-    *,
-    all_count: bool,
-    without_space: Collection[NodeId] = (),
-) -> tuple[Finding, RepairAdvice]:
-    """Compare the expected copies of a partition with the copies that nodes actually hold.
-
-    - `counting` are the nodes whose copies are counted.
-    - `held` lists the chunks, with sizes, of each such node whose checksum differs from the expected one.
-    - `all_count` is true if `counting` includes all storing nodes. A chunk without a copy is then lost.
-    - `without_space` are the nodes that are full. Other nodes are advised to fetch the copies that these lack. If all
-      vaults that should hold a chunk are full, so is another vault.
-
-    No copies are expected on an intermittent node that is offline.
-    """
-    finding, advice = Finding(chunks=len(expected.chunks)), RepairAdvice()
-    differing = sorted(held)
-    away = layout.intermittent.difference(counting)
-    for (address, size), places in zip(expected.chunks, expected.placed, strict=True):
-        number = expected.copies.get(address, 0)
-        placed = [node for node in places if node not in away] if away else places
-        finding.chunk_bytes += size
-        having = [node for node in placed if node in counting and (address in held[node] if node in held else True)]
-        elsewhere = [node for node in differing if address in held[node] and node not in placed]
-        copies = len(having) + len(elsewhere)
-        finding.by_copies[copies] = finding.by_copies.get(copies, 0) + 1
-        if layout.vaults and layout.vaults.isdisjoint((*having, *elsewhere)):
-            finding.off_vaults += 1
-            refused = without_space and layout.vaults.intersection(placed).issubset(without_space)
-            if refused and copies and layout.vault_copies:
-                takers = (node for node in ranked(address, layout) if node in layout.vaults)
-                for node in [node for node in takers if node in counting and node not in without_space][:1]:
-                    advice.to_fetch.setdefault(node, []).append((address, copies))
-        if copies < (number or layout.copies):
-            few = copies, number or layout.copies
-            finding.by_shortfall[few] = finding.by_shortfall.get(few, 0) + 1
-            finding.under_chunks += 1
-            finding.under_bytes += size
-            finding.under_replicated[address] = copies
-        if copies == 0:
-            finding.lost += all_count
-            finding.absent += not all_count
-            for node in _takers_from_hold(address, layout, placed, counting, without_space):
-                advice.to_fetch.setdefault(node, []).append((address, 0))
-        elif len(having) < len(placed):
-            lacking = [node for node in placed if node in held and node not in having]
-            priority = _repair_priority(copies, number, layout)
-            if full := [node for node in lacking if node in without_space and node not in layout.intermittent]:
-                able = (node for node in ranked(address, layout, number) if node in counting and node not in placed)
-                replaced, stand_ins = _stand_ins(layout, full, having, elsewhere, [*able], without_space)
-                for node in replaced:  # it fetches its copy once it has space, but no repair waits for that
-                    advice.to_fetch.setdefault(node, []).append((address, priority))
-                lacking = [*(node for node in lacking if node not in replaced), *stand_ins]
-            _note_missing(finding, advice, (address, size), priority, lacking)
-        elif len(placed) >= layout.target_copies(number):
-            for node in elsewhere:
-                advice.to_release.setdefault(node, []).append((address, number))
-        finding.surplus += len(elsewhere)
-    finding.surplus_unconfirmed = finding.surplus - sum(map(len, advice.to_release.values()))
-    _note_orphans(finding, expected, held)
-    return finding, advice
-
-
-def _takers_from_hold(
-    address: bytes,
-    layout: Layout,
-    placed: Sequence[NodeId],
-    counting: Collection[NodeId],
-    without_space: Collection[NodeId],
-) -> list[NodeId]:
-    """Return the nodes that should fetch a chunk of which no copy counts, since a vault's deletion hold may have it.
-
-    That is so after an earlier catalog was restored. Held chunks are in no inventory, so only a fetch finds them. If
-    the holders are full, another node stands in, or else every vault: taking back a held chunk needs no space.
-    """
-    if layout.vaults.isdisjoint(counting):
-        return []
-    takers = [node for node in placed if node in counting]
-    if takers and all(node in without_space for node in takers):
-        others = [node for node in ranked(address, layout) if node in counting and node not in placed]
-        able = [node for node in others if node not in without_space]
-        takers += able[:1] or [node for node in others if node in layout.vaults]
-    return takers
-
-
-def _stand_ins(
-    layout: Layout,
-    full: Sequence[NodeId],
-    having: Sequence[NodeId],
-    elsewhere: Sequence[NodeId],
-    others: Sequence[NodeId],
-    without_space: Collection[NodeId],
-) -> tuple[list[NodeId], list[NodeId]]:
-    """Choose nodes to hold a chunk in place of its `full` holders, as an upload does.
-
-    `having` are the holders with a copy, `elsewhere` the other nodes with one, and `others` the nodes after the holders
-    in placement order. Returns the holders for which no repair needs to wait, and the nodes that should fetch a copy.
-    """
-    others = [node for node in others if node not in layout.intermittent]
-    standing_in = [node for node in elsewhere if node in others]
-    able = [node for node in others if node not in elsewhere and node not in without_space]
-    chosen = able[: max(0, len(full) - len(standing_in))]
-    if len(standing_in) < len(elsewhere):
-        return [], chosen  # a draining node gives up its copy only to the proper holders
-    on_a_vault = not layout.vaults.isdisjoint((*having, *standing_in, *chosen))
-    replaceable = [node for node in full if on_a_vault or node not in layout.vaults]
-    return replaceable[: len(standing_in) + len(chosen)], chosen
-
-
-def keep_surplus(finding: Finding, advice: RepairAdvice, grace: GracePeriod, while_offline: Layout) -> None:
-    """Take the copies that are in their grace period out of `advice`, and count them in `finding`."""
-    for node, chunks in list(advice.to_release.items()):
-        released = advice.to_release[node] = [each for each in chunks if not grace.keeps(node, *each, while_offline)]
-        finding.surplus_kept += len(chunks) - len(released)
-        if not released:
-            del advice.to_release[node]
-
-
-def _repair_priority(copies: int, number: int, layout: Layout) -> int:
-    """Return the priority of a missing copy in the repair queue. Lower values are repaired first.
-
-    The priority is normally `copies`, the number of existing copies, and nodes treat values below the cluster's setting
-    as urgent (`replication/workers/resync.py`). If the chunk has its own target `number` (0 if not), the value is
-    adjusted so that it is urgent exactly when the chunk is below that target.
-    """
-    usual = layout.target_copies()
-    if not number:
-        return copies
-    return min(copies, usual - 1) if copies < layout.target_copies(number) else max(copies, usual)
-
-
-def _note_missing(
-    finding: Finding, advice: RepairAdvice, chunk: tuple[bytes, int], copies: int, nodes: Sequence[NodeId]
-) -> None:
-    address, size = chunk
-    for node in nodes:
-        lack = finding.missing_on.setdefault(node, MissingCopies())
-        lack.copies += 1
-        lack.chunk_bytes += size
-        advice.to_fetch.setdefault(node, []).append((address, copies))
-
-
-def _note_orphans(finding: Finding, expected: ExpectedCopies, held: Mapping[NodeId, Mapping[bytes, int]]) -> None:
-    referenced = {address for address, _ in expected.chunks} if held else set()
-    for node in sorted(held):
-        for address, size in held[node].items():
-            if address not in referenced:
-                finding.orphans[address] = size
-                finding.orphans_on[node] = finding.orphans_on.get(node, 0) + 1
-    finding.orphan_chunks, finding.orphan_bytes = len(finding.orphans), sum(finding.orphans.values())
 
 
 def not_placed_on(expected: ExpectedCopies, nodes: Collection[NodeId]) -> list[Address]:

@@ -1,18 +1,15 @@
-"""Choose which members are Raft voters, and move the configuration towards that choice one server at a time."""
+"""The leader's task that moves the Raft voters towards the choice of `model/voter_choice.py`, one at a time."""
 
 from __future__ import annotations
 
 import logging
-from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from functools import partial
+from collections.abc import Awaitable, Callable
 
 from dfs_core.errors import NotLeader, Refused
-from dfs_core.limits import VOTERS_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import Member
 from dfs_core.model.raft_types import Configuration
 from dfs_core.model.storage_state import FAILED
+from dfs_core.model.voter_choice import next_configuration, with_better_voter, with_successor
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import lacks_log_room
 
@@ -31,161 +28,6 @@ RECENT_S = 2.0
 # A working voter is exchanged once the exchange has been possible for this long. The time doubles with each exchange,
 # so that a node that comes and goes, or whose disk is full on and off, does not keep the voters changing.
 STEADY_S, STEADY_S_MAX = 3.0, 600.0
-
-
-def target_voters(full_nodes: int) -> int:
-    """Return how many of `full_nodes` nodes should vote: the largest odd number possible, but at most five.
-
-    As an exception, two nodes both vote.
-    """
-    if full_nodes <= 2:
-        return full_nodes
-    return min(VOTERS_MAX, full_nodes if full_nodes % 2 else full_nodes - 1)
-
-
-def voting_members(members: Sequence[Member], voters: Collection[bytes]) -> list[Member]:
-    """Return the members that are eligible to vote.
-
-    These are the full nodes. Intermittent ones, such as laptops, are eligible only if there are no others. If exactly
-    two nodes are eligible and both are already `voters`, a witness (a voting vault) is added, so that the cluster keeps
-    a majority while one of the two is offline.
-    """
-    full = [member for member in members if member.holds_secrets]
-    full = [member for member in full if not member.is_intermittent] or full
-    witnesses = [member for member in members if member.witness and member.listed]
-    if len(full) == 2 and witnesses and all(member.node.digest in voters for member in full):
-        full.append(
-            min(witnesses, key=lambda each: (each.state == "out", each.node.digest not in voters, each.joined_at))
-        )
-    return full
-
-
-def effective_target_voters(full: Sequence[Member]) -> int:
-    """Return how many of the full nodes `full` should vote, allowing for those that are marked out (long offline).
-
-    The usual target of five voters drops to three if at most three of the nodes are not marked out. Nodes that are out
-    never lower the target below three. It is also three if one zone would have most of five votes, but only one of
-    three.
-    """
-    wanted = target_voters(len(full))
-    zones = Counter(member.failure_domain for member in full)
-    if len(zones) >= 3 and sum(min(count, wanted // 2) for count in zones.values()) < wanted:
-        wanted = 3
-    present = sum(member.state != "out" for member in full)
-    return min(wanted, max(3, present if present % 2 else present + 1))
-
-
-def is_majority(alive: Collection[bytes], voters: Sequence[bytes]) -> bool:
-    """Return whether `alive` contains a majority of `voters`."""
-    return 2 * sum(voter in alive for voter in voters) > len(voters)
-
-
-def next_configuration(
-    current: Configuration,
-    members: list[Member],
-    ready: frozenset[bytes],
-    leader: bytes,
-    without_room: Collection[bytes] = (),
-) -> Configuration | None:
-    """Return the next Raft configuration on the way to the target set of voters, or None if no change is due.
-
-    There should be 1, 3 or 5 voters (2 if there are two nodes), in as many zones as possible. The other nodes are
-    learners, and are promoted only after they have caught up (`ready`). Learners may change freely, voters one at a
-    time:
-
-    - A removed member loses its vote first.
-    - Any other voter is demoted only if a majority of the remaining voters is alive. Otherwise the change could never
-      be committed, and the cluster would stop.
-    - A voter that is no longer eligible (`voting_members`) stays until enough others vote, unless it makes the number
-      of voters even, in which case it adds no fault tolerance.
-    - A voter that is marked out is replaced by a learner that has caught up. If there is none, the voter stays, since
-      it may return. But if two of five are out, both are demoted: three live voters tolerate another failure, while
-      three of five do not.
-    - If there are too many voters, one is demoted: never the leader, and preferably one that lags. Next is one that is
-      `without_room` for its log, and then one of the zone with the most voters.
-    """
-    full = {member.node.digest: member for member in voting_members(members, current.voters)}
-    follow = [each.node.digest for each in members if each.holds_secrets and each.node.digest not in full]
-    listed = {member.node.digest for member in members if member.listed}
-    voters = [voter for voter in current.voters if voter in full]
-    learners = [node for node in (*full, *follow) if node not in current.voters]
-    cost = partial(_cost, voters=voters, full=full, without_room=without_room)
-
-    def without(voter: bytes) -> Configuration:
-        remaining = [other for other in current.voters if other != voter]
-        return Configuration.of(remaining, [*learners, *([voter] if voter in full or voter in follow else [])])
-
-    def can_demote(voter: bytes) -> bool:
-        return is_majority(ready | {leader}, [other for other in current.voters if other != voter])
-
-    if removed := [voter for voter in current.voters if voter not in listed]:
-        return without(removed[0]) if len(current.voters) > 1 else None
-    target = effective_target_voters(list(full.values()))
-    surplus = [voter for voter in current.voters if voter not in full]
-    for voter in surplus if len(voters) >= target or len(current.voters) % 2 == 0 else []:
-        if can_demote(voter):
-            return without(voter)
-    candidates = [node for node in full if node in learners and node in ready and full[node].state != "out"]
-    out = [voter for voter in voters if full[voter].state == "out" and voter != leader]
-    for voter in out if len(voters) > target or (candidates and len(voters) == target) else []:
-        if can_demote(voter):
-            return without(voter)
-    if candidates and len(voters) < target:
-        chosen = min(candidates, key=lambda node: (cost(node), full[node].joined_at, node))
-        return Configuration.of([*current.voters, chosen], [node for node in learners if node != chosen])
-    if len(voters) > target and not out:
-        others = (voter for voter in voters if voter != leader)
-        return without(max(others, key=lambda node: (node not in ready, cost(node), full[node].joined_at, node)))
-    wanted = Configuration.of(current.voters, learners)
-    return wanted if wanted != current else None
-
-
-def with_better_voter(
-    current: Configuration,
-    members: list[Member],
-    ready: frozenset[bytes],
-    leader: bytes,
-    without_room: Collection[bytes] = (),
-) -> Configuration | None:
-    """Return a configuration that promotes a learner which makes a better voter than a present one, or None.
-
-    `next_configuration` then demotes the worst voter. The result is None while a voter with room is not `ready`,
-    because that voter would be demoted instead.
-    """
-    others = [voter for voter in current.voters if voter != leader]
-    if not others or not current.learners or not ready.union(without_room).issuperset(others):
-        return None
-    full = {member.node.digest: member for member in voting_members(members, current.voters)}
-    if not full.keys() >= set(current.voters):
-        return None
-    worst = max(others, key=lambda node: _cost(node, current.voters, full, without_room))
-    cost = partial(_cost, voters=set(current.voters) - {worst}, full=full, without_room=without_room)
-    learners = [node for node in current.learners if node in full and node in ready and full[node].state != "out"]
-    best = min([worst, *learners], key=cost)
-    if best == worst:
-        return None
-    return Configuration.of([*current.voters, best], [node for node in current.learners if node != best])
-
-
-def _cost(
-    node: bytes, voters: Collection[bytes], full: Mapping[bytes, Member], without_room: Collection[bytes]
-) -> tuple[bool, int]:
-    """Rank `node` as a voter, lowest first: by whether its log lacks room, then by the other voters in its zone."""
-    zone = full[node].failure_domain
-    return node in without_room, sum(voter != node and full[voter].failure_domain == zone for voter in voters)
-
-
-def with_successor(current: Configuration, members: list[Member], ready: frozenset[bytes]) -> Configuration | None:
-    """Return a configuration that promotes a second voter, so that the only voter can be removed.
-
-    Returns None if there is already a second voter, or if no learner has caught up. The successor may be an
-    intermittent node: if there were a better choice, it would already be a voter.
-    """
-    others = [each for each in members if each.holds_secrets and each.node.digest in ready.difference(current.voters)]
-    if len(current.voters) > 1 or not others:
-        return None
-    chosen = min(others, key=lambda each: (each.state == "out", each.joined_at)).node.digest
-    return Configuration.of([*current.voters, chosen], [node for node in current.learners if node != chosen])
 
 
 class VoterManager:

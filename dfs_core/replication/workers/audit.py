@@ -2,10 +2,10 @@
 
 For each partition, the expected summary says which checksum each node should have (`model/expected_summary.py`), and
 the node's inventory has the actual one. Only if they differ are the references read and the chunk lists compared
-(`model/health.py`). No list is requested from a node whose checksum still matches an earlier layout. A partition is
-checked when its references, an inventory, the layout or the set of reachable nodes changes, after a leader change, and
-when a node requests its repair work there. An idle cluster therefore costs one small request per node and second, and
-an absence or an election costs one pass over the summaries.
+(`model/partition_audit.py`). No list is requested from a node whose checksum still matches an earlier layout. A
+partition is checked when its references, an inventory, the layout or the set of reachable nodes changes, after a leader
+change, and when a node requests its repair work there. An idle cluster therefore costs one small request per node and
+second, and an absence or an election costs one pass over the summaries.
 
 A partition that a reachable node is still counting is unknown, and has no result until that node reports it.
 
@@ -42,9 +42,7 @@ from dfs_core.model.health import (
     Finding,
     RepairAdvice,
     Totals,
-    audit_partition,
     expected_copies,
-    keep_surplus,
     not_placed_on,
 )
 from dfs_core.model.ids import (
@@ -58,6 +56,7 @@ from dfs_core.model.ids import (
     sum_of,
 )
 from dfs_core.model.layout import Layout
+from dfs_core.model.partition_audit import audit_partition, keep_surplus
 from dfs_core.model.storage_state import Storage
 from dfs_core.model.surplus_copies import GracePeriod, why_surplus_waits
 from dfs_core.replication.chunks.expected_summaries import SummarySource

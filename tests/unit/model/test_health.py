@@ -16,7 +16,6 @@ from dfs_core.model.health import (
     LatestSnapshot,
     RepairAdvice,
     Totals,
-    audit_partition,
     cluster_health,
     displayed_health,
     expected_copies,
@@ -35,6 +34,7 @@ from dfs_core.model.ids import (
 )
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
+from dfs_core.model.partition_audit import audit_partition, check_releases
 from dfs_core.model.placement import holders, ranked
 from dfs_core.model.storage_state import FAILED, Storage
 
@@ -273,6 +273,18 @@ def test_a_surplus_copy_is_released_only_when_every_holder_has_its_copy(world):
     finding, advice = world.judge()
     assert (finding.surplus, finding.by_copies, finding.under_chunks) == (1, {3: 40}, 0)
     assert (advice.to_release, list(advice.to_fetch)) == ({}, [placed[0]])
+
+
+@pytest.mark.parametrize("mistake", ["a holder is released", "a holder has no copy", "a holder does not count"])
+def test_advice_that_would_leave_too_few_copies_is_refused_whatever_rule_gave_it(world, mistake):
+    address, _, placed = world.placed(0)
+    (other,) = set(NODES).difference(placed)
+    check_releases(RepairAdvice(to_release={other: [(address, 0)]}), world.wanted, world.layout, NODES, {})
+    advice = RepairAdvice(to_release={placed[0] if mistake == "a holder is released" else other: [(address, 0)]})
+    held = {placed[0]: {}} if mistake == "a holder has no copy" else {}
+    counting = [other, *placed[1:]] if mistake == "a holder does not count" else NODES
+    with pytest.raises(AssertionError, match="only 2 copies"):
+        check_releases(advice, world.wanted, world.layout, counting, held)
 
 
 def test_a_folders_own_number_of_copies_decides_what_is_fetched_and_released():

@@ -11,18 +11,20 @@ import pytest
 from dfs_core.encoding.peer_messages import MembersKnown
 from dfs_core.errors import InvalidInput, NotLeader, Refused
 from dfs_core.limits import VOTERS_MAX
+from dfs_core.model import voter_choice
 from dfs_core.model.member import Member
 from dfs_core.model.raft_types import Configuration, FollowerProgress
-from dfs_core.replication.log import voters as voters_module
+from dfs_core.model.voter_choice import (
+    effective_target_voters,
+    next_configuration,
+    target_voters,
+    with_better_voter,
+)
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.replication.log.voters import (
     CAUGHT_UP_ENTRIES,
     RECENT_S,
     VoterManager,
-    effective_target_voters,
-    next_configuration,
-    target_voters,
-    with_better_voter,
 )
 from tests.support.clock import ManualClock
 from tests.support.context import context
@@ -231,7 +233,8 @@ def test_no_change_of_voters_stops_a_cluster_that_works():
 
 
 def test_without_the_liveness_check_a_change_of_voters_stops_the_cluster(monkeypatch):
-    monkeypatch.setattr(voters_module, "is_majority", lambda alive, voters: True)
+    monkeypatch.setattr(voter_choice, "is_majority", lambda alive, voters: True)
+    monkeypatch.setattr(voter_choice, "checked", lambda wanted, *_: wanted)
     assert "becomes" in first_stop()
 
 
@@ -401,3 +404,16 @@ def test_a_vault_takes_new_voters_only_from_a_majority_of_the_previous_voters():
         members.offer(named(0, revision=2**63 - 1), nodes[0])
     members.offer(named(4))
     assert members.voters == (nodes[4],), "the owner of the sheet decides alone"
+
+
+@pytest.mark.parametrize(
+    ("voters", "alive", "why"),
+    [((1,), (1, 2, 3), "at most one"), ((1, 2, 3, 4), (1, 2, 3), "caught up"), ((1, 3), (1, 2), "majority")],
+)
+def test_an_unsafe_change_of_voters_is_refused_whatever_rule_gave_it(voters, alive, why):
+    def digests(numbers):
+        return [node_id(number).digest for number in numbers]
+
+    members, current = MemberList(known(1, 1, 2, 3, 4)).layout.members, Configuration.of(digests((1, 2, 3)))
+    with pytest.raises(AssertionError, match=why):
+        voter_choice.checked(Configuration.of(digests(voters)), current, members, digests(alive))
