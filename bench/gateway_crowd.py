@@ -3,7 +3,7 @@
     python -m bench.gateway_crowd [CLIENTS [MBIT]]     defaults: 150 clients, which share 300 Mbit/s
 
 As in the case `crowd` of `bench.peers`, each client uploads a file of 10 MB and 20 files of 1 MB to a cluster of three
-nodes, and then downloads and checks them. Like rclone, it transfers four files at a time, and retries after a 503.
+nodes, and then downloads and checks them. Like rclone, it transfers four files at a time, and retries what fails.
 """
 
 from __future__ import annotations
@@ -28,6 +28,8 @@ DEFAULTS = (150, 300)
 SIZES = (10_000_000, *[1_000_000] * 20)
 TRANSFERS = 4
 PIECE_BYTES = 125_000  # divides all sizes
+RETRY_S = 2.0
+LOST_MAX = 1000
 TARGET_MIB = 700
 
 
@@ -41,21 +43,32 @@ class Crowd:
         self._link_free_at = 0.0
         self._hashes: dict[str, blake3] = {}
         self.refusals = 0
+        self.lost = 0
 
     async def request(self, method: str, path: str, size: int = 0) -> None:
-        """Send a request until it is not refused, and check the content of a download."""
+        """Send a request until it succeeds, and check the content of a download."""
         while True:
-            headers = signed(self._service, method, path) | {"content-length": str(size if method == "PUT" else 0)}
-            body = self._content(path, size) if method == "PUT" and size else None
-            url = self._service.url + path
-            async with self._http.request(method, url, data=body, headers=headers, expect100=bool(body)) as response:
-                if response.status != 503:
-                    response.raise_for_status()
-                    if method == "GET":
-                        await self._check(path, size, response)
+            try:
+                if await self._is_served(method, path, size):
                     return
-            self.refusals += 1
-            await asyncio.sleep(float(response.headers["retry-after"]))
+                self.refusals += 1
+            except aiohttp.ClientConnectionError as error:
+                self.lost += 1
+                if self.lost > LOST_MAX:
+                    raise SystemExit(f"too many connections were lost: {error}") from None
+            await asyncio.sleep(RETRY_S)
+
+    async def _is_served(self, method: str, path: str, size: int) -> bool:
+        headers = signed(self._service, method, path) | {"content-length": str(size if method == "PUT" else 0)}
+        body = self._content(path, size) if method == "PUT" and size else None
+        url = self._service.url + path
+        async with self._http.request(method, url, data=body, headers=headers, expect100=bool(body)) as response:
+            if response.status == 503:
+                return False
+            response.raise_for_status()
+            if method == "GET":
+                await self._check(path, size, response)
+            return True
 
     async def _content(self, path: str, size: int) -> AsyncIterator[bytes]:
         self._hashes[path] = blake3()
@@ -88,25 +101,26 @@ async def one_client(number: int, transfer: Callable[[str, int], Awaitable[None]
     await asyncio.gather(*(one_by_one() for _ in range(TRANSFERS)))
 
 
-async def refusals_of(service: Service, clients: int, mbit: int) -> int:
-    """Run all uploads, then all downloads, and return how many requests were refused."""
+async def transfer_all(service: Service, clients: int, mbit: int) -> Crowd:
+    """Run all uploads, then all downloads."""
     connector = aiohttp.TCPConnector(limit=0, force_close=True)
     async with aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout()) as http:
         crowd = Crowd(http, service, mbit)
         await crowd.request("PUT", "/crowd")
         for method in ("PUT", "GET"):
             await asyncio.gather(*(one_client(number, partial(crowd.request, method)) for number in range(clients)))
-        return crowd.refusals
+        return crowd
 
 
 def run(clients: int, mbit: int, _: Path, nodes: Sequence[LocalNode]) -> None:
     with gateway_of(nodes) as (gateway, url, key):
         service = Service("dfs", url, key["access_key_id"], key["secret_access_key"], [nodes[0].pid, gateway])
-        refusals = asyncio.run(refusals_of(service, clients, mbit))
+        crowd = asyncio.run(transfer_all(service, clients, mbit))
         node_mib, gateway_mib = map(peak_mib, service.processes)
     report(
         [
-            Figure("requests that were refused and repeated", refusals, ""),
+            Figure("requests that were refused and repeated", crowd.refusals, ""),
+            Figure("connections that were lost", crowd.lost, ""),
             Figure("peak memory of the node", node_mib, "MiB"),
             Figure("peak memory of its gateway", gateway_mib, "MiB"),
             Figure("their sum", node_mib + gateway_mib, "MiB", TARGET_MIB),

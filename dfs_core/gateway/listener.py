@@ -18,7 +18,7 @@ from dfs_core.client.api.gateway_sync_registration import keep_announced
 from dfs_core.gateway.certificates import GeneratedCertificates, tls_context, watch_certificate
 from dfs_core.gateway.client_url import url_for_clients
 from dfs_core.gateway.endpoint import AUTHORITY_PATH, Endpoint
-from dfs_core.gateway.idle_connections import Handler, LimitedServer
+from dfs_core.gateway.idle_connections import NEW_CONNECTIONS_MAX, Handler, LimitedServer
 from dfs_core.gateway.share_links import with_host
 from dfs_core.gateway.socket_reader import READ_BYTES_MAX, SocketReader
 from dfs_core.gateway.tls_by_address import TlsByAddress
@@ -85,7 +85,7 @@ async def listening(
     elif tls is not None:
         by_address = TlsByAddress(lambda _: tls, serve)
     sockets = await asyncio.get_running_loop().create_server(
-        lambda: by_address or serve(), endpoint.host, endpoint.port, backlog=128
+        lambda: by_address or serve(), endpoint.host, endpoint.port, backlog=NEW_CONNECTIONS_MAX
     )
     try:
         host, port = sockets.sockets[0].getsockname()[:2]
