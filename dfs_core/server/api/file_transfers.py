@@ -210,8 +210,9 @@ class Transfers:
         keys if there are several. `is_traffic` is false if the bytes do not travel between the client and the node.
         """
         origin = self.jobs.origin(exchange.link, key) if listed else NO_ORIGIN
-        transfer = self.begin(direction, key, total, listed=listed, origin=origin, files=len(batch) or 1)
-        count = partial(self.count_traffic, exchange.link, direction, batch[-1] if batch else key, listed=listed)
+        files = [one for one in batch if not one.endswith(FOLDER_PART)]
+        transfer = self.begin(direction, key, total, listed=listed, origin=origin, files=len(files) or 1)
+        count = partial(self.count_traffic, exchange.link, direction, (files or batch or [key])[-1], listed=listed)
         if is_traffic:
             transfer.count_traffic = count
         try:

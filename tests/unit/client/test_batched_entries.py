@@ -1,7 +1,7 @@
 """Symlinks and directories travel in batches, and each of them still has a result of its own."""
 
 import stat
-from unittest.mock import MagicMock
+from unittest.mock import MagicMock, patch
 
 import pytest
 
@@ -19,6 +19,7 @@ from dfs_core.encoding.control_messages import (
     StoreFiles,
 )
 from dfs_core.errors import FileThere, InvalidInput, VersionChanged
+from dfs_core.util.traffic_meter import TrafficMeter
 
 from .conftest import Watcher, write
 
@@ -119,3 +120,11 @@ async def test_a_symlink_that_its_batch_lacks_is_fetched_alone(world, folder, tm
     world.changes[FilesRetrieved] = lambda reply: FilesRetrieved([SmallContent()] * len(reply.contents))
     assert (await get(world, tmp_path / "copy")).problems == []
     assert described(tmp_path / "copy") == described(folder)
+
+
+async def test_a_batch_that_ends_with_a_folder_entry_counts_as_traffic_of_its_last_file(world, folder):
+    write(folder / "a")
+    folder.chmod(0o775)
+    with patch.object(TrafficMeter, "count", autospec=True) as count:
+        await put(world, folder)
+    assert {call.args[4] for call in count.call_args_list} == {world.key("k/a")}
