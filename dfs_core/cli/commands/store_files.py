@@ -44,12 +44,12 @@ from dfs_core.client import (
     Root,
     check_distinct,
     root_of,
-    store_roots,
     walk,
 )
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders.omissions import own_data_note
+from dfs_core.client.folders.store import store_chosen
 from dfs_core.client.progress.job_progress import job_name
 from dfs_core.client.progress.jobs import RunningJob, unread_text
 from dfs_core.client.texts.missing_space import SpaceForCopies
@@ -276,10 +276,11 @@ async def _store_roots(client: Client, roots: list[Root], problems: Sequence[Pro
         return exit_code_of_all(report.errors)
     use_one_heap()
     async with shown_job(client, report.job, "storing", partial(_count, roots, options, len(problems))):
-        await store_roots(
+        await store_chosen(
             client,
             roots,
             report,
+            None,
             min_copies=options.min_copies,
             keep_links=options.keep_links,
             excluded=options.excluded,

@@ -112,7 +112,16 @@ async def store_roots(
     reported as stored stay in the cluster, and no other file is stored. Raises errors that affect all files, such as
     NoMajority, NotEnoughCopies or the loss of the node.
     """
-    await store_chosen(client, roots, watcher, None, min_copies=min_copies, keep_links=keep_links, excluded=excluded)
+    await store_chosen(
+        client,
+        roots,
+        watcher,
+        None,
+        min_copies=min_copies,
+        keep_links=keep_links,
+        excluded=excluded,
+        whole_entries=True,
+    )
 
 
 async def store_chosen(
@@ -124,8 +133,12 @@ async def store_chosen(
     min_copies: int = 0,
     keep_links: bool = False,
     excluded: Excluded | None = None,
+    whole_entries: bool = False,
 ) -> None:
-    """Do the work of `store_roots`. With `choices`, a root that is a file is compared too."""
+    """Do the work of `store_roots`. With `choices`, a root that is a file is compared too.
+
+    Without `whole_entries`, the entries of unchanged files may lack their `attributes`, which saves the node much work.
+    """
     version = await with_reconnect(client.node_version)
     if keep_links and release_of(version) < SYMLINKS_RELEASE:
         raise InvalidInput(f"the node runs dfs {version}, which cannot store symlinks: upgrade it first")
@@ -140,7 +153,7 @@ async def store_chosen(
             # Each pass saves the sync base, from which the next one learns what this directory has stored.
             async with leaving_base(client, dedup_watcher, directories) as recorder:
                 units = unit_uploads(client, recorder, named)
-                scanner = ChangeScanner(client, units, stat_cache)
+                scanner = ChangeScanner(client, units, stat_cache, whole_entries=whole_entries)
                 uploader = FolderUploader(
                     client,
                     units,
@@ -333,8 +346,11 @@ class _JournalScan(FolderScan[Pair]):
 class ChangeScanner:
     """Compares local files with their stored versions by attributes, to find those that need uploading."""
 
-    def __init__(self, client: Client, watcher: FullStoreWatcher, stat_cache: StatCache | None) -> None:
+    def __init__(
+        self, client: Client, watcher: FullStoreWatcher, stat_cache: StatCache | None, *, whole_entries: bool = False
+    ) -> None:
         self._client, self._watcher, self._stat_cache = client, watcher, stat_cache
+        self._whole_entries = whole_entries
         self.databases: dict[str, Found] = {}  # by key, those that may have side files in the cluster
         self._with_journals = lru_cache(maxsize=64)(_names_with_journals)
 
@@ -399,7 +415,7 @@ class ChangeScanner:
 
         exclusions = await UploadExclusions.load(self._client, root, how)
         files = exclusions.filter(walk(root, exclusions.how), writes=writes)
-        async with recorded_hashes(self._client, root) as recorded:
+        async with contextlib.nullcontext() if self._whole_entries else recorded_hashes(self._client, root) as recorded:
             async for candidate in self.compare_below(f"{root.key}/", files, name_mapper, recorded):
                 yield candidate
         for path, text in exclusions.notices.items():

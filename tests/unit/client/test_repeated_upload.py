@@ -14,6 +14,7 @@ from blake3 import blake3
 from dfs_core.client import root_of, store_roots
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.state import stat_cache
+from dfs_core.client.folders.store import store_chosen
 from dfs_core.client.tree import STATE_DIR, SYNC_BASE_NAME
 from dfs_core.encoding.control_messages import ListKeys, RetrieveFile
 from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint, SyncCheckpointFound
@@ -100,7 +101,9 @@ STORED_CHANGES = {
 async def upload(world, folder):
     """Run `store -r`, and return the names that it has stored."""
     watcher = MagicMock()
-    await store_roots(world.client, root_of(folder, key=world.key("k"), recursive=True), watcher, keep_links=True)
+    await store_chosen(
+        world.client, root_of(folder, key=world.key("k"), recursive=True), watcher, None, keep_links=True
+    )
     assert not watcher.failed.called
     for found, entry in (call.args for call in watcher.unchanged.call_args_list):
         assert entry.hash == blake3(await world.client.retrieve(found.key)).hexdigest()
@@ -167,7 +170,9 @@ async def test_the_node_is_not_asked_for_hashes_that_the_client_has_recorded(wor
     make_tree(folder)
     await upload(world, folder)
     world.requests.clear()
-    await store_roots(world.client, root_of(folder, key=world.key("k"), recursive=True), MagicMock(), keep_links=True)
+    await store_chosen(
+        world.client, root_of(folder, key=world.key("k"), recursive=True), MagicMock(), None, keep_links=True
+    )
     assert not [request for request in world.asked(ListKeys) if request.hashes] + world.asked(RetrieveFile)
 
 
@@ -185,3 +190,15 @@ async def test_recorded_hashes_do_not_count_if_the_node_may_have_reused_their_ve
     world.answers[GetSyncCheckpoint] = SyncCheckpointFound(0)
     assert await upload(world, folder) == stored
     assert await upload(world, folder) == []
+
+
+async def test_the_watcher_of_store_roots_gets_the_attributes_of_an_unchanged_file(world, folder):
+    (folder / "note").write_text("tea")
+    facts = (folder / "note").stat()
+    alike = {"mtime_ns": facts.st_mtime_ns, "mode": facts.st_mode & 0o777}
+    await world.client.store(world.key("k/note"), b"tea", attributes={"colour": "green"}, **alike)
+    root, watcher = root_of(folder, key=world.key("k"), recursive=True), MagicMock()
+    await store_roots(world.client, root, MagicMock())
+    await store_roots(world.client, root, watcher)
+    _, entry = watcher.unchanged.call_args.args
+    assert entry.attributes == {"colour": "green"}
