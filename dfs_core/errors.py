@@ -309,7 +309,10 @@ class NotEnoughCopies(DfsError):
     fields = ("needed", "reached", "failures")
 
     def __init__(self, needed: int, reached: int, failures: Mapping[str, str]) -> None:
-        why = "; ".join(f"{node[:12]}: {reason}" for node, reason in failures.items()) or "no other node is known"
+        by_reason: dict[str, list[str]] = {}
+        for node, reason in failures.items():
+            by_reason.setdefault(reason, []).append(node[:12])
+        why = "; ".join(f"{', '.join(ids)}: {reason}" for reason, ids in by_reason.items()) or "no other node is known"
         step = FREE_SPACE() if NO_ROOM in failures.values() else FOLLOW_HEALTH() if failures else ADD()
         super().__init__(explained(f"only {reached} of {needed} required copies could be made: {why}", step))
         self.needed, self.reached, self.failures = needed, reached, dict(failures)

@@ -95,6 +95,7 @@ _PLAIN_WORDS = (
     (r"most voters are reachable", "enough nodes are reachable"),
     (r"on each voter\b", "on each node"),
     (r"\b[\d,]+ chunks? ha(?:s|ve) (?=no (?:reachable )?copy|\d+ of \d+ copies)", "some data has "),
+    (r"\bchunk [0-9a-f]{12,64}\b", "some data"),
     (r"no room for another chunk on (.+?)(?: \(a chunk needs [^)]*\))?(?=$|;| →)", r"no room for more files on \1"),
     (r"no space left for chunks; new chunks go", "no space left; new copies go"),
     (r"fetching missing chunks", "fetching missing copies"),

@@ -355,8 +355,8 @@ def stat_path(path: str, key: str, how: Walked = Walked()) -> Found | Problem:  
         return Problem(path, FileUnusable(path, reason), key)
     kind = stat.S_IFMT(file_stat.st_mode)
     if kind == stat.S_IFDIR and not entry_of_folder:
-        text = "is a symlink to a directory, which dfs does not follow; '--links keep' stores the symlink"
-        return Problem(path, FileUnusable(path, text), key)
+        keep = "the option '--links keep' of 'dfs-core put -r' and 'sync' stores the symlink"
+        return Problem(path, FileUnusable(path, f"is a symlink to a directory, which dfs does not follow; {keep}"), key)
     if kind not in _STORED_KINDS and not entry_of_folder:
         what = _SPECIAL_KINDS.get(kind, "a special file")
         return SpecialFile(path, FileUnusable(path, f"{what}, not a regular file"), key)

@@ -144,6 +144,9 @@ class Peer:
         self.node = member.node
         self.links: list[Link] = []  # the open links; the first is used for new requests
         self.error = "not connected yet"  # why there is no link
+        self.dial_reason: dict[
+            str, str
+        ] = {}  # maps the `error` of the last failed dial to its text without the address
         self.address = ""  # the address that was last dialled
         self.banned_until = float("-inf")
         self.suggested: tuple[str, ...] = ()  # more addresses to try, from other nodes or the local network
@@ -604,6 +607,11 @@ class Mesh:
         peer = self._peers.get(node)
         return NO_MEMBER.error if peer is None else peer.why_down(self._clock.now())
 
+    def without_address(self, node: NodeId, why: str) -> str:
+        """Return `why`, a failure of `node`, without the address that was dialled, so that equal reasons are equal."""
+        peer = self._peers.get(node)
+        return why if peer is None else peer.dial_reason.get(why, why)
+
     def rejected(self) -> frozenset[NodeId]:
         """Return the disconnected members that this node has rejected permanently. Starting them cannot help."""
         return frozenset(node for node, peer in self._peers.items() if peer.link is None and self._rejection(node))
@@ -673,6 +681,7 @@ class Mesh:
                 is_refused = decode_refusal(error.reason).by_peer
                 if not peer.links and (is_refused or not is_blocked):
                     peer.error, is_blocked = f"{address}: {error.reason}", names_privacy_setting(error.reason)
+                    peer.dial_reason = {peer.error: error.reason}
                 _log.debug("%s: %s", address, error)
                 if is_refused:  # also at its other addresses
                     return False

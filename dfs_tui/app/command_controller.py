@@ -15,7 +15,9 @@ from dfs_tui.app.command_parser import Command, CompletionSources, InvalidComman
 from dfs_tui.app.saved_state_format import COMMANDS_MAX
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
+from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.shared_value_types import Level, NewNode, address_of
+from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.state import COLUMNS, Order
 from dfs_tui.keymap import VIEW_NAMES, describe_scope, in_view, shown_keys
 from dfs_tui.logs.action_history import CannotRepeat, activity_lines, repeating_command
@@ -23,7 +25,7 @@ from dfs_tui.nodes.new_node_form import parse_add_arguments
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.repair.state import worker_rows
 from dfs_tui.transfers.render import STATE_FILTERS
-from dfs_tui.widgets.path_completion import CommandCompletion, expand, path_completions, split_path, typed_path
+from dfs_tui.widgets.path_completion import CommandCompletion, path_completions, split_path, typed_path
 from dfs_tui.widgets.text_dialog import TextDialog
 
 if TYPE_CHECKING:
@@ -182,7 +184,10 @@ class Commands(Controller):
             case "store":
                 command, excluded = command.without_exclusions()
                 paths, folder = command.split_at("as")
-                self.app.transfers.open_store([expand(path) for path in paths], folder, excluded)
+                try:
+                    self.app.transfers.open_store([str(expand_home(path)) for path in paths], folder, excluded)
+                except SourceError as error:
+                    self.show_message(str(error), Level.WARNING)
             case "open":
                 self.app.transfers.open_retrieved()
             case "drop":

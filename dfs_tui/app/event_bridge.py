@@ -162,7 +162,7 @@ class Bridge(ClusterData):
             self.note(Level.ERROR, f"{action.error_prefix}: {error}")
             self.end(name, str(error), failed=True)
         except CancelledError:
-            self.end(name, "cancelled", failed=True)
+            self.end(name, "cancelled")
             raise
         else:
             if action.message:

@@ -92,17 +92,18 @@ class Status(Controller):
         if self.app.clusters.quit_message:
             return ((f" {self.app.clusters.quit_message}", "accent"),)
         view_model, view = self.app.view_model(), self.app.view_name
-        if view_model.activity.progress and not self._had_progress:
+        progress = self.bridge.own_transfers.wait_note or view_model.activity.progress
+        if progress and not self._had_progress:
             self.notices.end_information()  # a message such as "press p to paste" would hide the progress for seconds
-        self._had_progress = bool(view_model.activity.progress)
+        self._had_progress = bool(progress)
         notice = self.notices.at(view_model.now)
         problem = banner(view_model)
         if notice is not None and (not problem or notice.level is not Level.INFO):
             return notice_line(notice, self.glyphs)
         if problem:
             return ((" ", ""), *problem)
-        if view_model.activity.progress:
-            return cell(f" {self.glyphs.starting} {view_model.activity.progress}", "accent")
+        if progress:
+            return cell(f" {self.glyphs.starting} {progress}", "accent")
         marks = self.bridge.row_marks.get(self.app.list_name)
         hidden = self.app.pane.main_table().hidden(marks.marked) if marks else 0
         if marked := marked_line(marks, self.app.list_name, hidden, self.glyphs):

@@ -99,7 +99,7 @@ class ViewModel(ClusterData):
     def catalog_note(self) -> str:
         """The warning for lists that come from the catalog, which is stale if no connected node has a leader."""
         no_leader = self.view.connection is Connection.LIVE and self.view.live and not self.view.can_store
-        return "stale: no leader" if no_leader else "catching up" if self.keys.behind else self.note
+        return "may be out of date" if no_leader else "catching up" if self.keys.behind else self.note
 
     @property
     def age_note(self) -> str:

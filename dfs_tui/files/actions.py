@@ -330,6 +330,7 @@ class KeyActions(Controller):
         self.show_message(f"Checking whether the {step.description} can be undone ...")
         try:
             is_purged = await self.bridge.steps.drop_if_purged(step)
+            revertible = await self.bridge.steps.revertible(step)
         except SourceError as error:
             self.show_message(f"Nothing was undone: {error}", Level.WARNING)
             return
@@ -338,9 +339,9 @@ class KeyActions(Controller):
             self.show_message(f"The {step.description} cannot be undone: {why}.", Level.WARNING)
         else:
             self.app.status.notices.end_information()
-            self._ask_undo(step)
+            self._ask_undo(step, revertible)
 
-    def _ask_undo(self, step: Step) -> None:
+    def _ask_undo(self, step: Step, revertible: Step) -> None:
         steps = self.bridge.steps
 
         def undo() -> None:
@@ -353,10 +354,12 @@ class KeyActions(Controller):
         text = [f"The last change that can be undone is the {step.description}, {age} ago."]
         if not steps.is_last_action:
             text.append("What you did after it is not undone.")
-        if deleted := step.new_files:
+        if deleted := revertible.new_files:
             text.append(f"Undoing it deletes {fmt.plural(len(deleted), 'file')} from the cluster.")
-        if replaced := step.replaced_files:
+        if replaced := revertible.replaced_files:
             text.append(f"It brings back the earlier content of {fmt.plural(len(replaced), 'file')}.")
+        if len(revertible.changes) < len(step.changes):
+            text.append("What has changed in the cluster since then stays as it is.")
         self.confirm("Undo this change?", text, Answer("Undo", undo), danger=bool(deleted))
 
     def do_redo(self) -> None:

@@ -6,6 +6,7 @@ Every request names the version that must be current (`expects`), so the node re
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_right
 from collections import UserList
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
@@ -61,6 +62,11 @@ def removed(version: int) -> Change:
 Group = dict[str, Change]  # changes that are undone together, such as the source and destination of a move
 
 
+def _is_creation(group: Group) -> bool:
+    """Return whether `group` has only made new keys, so that reverting it restores nothing."""
+    return all(change.now and not change.over for change in group.values())
+
+
 class Step(NamedTuple):
     """One entry of the undo or redo stack. `description` names the action in messages, as in "move of a.txt".
 
@@ -71,6 +77,7 @@ class Step(NamedTuple):
     changes: Sequence[Group]
     folders: Sequence[tuple[str, str]] = ()
     at: float = 0.0
+    on_undone: Callable[[], None] | None = None
 
     @property
     def keys(self) -> tuple[str, ...]:
@@ -84,8 +91,7 @@ class Step(NamedTuple):
     @property
     def new_files(self) -> list[str]:
         """The files that the step created, other than by a move. Reverting the step deletes them."""
-        created = (group for group in self.changes if all(change.now and not change.over for change in group.values()))
-        return [key for group in created for key in group if not is_folder_key(key)]
+        return [key for group in filter(_is_creation, self.changes) for key in group if not is_folder_key(key)]
 
     @property
     def replaced_files(self) -> list[str]:
@@ -113,10 +119,13 @@ class Reversal:
             with confirmed_reads():
                 plan = await self._plan(client, group)
         except NotFound as error:  # a retry cannot succeed
+            restores = not _is_creation(group)
             group.clear()
-            if isinstance(error, KeyNotFound):  # not even its history is left
+            if not isinstance(error, KeyNotFound):
+                raise
+            if restores:  # not even its history is left
                 raise NotFound(f"{error.key} has been purged and cannot be restored") from error
-            raise
+            return  # the purge has deleted the file already
         inverse: Group = {}
         self.changes.append(inverse)
         if len(plan) == 2 and await self._move_back(client, group, dict(plan), inverse):
@@ -145,7 +154,7 @@ class Reversal:
             with confirmed_reads():
                 await self._plan(client, dict(group))
         except NotFound:
-            return False
+            return _is_creation(group)
         return True
 
     async def _move_back(
@@ -234,6 +243,19 @@ async def _is_any_kept(client: Client, groups: Sequence[Group]) -> bool:
     if await reversal.is_kept(client, groups[0]):  # the usual case, which needs only one request
         return True
     return any(await asyncio.gather(*(reversal.is_kept(client, group) for group in groups[1:])))
+
+
+async def _changed_keys(client: Client, groups: Sequence[Group]) -> set[str]:
+    """Return the keys whose version in `groups` is no longer current. One page of the listing settles many keys."""
+    expected = {key: change.now for group in groups for key, change in group.items() if change.now}
+    keys, changed, after = sorted(expected), set(expected), ""
+    while (at := bisect_right(keys, after)) < len(keys):
+        with confirmed_reads():
+            page = await client.page_keys(after=max(after, keys[at][:-1]), folders=True)
+        changed -= {entry.key for entry in page.entries if entry.version == expected.get(entry.key)}
+        if not (after := page.after):
+            break
+    return changed
 
 
 async def _history(client: Client, key: str, change: Change) -> list[KeyEntry]:
@@ -418,6 +440,11 @@ class UndoStack:
         self._steps[:] = [each for each in self._steps if each is not step]
         return True
 
+    async def revertible(self, step: Step) -> Step:
+        """Return `step` without the keys that have changed since, which an undo leaves alone. Raises SourceError."""
+        changed = await self.bridge.source.call(partial(_changed_keys, groups=step.changes), wait_s=None)
+        return step._replace(changes=[group for group in step.changes if changed.isdisjoint(group)])
+
     def next_redo(self) -> Step | None:
         """Return the step that `redo` would repeat, or None if there is nothing to redo."""
         return self._undone[-1] if self._undone else None
@@ -477,12 +504,13 @@ class UndoStack:
                 reversal.renumber(steps)
                 step, self.is_last_action = step._replace(at=self.bridge.now()), True
                 if done := [group for group in reversal.changes if group]:
-                    others.append(step._replace(changes=done, folders=back))
+                    others.append(step._replace(changes=done, folders=back, on_undone=None))
                 if left := [group for group in step.changes if group]:
                     steps.append(step.rest(left))
             if reversal.skipped and not done and not reversal.copied:
                 raise SourceError(_skipped_message(reversal.skipped))
-            self.bridge.own_transfers.forget_undone(step)
+            if step.on_undone is not None:
+                step.on_undone()
             action.outcome = message.format(step.description)
             if reversal.skipped:
                 action.level = Level.WARNING

@@ -32,7 +32,7 @@ def storage_lines(view_model: ViewModel, width: int, height: int) -> list[Cell]:
     used, capacity = space_of(report, view)
     lines: list[Cell] = []
     if capacity > 0:
-        name = "used, running nodes" if any(row.state in GONE for row in node_rows(view)) else "used, all copies"
+        name = "data, running nodes" if any(row.state in GONE for row in node_rows(view)) else "data, all copies"
         lines.append(figure(name, f"{fmt.size(used)} of {fmt.size(capacity)}", "strong"))
         lines.append(charts.fill(used / capacity, width, glyphs, quiet))
     if report.room.free_bytes >= 0:

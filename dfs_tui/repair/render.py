@@ -54,12 +54,14 @@ def repair_summary(report: NodeStatus, glyphs: Glyphs) -> Cell:
     """
     if not report.under_chunks and not report.repair.left:
         return ()
-    warning: Cell = ((f"{glyphs.attention} {fmt.plural(report.under_chunks, 'chunk')} under-replicated", "warn"),)
+    what = cell(f"{glyphs.attention} {fmt.plural(report.under_chunks, 'chunk')} under-replicated", "warn")
     if not report.repair.left:
-        return warning
+        return what
+    if not report.under_chunks:  # as after a node was added
+        what = cell(f"{glyphs.repair} moving copies", "accent")
     total = max(report.repair.total, report.repair.left)
     bar = charts.bar(min((total - report.repair.left) / total, 0.999), _BAR_SHORT, glyphs)
-    return (*warning, ("  ", ""), *bar, (f"  {_progress_text(report)}", ""))
+    return (*what, ("  ", ""), *bar, (f"  {_progress_text(report)}", ""))
 
 
 def surplus_lines(report: NodeStatus) -> list[Cell]:

@@ -90,7 +90,7 @@ def summary_lines(found: FreeableFound | None, status: NodeStatus | None, width:
     found = found or FreeableFound([], [])
     used = sum(each.used_bytes for each in found.accounts)
     bound = "" if all(each.complete for each in found.accounts) else ">"
-    parts: list[Cell] = [((bound + fmt.size(used), "strong"), (" used", ""))] if found.accounts else []
+    parts: list[Cell] = [((bound + fmt.size(used), "strong"), (" data + overhead", ""))] if found.accounts else []
     if status is not None and status.room.free_bytes >= 0:
         parts.append(((fmt.size(status.room.free_bytes), "strong"), (" free for files", "")))
     if kinds := [each for group in GROUPS if (each := freeable(found, group))]:

@@ -457,6 +457,7 @@ class TransferActions(Controller):
             whose = "This transfer was" if len(transfers) == 1 else "These transfers were"
             self.show_message(f"{whose} not started by this dashboard, so {what}.", Level.WARNING)
         self.app.pump()
+        self.app.draw()  # `wait_note` changes without an event
         return affected
 
     def _selected_unfinished(self) -> list[Transfer]:
@@ -493,7 +494,6 @@ class TransferActions(Controller):
         running = self._selected_unfinished()
         if self._apply_to_own(running, "nothing is cancelled", self.bridge.own_transfers.cancel):
             self.app.lists.unmark()
-            self._announce_wait("Cancelling", running)
 
     def do_hold(self) -> None:
         running = self._selected_unfinished()
@@ -503,14 +503,6 @@ class TransferActions(Controller):
             "nothing is paused",
             lambda name: self.bridge.own_transfers.toggle_pause(name) is not None,
         )
-        self._announce_wait("Pausing", moving)
-
-    def _announce_wait(self, verb: str, transfers: Sequence[Transfer]) -> None:
-        """Explain why the rows of `transfers` do not change at once."""
-        rows = {transfer.id for transfer in transfers}
-        waiting = (own for own in self.bridge.own_transfers.running if own.is_cancelled or own.gate.paused)
-        if any(own.row in rows and own.history.in_flight for own in waiting):
-            self.show_message(f"{verb} as soon as the files in flight are counted ...")
 
     def do_sooner(self) -> None:
         self.show_message("Transfers run in the order of their start. To let this one go first, pause the others.")

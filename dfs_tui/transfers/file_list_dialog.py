@@ -18,7 +18,7 @@ _COLUMNS = (
     Column("mark", "", 2),
     Column("name", "", 10, flex=1),
     Column("size", "", 10, align="right"),
-    Column("what", "", 14, priority=1),
+    Column("what", "", 8, priority=1),
 )
 
 
@@ -30,7 +30,7 @@ class FileListDialog(ListDialog[frozenset[str]]):
         Binding("asterisk", "turn_all", show=False, priority=True),
         Binding("y", "confirm", show=False),
     ]
-    kind = "-browse"
+    kind = "-text"
 
     def __init__(self, files: Iterable[tuple[str, int]], base: str, left_out: Collection[str], glyphs: Glyphs) -> None:
         """`files` are paths with their sizes. They are shown without the directory `base`."""
@@ -52,9 +52,12 @@ class FileListDialog(ListDialog[frozenset[str]]):
 
     def _cells(self, path: str) -> Row:
         out = path in self._left_out
+        name = fmt.printable(path.removeprefix(self._base))
         return {
             "mark": cell(self.glyphs.down if out else "", "warn"),
-            "name": cell(fmt.printable(path.removeprefix(self._base)), "dim" if out else ""),
+            "name": cell(
+                fmt.clip_middle(name, self.table.column_width("name"), self.glyphs.ellipsis), "dim" if out else ""
+            ),
             "size": cell(fmt.size(self._files[path]), "dim"),
             "what": cell("excluded" if out else "", "dim"),
         }

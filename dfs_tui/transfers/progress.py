@@ -30,6 +30,7 @@ from dfs_core.client import (
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key, key_part
 from dfs_core.client.transfers.upload_scope import track_uploads
+from dfs_core.released_texts import in_plain_words
 from dfs_tui.cluster.local_fs import DISK_TIMEOUT_S, with_deadline
 from dfs_tui.cluster.source import with_names
 from dfs_tui.transfers.plan_choices import PlanChoices
@@ -48,12 +49,11 @@ if TYPE_CHECKING:
 SOURCE = "dashboard"  # as other dashboards name this one
 Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]
 ELECTIONS_MAX = 3  # how often an upload continues after an election has interrupted it
-CHANGED_BY_OTHERS = "changed in the cluster since the upload began"
+CHANGED_BY_OTHERS = "changed in the cluster in the meantime"
 _RETRY_HINT = "R retries and sends only what is missing"
 UPLOAD_ADVICE: Advice = (
     (FileUnusable, "The file was not stored; fix the cause, then press R to retry"),
-    (NotEnoughCopies, f"Uploaded data is kept; free up space on those nodes or start them, then {_RETRY_HINT}"),
-    ((NoMajority, StoreFull, PeerError), _RETRY_HINT),
+    ((NotEnoughCopies, NoMajority, StoreFull, PeerError), _RETRY_HINT),
     (OutcomeUnknown, "Check in Files (4) whether the file was stored before you retry with R"),
 )
 DOWNLOAD_ADVICE: Advice = (
@@ -79,7 +79,9 @@ def hint_for(error: object, advice: Advice) -> str:
 
 
 def with_hint(text: str, hint: str) -> str:
-    return f"{text.rstrip('.')}. {hint}" if text and hint else text.rstrip(".")
+    """Return the error message `text` in plain words, followed by `hint`."""
+    text = in_plain_words(text).rstrip(".")
+    return f"{text}. {hint}" if text and hint else text
 
 
 class UploadTracker:
@@ -377,7 +379,7 @@ class FolderDownloadTracker:
 
     def end(self) -> dict[str, str]:
         """Count the failures of the last attempt, and return their messages by key."""
-        texts = {key: with_names(str(error), self._names) for key, error in self.failures.items()}
+        texts = {key: in_plain_words(with_names(str(error), self._names)) for key, error in self.failures.items()}
         for key, why in texts.items():
             self._job.file_failed(key, why)
         return texts

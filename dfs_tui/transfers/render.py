@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client.progress.job_progress import amount_text, has_many_files, job_name
 from dfs_core.natural_order import sorted_naturally
+from dfs_core.released_texts import in_plain_words
 from dfs_core.util.rate_estimator import format_file_rate
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
@@ -32,6 +33,7 @@ from dfs_tui.widgets.cells import (
 )
 
 if TYPE_CHECKING:
+    from dfs_core.encoding.job_messages import JobProblem
     from dfs_tui.app.view_model import ViewModel
 
 
@@ -236,12 +238,14 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
 
 
 def _outcome(transfer: Transfer, glyphs: Glyphs) -> Row:
-    """Return the cells of a finished transfer. Only the text of an error runs across the columns."""
+    """Return the cells of a finished transfer. Only a reason runs across the columns."""
     job, took = transfer.job, transfer.ended_at - transfer.begun_at
     place = cell(_place(transfer), "dim")
     if transfer.state is TransferState.FAILED:
         after = f" after {fmt.duration(took)}" if took >= DURATION_SHOWN_MIN_S else ""
         return {">progress": ((f"{glyphs.down} failed{after}: ", "bad"), (fmt.printable(transfer.text), "bad"))}
+    if transfer.state is TransferState.SKIPPED and job.problems:
+        return {">progress": cell(f"{glyphs.attention} skipped: {fmt.printable(job.problems[0].why)}", "warn")}
     if transfer.state is TransferState.SKIPPED:
         return {"progress": cell(f"{glyphs.done} skipped", "good"), "size": cell("it exists", "dim"), "place": place}
     if transfer.state is not TransferState.DONE:
@@ -340,11 +344,17 @@ def transfer_lines(
         listed = job.problems[:problems_max]
         lines += [()] * bool(listed)
         for one in listed:
-            text = fmt.printable(f"{'skipped' if one.skipped else 'failed'} {one.name}: {one.why}")
+            text = f"{'skipped' if one.skipped else 'failed'} {problem_text(one)}"
             lines += (cell(line, "warn") for line in fmt.wrap(text, max(width, 20)))
         if listed and (more := job.files_failed + job.files_skipped - len(listed)) > 0:
             lines.append(cell(f"and {fmt.count(more)} more", "dim"))
     return lines
+
+
+def problem_text(problem: JobProblem) -> str:
+    """Return the name and the reason of `problem`. A reason that has the file's path does not need the name."""
+    why = in_plain_words(problem.why)
+    return why if f"/{problem.name}: " in f"/{why}" else f"{problem.name}: {why}"
 
 
 def _account(transfer: Transfer) -> str:

@@ -16,6 +16,7 @@ from dfs_tui.files.state import leaf_of, parent_of
 from dfs_tui.transfers.state import DownloadRequest
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell
+from dfs_tui.widgets.dialog import LINE_WIDTH
 from dfs_tui.widgets.fields import ListDirectory
 from dfs_tui.widgets.path_completion import free_name
 from dfs_tui.widgets.path_dialogs import PathDialog
@@ -82,9 +83,10 @@ class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
     def _header_lines(self, ellipsis: str) -> list[Cell]:
         lines: list[Cell] = []
         for entry in self._entries[:KEYS_SHOWN]:
-            key = fmt.clip_middle(fmt.printable(entry.key), 54, ellipsis)
             label = "        " if lines else "folder  " if entry.key.endswith("/") else "file    "
-            lines.append(((label, "dim"), (key, "strong"), (f"  {fmt.size(entry.size)}", "dim")))
+            size = f"  {fmt.size(entry.size)}"
+            key = fmt.clip_middle(fmt.printable(entry.key), LINE_WIDTH - len(label + size), ellipsis)
+            lines.append(((label, "dim"), (key, "strong"), (size, "dim")))
         if len(self._entries) > KEYS_SHOWN:
             lines.append(cell(f"        and {fmt.count(len(self._entries) - KEYS_SHOWN)} more", "dim"))
         if self._many:

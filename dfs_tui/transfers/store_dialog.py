@@ -22,16 +22,18 @@ from textual.widgets import Input, Static
 from dfs_core.client import KeyEntry
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.util.format import shell_line
+from dfs_tui.cluster.local_fs import expand_home
+from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers.file_list_dialog import FileListDialog
 from dfs_tui.transfers.retrieve_dialog import option_line
 from dfs_tui.transfers.state import PendingUpload, UploadRequest
-from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Conflict, Plan
+from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Conflict, Plan, SkippedPath
 from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell
 from dfs_tui.widgets.dialog import MARGIN, Dialog
 from dfs_tui.widgets.fields import DropInput, ListDirectory, PathInput
-from dfs_tui.widgets.path_completion import expand, key_folders, split, split_path, user_home
+from dfs_tui.widgets.path_completion import key_folders, split, split_path, user_home
 from dfs_tui.widgets.path_dialogs import BrowseDialog, choice_lines
 from dfs_tui.widgets.text_lines import Lines
 
@@ -48,7 +50,7 @@ POLL_S = 0.25  # interval at which the dialog redraws a running scan, or a chang
 # With more than MANY files, they are counted again only once the user has stopped typing for DEBOUNCE_S.
 MANY, DEBOUNCE_S = 1000, 0.15
 LOW_HEIGHT = 30  # on a screen with fewer lines, the lists are shortened so that the summary and buttons stay visible
-FILES_SHOWN, SKIPPED_SHOWN = (6, 3), (3, 1)  # at normal height, and below LOW_HEIGHT
+FILES_SHOWN, SKIPPED_LINES = (6, 3), (4, 2)  # at normal height, and below LOW_HEIGHT
 NAME_CELLS = 26
 TIGHT = 0.9  # warn if an upload needs more than this fraction of the room
 ScanPaths = Callable[[Preview], Awaitable[Preview | str]]  # str: an error message
@@ -315,7 +317,11 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
     def _take_typed_path(self) -> None:
         if typed := self._path.value.strip():
-            self.add_paths((expand(typed).rstrip("/") or "/",))
+            try:
+                self.add_paths((str(expand_home(typed)),))
+            except SourceError as error:
+                self._error = str(error)
+                self._draw()
         elif self._practice is not None:
             self._samples = asyncio.ensure_future(asyncio.to_thread(self._practice))
             self._draw()
@@ -435,27 +441,38 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         )
 
     def _files(self, found: Preview) -> list[Cell]:
-        skipped_shown = SKIPPED_SHOWN[self.app.size.height < LOW_HEIGHT]
         lines = self._root_lines(found) if len(self._paths) > 1 else self._first_files(found)
-        for left in found.skipped[:skipped_shown]:
-            name = self._short(left.path.rpartition("/")[2], 30)
-            why = fmt.clip(fmt.printable(f"skipped: {left.why}"), 64 - cell_len(name), self.glyphs.ellipsis)
-            lines.append(((f"  {self.glyphs.down} ", "warn"), (f"{name}  {why}", "warn")))
+        lines += self._skipped_lines(found.skipped)
         if self._left_out:
             lines.append(cell(f"    {fmt.plural(len(self._left_out), 'file')} excluded", "dim"))
-        if len(found.skipped) > skipped_shown:
-            lines.append(cell(f"    and {len(found.skipped) - skipped_shown:,} more skipped", "warn"))
         if found.copied_links:
             links = fmt.plural(found.copied_links, "symlink")
             lines.append(cell(f"    stored as copies of their files: {links}", "dim"))
         return [*lines, ()]
+
+    def _skipped_lines(self, skipped: Sequence[SkippedPath]) -> list[Cell]:
+        """Return a line for each path that will not be stored. If they are too many, the last line counts the rest."""
+        room = SKIPPED_LINES[self.app.size.height < LOW_HEIGHT]
+        shown = room if len(skipped) <= room else room - 1
+        lines: list[Cell] = []
+        for left in skipped[:shown]:
+            name = self._short(left.path.rpartition("/")[2], 30)
+            why = fmt.printable(f"{'will fail' if left.unread else 'skipped'}: {left.why}")
+            text = f"  {self.glyphs.down} {name}  {fmt.clip(why, 64 - cell_len(name), self.glyphs.ellipsis)}"
+            lines.append(cell(text, "bad" if left.unread else "warn"))
+        failing = sum(left.unread for left in skipped[shown:])
+        rest = ((failing, "will fail"), (len(skipped[shown:]) - failing, "skipped"))
+        more = ", ".join(f"{count:,} more {verdict}" for count, verdict in rest if count)
+        return [*lines, cell(f"    and {more}", "warn")] if more else lines
 
     def _first_files(self, found: Preview) -> list[Cell]:
         """Return the only path that the user chose, and the first files in it."""
         shown = FILES_SHOWN[self.app.size.height < LOW_HEIGHT]
         origin = self._labels.get(self._paths[0]) or fmt.tilde(self._paths[0])
         lines: list[Cell] = [(("from    ", "dim"), (self._short(origin, 60), "")), ()]
-        listed = [(file.path.rpartition("/")[2], file.size_bytes) for file in found.first[:shown]]
+        root = found.choices.roots[0]
+        base = (posixpath.dirname(root) if found.is_single else root).rstrip("/") + "/"
+        listed = [(file.path.removeprefix(base), file.size_bytes) for file in found.first[:shown]]
         if rest := found.total.files - len(listed):
             listed.append((f"{fmt.count(rest)} more", found.total.size_bytes - sum(size for _, size in listed)))
         for name, size in listed:

@@ -11,7 +11,7 @@ import asyncio
 import posixpath
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager, suppress
+from contextlib import AbstractContextManager, asynccontextmanager
 from functools import partial
 from itertools import chain, islice
 from pathlib import Path
@@ -47,6 +47,7 @@ from dfs_tui.transfers.progress import (
 )
 from dfs_tui.transfers.state import DownloadRequest, PendingUpload, UploadRequest, failure_text
 from dfs_tui.transfers.upload_history import UploadHistory
+from dfs_tui.transfers.upload_plan import Conflict
 from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.path_completion import user_home
@@ -85,12 +86,21 @@ class OwnTransfers:
         self._small = asyncio.Semaphore(SMALL_CONCURRENCY)
         self.jobs: dict[str, OwnJob] = {}  # those that are not done, by row
         self.records: JobRecords | None = None
-        self._withdrawals: set[asyncio.Task[None]] = set()
+        self._withdrawals: set[asyncio.Task[str | None]] = set()
 
     @property
     def running(self) -> list[OwnJob]:
         """The jobs that have not ended, including those not yet in the view model."""
         return [own for own in self.jobs.values() if own.task is not None]
+
+    @property
+    def wait_note(self) -> str:
+        """The reason why a job is not yet shown as cancelled or paused, or "" if none is waiting."""
+        for own in self.running:
+            is_pausing = own.gate.paused and own.job.state != TransferState.PAUSED
+            if own.history.in_flight and (own.is_cancelled or is_pausing):
+                return f"{'Cancelling' if own.is_cancelled else 'Pausing'} as soon as the files in flight are counted"
+        return ""
 
     async def finish(self) -> bool:
         """Resume the paused jobs, wait until all have ended, and return whether none of them has failed."""
@@ -272,11 +282,9 @@ class OwnTransfers:
             self._drop(own)
         if ended:
             self.bridge.receive(events.FinishedCleared(tuple(own.row for own in ended)))
-            withdrawal = asyncio.create_task(self._withdraw([own.state.id for own in ended]))
-            self._withdrawals.add(withdrawal)
-            withdrawal.add_done_callback(self._withdrawals.discard)
+            self._withdraw([own.state.id for own in ended])
 
-    async def _withdraw(self, job_ids: Sequence[str]) -> None:
+    def _withdraw(self, job_ids: Sequence[str]) -> None:
         """Tell the node to forget the jobs too, or it would list them for the next dashboard."""
 
         async def refuse(client: Client) -> None:
@@ -286,12 +294,21 @@ class OwnTransfers:
                 job.refuse()
                 client.jobs.add(job, SOURCE)
 
-        with suppress(SourceError):
-            await self.bridge.source.call(refuse)
+        withdrawal = asyncio.create_task(self.bridge.result_or_error(self.bridge.source.call(refuse)))
+        self._withdrawals.add(withdrawal)
+        withdrawal.add_done_callback(self._withdrawals.discard)
 
-    def forget_undone(self, step: Step) -> None:
-        """Give up the unfinished upload whose files the user has removed by undoing `step`."""
-        self.forget([own.row for own in self.jobs.values() if own.undo and own.undo.changes is step.changes])
+    def _forget_undone(self, row: str, job_id: str) -> None:
+        """Remove the row of an upload that the user has undone, unless the upload is running again."""
+        if row in self.jobs:
+            self.forget([row])
+        else:  # it is done
+            self.bridge.receive(events.FinishedCleared((row,)))
+            self._withdraw([job_id])
+
+    def _keep_undo(self, own: OwnJob, step: Step) -> None:
+        own.undo = step._replace(on_undone=partial(self._forget_undone, own.row, own.state.id))
+        self.bridge.steps.push(own.undo)
 
     def new_id(self) -> str:
         self._serial += 1
@@ -328,7 +345,7 @@ class OwnTransfers:
         self.bridge.note(Level.INFO, f"Storing {plan.name}: {totals}{exist}")
         if skipped := plan.skipped:
             more = f" and {fmt.count(len(skipped) - 1)} more" if len(skipped) > 1 else ""
-            self.bridge.note(Level.WARNING, f"Skipped {fmt.tilde(skipped[0].path)} ({skipped[0].why}){more}")
+            self.bridge.note(Level.WARNING, f"Not stored: {fmt.tilde(skipped[0].path)} ({skipped[0].why}){more}")
         return request
 
     async def store(self, request: UploadRequest, made: dict[str, int] | None = None, name: str = "") -> bool:
@@ -381,8 +398,7 @@ class OwnTransfers:
         """Make undoable what an earlier dashboard has stored, so that the undo of the continued job covers all."""
         stored = own.history.own_versions
         if own.earlier and stored and own.history.existing is not None:
-            own.undo = upload_step(own.earlier.name, stored, own.history.existing)
-            self.bridge.steps.push(own.undo)
+            self._keep_undo(own, upload_step(own.earlier.name, stored, own.history.existing))
 
     async def _upload(self, own: OwnJob, tracker: UploadTracker) -> str | None:
         """Run the attempts of an upload, and return the error that has ended it early, if any."""
@@ -455,8 +471,7 @@ class OwnTransfers:
         if own.is_continued and (files := sum(not is_folder_key(key) for key in step.keys)) < own.job.files_done:
             step = step._replace(description=f"upload of {fmt.plural(files, 'file')} of {own.job.name}")
             what = f"the {step.description}"
-        own.undo = step
-        self.bridge.steps.push(step)
+        self._keep_undo(own, step)
         return f"; z undoes {what}"
 
     def _report_upload(self, own: OwnJob, tracker: UploadTracker, action: RunningAction, undo_hint: str) -> None:
@@ -668,12 +683,18 @@ class OwnTransfers:
 
 
 def store_line(request: UploadRequest) -> str:
-    """Return the `dfs-core store` command line that is equivalent to `request`, for the activity log."""
-    key, path = request.plan.single_key, fmt.quote_path(fmt.tilde(request.origin))
+    """Return the `dfs-core store` command line that is equivalent to `request`, for the activity log.
+
+    If no command has the user's choices, the line is a comment, which is harmless in a shell.
+    """
+    plan = request.plan
+    key, path = plan.single_key, fmt.quote_path(fmt.tilde(request.origin))
     if key and request.origin:
         return f"dfs-core store {path} --key {shell_word(key)}"
+    if plan.conflict is not Conflict.SAME or plan.keeps_existing or plan.left_out:
+        return f"# upload of {fmt.printable(plan.name)}, with choices that no command has"
     if not request.origin:
-        path = " ".join(fmt.quote_path(fmt.tilde(root)) for root in request.plan.roots)
+        path = " ".join(fmt.quote_path(fmt.tilde(root)) for root in plan.roots)
     folder = request.folder.strip("/")
     prefix = f" --prefix {shell_word(folder)}" if folder else ""
     excluded = "".join(f" --exclude {shell_word(pattern)}" for pattern in request.excluded.patterns)

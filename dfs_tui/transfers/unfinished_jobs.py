@@ -6,11 +6,13 @@ import asyncio
 from pathlib import Path
 
 from dfs_core.client.progress.job_progress import RUNNING, amount_text
+from dfs_core.released_texts import in_plain_words
 from dfs_core.util.format import escaped
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.transfers.job_records import JobRecords
 from dfs_tui.transfers.own_job import OwnJob
+from dfs_tui.transfers.render import problem_text
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
@@ -73,9 +75,11 @@ def describe(own: OwnJob) -> str:
     amount = f" at {amount_text(job)}" if job.state not in RUNNING and job.size >= 0 else ""
     if amount and own.history.in_flight:
         amount += " or more"
-    first = next((f"{one.name}: {one.why}" for one in job.problems if not one.skipped), "")
+    first = next((problem_text(one) for one in job.problems if not one.skipped), "")
     if job.files_failed > 1:
         first = f"{fmt.plural(job.files_failed, 'file')} failed, such as {first}"
     ended = {"failed": "failed", "cancelled": "was cancelled or stopped"}.get(job.state, "stopped")
+    if job.state == "failed" and job.files_done == job.files:  # the total lacks the files that it could not list
+        ended, amount = "is incomplete", ""
     outcome = f"the {what} of {job.name} {ended}{amount}"
-    return ": ".join(filter(None, (outcome, job.error or first)))
+    return ": ".join(filter(None, (outcome, in_plain_words(job.error) or first)))

@@ -141,6 +141,7 @@ class Preview:
     async def end(self) -> None:
         if self._failures:
             self.skipped += await asyncio.to_thread(lambda: [*map(_skipped, self._failures)])
+        self.skipped.sort(key=lambda one: not one.unread)  # only the first few are shown
         self.is_complete = True
 
     def _count_link(self, _path: str) -> None:

@@ -100,9 +100,10 @@ def test_callers_can_catch_groups_of_errors():
 
 
 def test_too_few_copies_name_each_node_and_its_reason():
-    text = str(NotEnoughCopies(2, 1, {NODE: "switched off", "cd" * 32: "the disk is full"}))
+    failures = {NODE: "switched off", "cd" * 32: "the disk is full", "ef" * 32: "switched off"}
+    text = str(NotEnoughCopies(2, 1, failures))
     assert "1 of 2" in text
-    assert f"{NODE[:12]}: switched off" in text
+    assert f"{NODE[:12]}, efefefefefef: switched off" in text
     assert "cdcdcdcdcdcd: the disk is full" in text
 
 

@@ -394,13 +394,14 @@ class ChunkManager:
     def quorum_error(self, quorum: WriteQuorum, layout: Layout) -> NotEnoughCopies:
         """Build the NotEnoughCopies error for a missed write quorum, with the reason why each node has no copy."""
         failures = {
-            str(node): NO_ROOM if isinstance(error, StoreFull) else getattr(error, "reason", "") or str(error)
+            node: NO_ROOM if isinstance(error, StoreFull) else getattr(error, "reason", "") or str(error)
             for node, error in quorum.failures.items()
         }
         for member in layout.storing():
-            if member.node not in quorum.holding and str(member.node) not in failures:
-                failures[str(member.node)] = self._context.why_unusable(member.node) or "it has only just connected"
-        return NotEnoughCopies(quorum.needed, len(quorum.holding), failures)
+            if member.node not in quorum.holding and member.node not in failures:
+                failures[member.node] = self._context.why_unusable(member.node) or "it has only just connected"
+        reasons = {str(node): self._context.peers.without_address(node, why) for node, why in failures.items()}
+        return NotEnoughCopies(quorum.needed, len(quorum.holding), reasons)
 
     async def close(self) -> None:
         """Cancel the requests that continue in the background, and finish writing kept chunks."""

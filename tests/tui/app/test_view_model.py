@@ -40,4 +40,4 @@ def test_lists_from_the_catalog_are_marked_while_no_node_has_a_leader():
     for name in IDS:
         assert picture_of(view).catalog_note == ""
         view = reduce(view, events.NodeReported(name, report(name, leader="")), 1.0)
-    assert picture_of(view).catalog_note == "stale: no leader"
+    assert picture_of(view).catalog_note == "may be out of date"

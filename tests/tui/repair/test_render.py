@@ -38,6 +38,7 @@ def test_the_short_form_names_missing_copies_even_before_repair_starts():
     assert len(text_of(repair_summary(busy, ASCII))) < 80
     blocked = replace(SHORT, repair=Repair(100, 31, 31 << 20, waits_for=["n3"]))
     assert text_of(repair_summary(blocked, ASCII)).endswith("31.0 MiB, waiting for space on n3")
+    assert text_of(repair_summary(replace(busy, under_chunks=0), ASCII)).startswith(f"{ASCII.repair} moving copies")
     waiting = replace(SHORT, repair=Repair())
     assert text_of(repair_summary(waiting, ASCII)) == "! 31 chunks under-replicated"
     assert repair_summary(report("n1"), ASCII) == ()

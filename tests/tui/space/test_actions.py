@@ -69,7 +69,7 @@ async def test_missing_figures_are_marked(drive):
     await drive.sees("after 30 d")
     away = SpaceAccount("ab", "attic", "full", {"unlisted": 2048}, free=1024, reachable=False)
     drive.app.bridge.receive(SpaceMeasured(FreeableFound([], [], [away]), 0.0))
-    await drive.sees(">2.00 KiB used")
+    await drive.sees(">2.00 KiB data + overhead")
     assert "unreachable" in next(line for line in drive.text.splitlines() if "attic" in line)
     drive.app.bridge.receive(SpaceMeasured(FreeableFound([], []), 0.0))
     await drive.sees("reported by dfs 0.10.0 and later")

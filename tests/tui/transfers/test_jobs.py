@@ -118,6 +118,25 @@ async def test_a_dropped_folder_can_be_undone(world, tmp_path):
     assert not (await world.client.page_keys(world.key(), folders=True)).entries
 
 
+async def test_the_undo_of_an_upload_counts_and_deletes_only_what_others_have_left_of_it(world, tmp_path):
+    request = await upload_of(world, tmp_path / "card", "1", "2", "edited", "deleted", "moved", "purged")
+    async with live_dashboard(world) as drive:
+        bridge = drive.app.bridge
+        await drive.until(lambda: not bridge.keys.loading)
+        await bridge.own_transfers.store(request)
+        await world.put("card/edited")
+        await world.client.remove(world.key("card/deleted"))
+        await world.client.move(world.key("card/moved"), world.key("elsewhere"))
+        await world.client.remove(world.key("card/purged"), purge=True)
+        await drive.press("z")
+        await drive.sees("deletes 2 files")
+        drive.app.ignore_keys_until = 0.0
+        await drive.press("y")
+        await drive.sees("Undid the upload")
+        assert await world.names() == ["card/edited", "elsewhere"]
+        await drive.until(lambda: not any(row.name == request.plan.name for row in bridge.transfers.values()))
+
+
 async def in_flight(world, bridge, request, monkeypatch):
     return await batch_in_flight(world, bridge.own_transfers.store(request), monkeypatch)
 
@@ -145,6 +164,7 @@ async def test_the_count_and_the_undo_of_a_cancelled_upload_include_the_batch_in
     bridge.own_transfers.cancel(row_of(bridge).id)
     await asyncio.wait([task])
     assert (row_of(bridge).state, row_of(bridge).files_done) == (TransferState.CANCELLED, 2)
+    assert [(each.outcome, each.failed) for each in bridge.activity.entries.values()] == [("cancelled", False)]
     await bridge.steps.undo()
     assert await world.names() == []
     assert not bridge.own_transfers.jobs, "an upload that was undone cannot be continued"
@@ -192,8 +212,9 @@ async def test_a_continued_upload_repeats_the_request_and_keeps_the_changes_of_o
     shutil.copytree(tmp_path / "jobs", tmp_path / "killed/jobs")
     if interruption == "pause":
         bridge.own_transfers.toggle_pause(row_of(bridge).id)
+        assert bridge.own_transfers.wait_note.startswith("Pausing")
         await advance_until(lambda: row_of(bridge).state is TransferState.PAUSED)
-        assert row_of(bridge).files_done == 5
+        assert (row_of(bridge).files_done, bridge.own_transfers.wait_note) == (5, "")
     elif interruption == "cancel":
         bridge.own_transfers.cancel(row_of(bridge).id)
         await asyncio.wait([task])
@@ -380,6 +401,8 @@ async def test_an_unreadable_directory_fails_the_job_until_it_is_stored_and_all_
         assert not await bridge.own_transfers.store(request)
         assert not await continued(bridge)
     assert row_of(bridge).text.startswith("1 directory could not be read: ")
+    assert text_of(transfer_lines(row_of(bridge), 0.0, ASCII, {}, 500)[-1]).count("card/shut") == 1
+    assert "card/ is incomplete: 1 directory could not be read" in describe(*bridge.own_transfers.jobs.values())
     assert (row_of(bridge).files_done, row_of(bridge).job.files_failed) == (2, 0)
     assert await continued(bridge)
     assert len(await world.names()) == row_of(bridge).files_done == 4

@@ -9,6 +9,8 @@ from dfs_core.client import Client
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.transfers import open_with
+from dfs_tui.transfers.render import transfer_cells
+from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.app_driver import dashboard
 
 NEWER = "newer version than the one you opened"
@@ -68,6 +70,9 @@ async def test_a_newer_version_is_named_and_kept_beside_the_edit(world, monkeypa
             await world.put("list.txt", data=b"bread")
             await store(drive)
         await drive.sees(NEWER)
+        rows = (transfer_cells(row, 0.0, ASCII) for row in drive.app.bridge.transfers.values())
+        is_explained = any("skipped: changed in the cluster" in text_of(row.get(">progress", ())) for row in rows)
+        assert is_explained == (arrives == "while the dialog is open")
         await drive.sees("becomes list-2.txt")
         await store(drive)
         assert await stored(drive, world) == {"list.txt": b"bread", "list-2.txt": b"eggs"}

@@ -73,6 +73,29 @@ async def test_a_dropped_folder_is_summarised_with_omitted_files():
         assert (answer.plan.file_count, answer.origin) == (9, "/d/pics")
 
 
+async def test_a_small_dialog_names_first_what_will_fail_and_long_names_keep_their_ends():
+    async def scan_with_problems(preview, _):
+        (root,) = await preview.begin()
+        for name in ("sub/a.raw", f"{'long/' * 30}end.raw"):
+            preview.add(Found(f"{root.path}/{name}", f"{root.key}/{name}", SimpleNamespace(st_size=1)), None)
+        preview.skipped += [SkippedPath("/d/gone", "missing"), SkippedPath("/d/shut", "denied", unread=True)]
+        await preview.end()
+        return preview
+
+    async with shown(lambda: dialog_of("/d/pics", scan=scan_with_problems), (80, 24)) as dialog:
+        await dialog.sees("  sub/a.raw")
+        assert dialog.text.index("shut  will fail: denied") < dialog.text.index("gone  skipped: missing")
+        await dialog.press("ctrl+l")
+        await dialog.sees("2 of 2 files")
+        assert "/long/long/long/end.raw" in dialog.text
+
+
+async def test_the_home_of_an_unknown_user_is_no_relative_path():
+    async with shown(dialog_of, (80, 24)) as dialog:
+        await dialog.press(*"~nouser/x", "enter")
+        await dialog.sees("the home directory is unknown")
+
+
 async def test_keys_that_are_pressed_during_the_scan_are_not_lost():
     may_end = asyncio.Event()
 

@@ -207,8 +207,8 @@ ID, CHUNK = "ab" * 32, "cd" * 32
     [
         (
             UPLOAD_ADVICE,
-            NotEnoughCopies(2, 1, {ID: "its disk is full"}),
-            ("1 of 2", "n2: its disk", "Uploaded data is kept"),
+            NotEnoughCopies(2, 1, {ID: "Connection refused"}),
+            ("1 of 2", "n2: Connection refused", "health' says, then try again. R retries"),
         ),
         (UPLOAD_ADVICE, NoMajority([ID]), ("unreachable: n2", "R retries and sends only what is missing")),
         (UPLOAD_ADVICE, StoreFull("/data is full"), ("/data is full", "R retries and sends")),
@@ -221,9 +221,9 @@ ID, CHUNK = "ab" * 32, "cd" * 32
         (
             DOWNLOAD_ADVICE,
             ChunkCorrupt(CHUNK, f"every node ({ID[:12]})"),
-            (CHUNK[:12], "damaged", "(n2)", "Nothing was"),
+            ("some data is damaged", "(n2)", "Nothing was"),
         ),
-        (DOWNLOAD_ADVICE, ChunkNotFound(CHUNK), (CHUNK[:12], "any reachable node", "get an older version (H)")),
+        (DOWNLOAD_ADVICE, ChunkNotFound(CHUNK), ("any reachable node", "get an older version (H)")),
         (DOWNLOAD_ADVICE, IntegrityError("it does not hash to b3"), ("does not hash", "press R to retry")),
         (
             DOWNLOAD_ADVICE,
@@ -237,7 +237,7 @@ ID, CHUNK = "ab" * 32, "cd" * 32
         ),
     ],
 )
-def test_a_failure_names_node_and_chunk_briefly_and_says_what_to_do(advice, error, said):
+def test_a_failure_names_the_node_but_no_chunk_and_says_what_to_do(advice, error, said):
     text = with_hint(with_names(str(error), {ID: "n2"}), hint_for(error, advice))
     assert all(words in text for words in said), text
-    assert CHUNK not in text
+    assert CHUNK[:12] not in text and "chunk" not in text

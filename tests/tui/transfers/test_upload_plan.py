@@ -15,6 +15,7 @@ from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.source import SystemClock
+from dfs_tui.transfers.tasks import store_line
 from dfs_tui.transfers.upload_plan import Conflict, Plan
 from dfs_tui.transfers.upload_preview import INSTANT_BYTES_MAX, Preview
 from dfs_tui.widgets.path_completion import free_name
@@ -241,6 +242,7 @@ async def test_the_choice_for_existing_keys_is_counted_followed_and_undone(world
     job, bridge = await upload(world, request)
     assert {key: facts[2] for key, facts in (await contents(world, "d")).items()} == versions
     assert (job.state, job.files_done, request.plan.existing) == ("done", request.plan.file_count, 2)
+    assert store_line(request).startswith("dfs-core") == (not choices)
     await bridge.steps.undo()
     assert {key: facts[0] for key, facts in (await contents(world, "d")).items()} == {
         key: facts[0] for key, facts in before.items()

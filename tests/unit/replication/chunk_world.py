@@ -128,6 +128,9 @@ class Peers:
     def returning(self) -> frozenset[NodeId]:
         return frozenset(self.lost & self.down)
 
+    def without_address(self, node: NodeId, why: str) -> str:
+        return why
+
     def why_down(self, node: NodeId) -> str:
         return "switched off"
 

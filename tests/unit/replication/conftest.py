@@ -59,6 +59,9 @@ class DirectPeers:
     def alive(self) -> frozenset[NodeId]:
         return frozenset(node for node in self._seats if node != self.me and self._reaches(node))
 
+    def without_address(self, node: NodeId, why: str) -> str:
+        return why
+
     def why_down(self, node: NodeId) -> str:
         return "" if self._reaches(node) else "cut off by the test"
 
