@@ -138,6 +138,7 @@ async def build_node_parts(
         reports=info.reports,
         storage=info.storage,
         changes=changes,
+        started_at=clock.now(),
     )
     pointers = PointerRegistry(
         local.state, info.cluster, members, on_authority_changed=mesh.set_authority, on_saved=info.record_saved

@@ -129,6 +129,7 @@ async def test_a_new_vault_takes_over_the_disks_and_the_snapshots_of_a_removed_o
     for disk in backup.disks:
         await client.add_disk(disk, 50 * MIB)
     await advance_until(lambda: new.hold.store.index.arrival_files.read().keys() == set(backup.roots))
+    await advance_until(lambda: new.pointers.epoch)  # only then does it accept the recovery sheet
     await world.stop(world.node)
     found = await backup.restore("restored", new.ready_line["listen"])
     assert (found.number, found.keys, found.lost_files, found.earlier) == (2, len(KEYS), (), ())

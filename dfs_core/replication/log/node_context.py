@@ -36,17 +36,15 @@ class NodeContext:
     # Notified when the log, the leader, the members, a link or a node's report changes, apart from its drift. That is
     # every second while a member is silent or has failed, because the reports then say for how long.
     changes: Changes = field(default_factory=Changes)
+    started_at: float = 0.0
 
     def watch(self, interval_s: float) -> Watch:
         """Return a watch for a check that reads the state of the cluster, and runs at most every `interval_s`."""
         return self.changes.watch(self.clock, interval_s)
 
     async def next_beat(self, period_s: float) -> None:
-        """Sleep until the next multiple of `period_s`, so that this node's periodic measurements share one wake-up.
-
-        Each node has its own phase, which spreads the reports of a cluster over the second.
-        """
-        position_s = self.clock.now() + self.node.digest[0] / 256 + _EARLY_S
+        """Sleep until this node has run for a multiple of `period_s`, so that its measurements share one wake-up."""
+        position_s = self.clock.now() - self.started_at + _EARLY_S
         await self.clock.sleep(period_s - position_s % period_s + _EARLY_S)
 
     def storage_of(self, node: NodeId) -> Storage:
