@@ -226,8 +226,8 @@ def test_a_picture_is_drawn_and_leaves_nothing_behind(protocol, opened):
     terminal.press("e")
     terminal.until(lambda: terminal.shows_picture(20, 6), "the picture beside the keys")
     beside = set(terminal.pictured)
-    terminal.child.send("\x1b[3~")  # Delete
-    terminal.sees("Delete this file?")
+    terminal.child.send("r")  # its dialog is high enough to cover a corner of the picture
+    terminal.sees("Retrieve backups/")
     terminal.until(lambda: terminal.pictured < beside and terminal.is_clean(), "a question over the picture")
     terminal.press("\x1b")
     terminal.until(lambda: terminal.pictured == beside and terminal.is_clean(), "the picture after the question")
