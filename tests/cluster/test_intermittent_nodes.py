@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from dfs_core.errors import NotEnoughCopies
+from dfs_core.model import voter_choice
 from dfs_core.model.layout import Layout
 from dfs_core.model.liveness import OutDecision, decide_out
 from dfs_core.model.member import Member
-from dfs_core.replication.log import voters
 from dfs_core.replication.workers import mark_out
 from tests.cluster.gc_scenarios import RaceSteps
 from tests.simulation.cluster import SimCluster
@@ -42,7 +42,7 @@ def test_if_intermittent_nodes_voted_nothing_could_be_stored_while_they_are_offl
         return [member for member in members if member.holds_secrets]
 
     async def scenario(cluster: SimCluster) -> None:
-        monkeypatch.setattr(voters, "voting_members", all_full)
+        monkeypatch.setattr(voter_choice, "voting_members", all_full)
         await cluster.until(lambda: len(cluster.nodes[0].ready.voters) == 3, "all vote", 20.0)
         with pytest.raises(AssertionError, match="it leads"):
             await store_alone(cluster)
