@@ -8,6 +8,7 @@ another base notices it, and requests a whole report.
 from __future__ import annotations
 
 import zlib
+from functools import lru_cache
 from weakref import WeakKeyDictionary
 
 import msgspec
@@ -19,6 +20,7 @@ from dfs_core.model.fullness import is_full
 from dfs_core.transport.link import Link
 
 REPORT_BYTES_MAX = MIB  # after decompression
+_MEMORY_LEVEL = 3  # clearing the tables of zlib's default takes longer than compressing a report
 
 
 _DECODER = msgspec.msgpack.Decoder(NodeReport)
@@ -38,6 +40,12 @@ def has_news(report: NodeReport, previous: NodeReport | None) -> bool:
     return previous is None or _without_drift(previous) != _without_drift(report)
 
 
+@lru_cache(maxsize=1)  # most links have the same base
+def _packed(encoded: bytes, base: bytes) -> bytes:
+    compressor = zlib.compressobj(memLevel=_MEMORY_LEVEL, zdict=base) if base else zlib.compressobj()
+    return compressor.compress(encoded) + compressor.flush()
+
+
 class ReportSender:
     """Sends this node's reports, and remembers the last one on each link."""
 
@@ -50,8 +58,7 @@ class ReportSender:
             return
         previous, base = self._sent.get(link, (None, b""))
         encoded = msgspec.msgpack.encode(report)
-        compressor = zlib.compressobj(zdict=base) if base else zlib.compressobj()
-        delta = ReportDelta(compressor.compress(encoded) + compressor.flush(), whole=not base)
+        delta = ReportDelta(_packed(encoded, base), whole=not base)
         if link.notify(delta, within_s=0.0 if has_news(report, previous) else SHARE_PACKET_S):
             self._sent[link] = report, encoded
 
