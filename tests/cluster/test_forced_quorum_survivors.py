@@ -300,7 +300,7 @@ def test_a_survivor_that_crashes_while_it_moves_its_files_aside_still_rejoins(tm
         await cluster.force_quorum(left, [dead])
         monkeypatch.setattr(abandoned_log, "move_aside", crashing)
         await cluster.start(left)
-        await asyncio.sleep(5.0)
+        await asyncio.sleep(10.0)  # it restarts, and is refused for a few seconds as a possible clone
         assert str(laptop.failure) == "power cut"
         laptop.failure = None
         await kill(cluster, laptop)
