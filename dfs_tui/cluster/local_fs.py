@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import stat
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
@@ -216,7 +217,13 @@ def _target_for(typed: str, name: str, if_exists: IfExists, *, folder: bool) -> 
 def _wanted_path(typed: str, name: str) -> Path:
     """Return the path of `name` inside `typed` if that is a directory or ends with a slash, or else `typed` itself."""
     wanted = expand_home(typed).absolute()
-    return wanted / name if typed.endswith("/") or wanted.is_dir() else wanted
+    if typed.endswith("/"):
+        return wanted / name
+    try:
+        mode = wanted.stat().st_mode  # in new Pythons, `is_dir` hides all errors, such as a name that is too long
+    except (FileNotFoundError, NotADirectoryError):
+        return wanted
+    return wanted / name if stat.S_ISDIR(mode) else wanted
 
 
 def _choose_path(wanted: Path, if_exists: IfExists, *, folder: bool, numbers_files: bool) -> Path:
