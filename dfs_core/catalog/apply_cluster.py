@@ -61,6 +61,7 @@ from dfs_core.encoding.commands import (
     GrantAccess,
     KeepSnapshot,
     Outcome,
+    PlaceGroups,
     PlaceOnVaults,
     RaiseLevel,
     RecordReceipt,
@@ -92,6 +93,7 @@ from dfs_core.model.layout import (
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
     LEVEL_PERMISSIONS,
+    LEVEL_PLACEMENT_GROUPS,
     LEVEL_RECEIPTS,
     LEVEL_S3,
     LEVEL_VAULT_COPIES,
@@ -325,6 +327,15 @@ def place_on_vaults(context: ApplyContext, command: PlaceOnVaults) -> Outcome:
     require(0 <= command.copies <= COPIES_MAX, f"the number of copies on vaults must be 0 to {COPIES_MAX}")
     if command.copies != context.rows.counter("vault_copies"):
         context.rows.set_counter("vault_copies", command.copies)
+        layout_changed(context, b"")
+    return context.applied()
+
+
+def place_groups(context: ApplyContext, command: PlaceGroups) -> Outcome:
+    """Turn on placement groups. This creates a new revision of the layout, unless they are on already."""
+    require_level(context, LEVEL_PLACEMENT_GROUPS)
+    if not context.rows.counter("placement_groups"):
+        context.rows.set_counter("placement_groups", 1)
         layout_changed(context, b"")
     return context.applied()
 

@@ -190,6 +190,7 @@ class CatalogReader:
             rows = connection.execute("SELECT * FROM member ORDER BY node").fetchall()
             copies = connection.execute("SELECT value FROM setting WHERE name = 'copies'").fetchone()
             on_vaults = counter(connection, "vault_copies")
+            in_groups = bool(counter(connection, "placement_groups"))
             granted, presence = _granted(connection), _presence(connection)
         try:
             members = tuple(
@@ -197,7 +198,7 @@ class CatalogReader:
             )
         except InvalidInput as error:  # only valid members are ever written
             raise record_damage(self._path, str(error)) from error
-        return Layout(revision, members, copies[0] if copies else COPIES_DEFAULT, on_vaults)
+        return Layout(revision, members, copies[0] if copies else COPIES_DEFAULT, on_vaults, in_groups)
 
     def level(self) -> int:
         """Return the cluster's feature level (see `model/layout.py`)."""

@@ -273,6 +273,7 @@ COUNTERS = (
     "horizon",  # deletion records up to this log index are dropped, so an older as_of is refused
     "level",  # the feature level (docs/internals/catalog.md, Levels)
     "vault_copies",  # how many copies of each chunk belong on vaults
+    "placement_groups",  # 1 if chunks are placed in groups
     "locked",  # versions that have or had a lock
     "folder_copies",  # the number of rows in this table; likewise for the next three
     "page_copies",

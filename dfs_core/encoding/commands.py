@@ -316,6 +316,10 @@ class PlaceOnVaults(Command, frozen=True, tag="place_on_vaults"):
     copies: int
 
 
+class PlaceGroups(Command, frozen=True, tag="place_groups"):
+    """Place chunks in groups from now on (`Layout.placement_groups`). Needs feature level 12, and cannot be undone."""
+
+
 class SetPresence(Command, frozen=True, tag="set_presence"):
     """Set how long an intermittent node may be offline, and whether a vault may vote. Needs feature level 4.
 
@@ -484,6 +488,7 @@ AnyCommand = (
     | LiftHold
     | RaiseLevel
     | PlaceOnVaults
+    | PlaceGroups
     | SetPresence
     | GrantAccess
     | RevokeAccess

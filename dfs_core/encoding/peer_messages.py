@@ -434,6 +434,7 @@ class MembersKnown(Message, frozen=True, tag="members_known"):
     generation: int = 0  # generation of the log
     generation_id: bytes = b""
     vault_copies: int = 0  # copies of each chunk that belong on vaults; 0 if there is no such rule
+    placement_groups: bool = False  # the feature level keeps out nodes that would ignore this
 
 
 class AskMembers(Message, frozen=True, tag="ask_members"):
@@ -460,6 +461,7 @@ class Admitted(Message, frozen=True, tag="admitted"):
     generation: int = 0  # generation of the log
     generation_id: bytes = b""
     vault_copies: int = 0  # as in MembersKnown
+    placement_groups: bool = False
 
 
 class TakeName(Message, frozen=True, tag="take_name"):

@@ -1,8 +1,11 @@
 """The expected summary of a partition: its chunks, added up by the set of nodes that should hold them.
 
-Placement is computed once for each chunk, when it enters the catalog or the layout changes. The summary then gives the
-checksum that each node should report. If the nodes report these checksums, it also gives the number of copies of all
-chunks, whichever nodes are offline, so that neither the catalog nor a disk must be read.
+The summary gives the checksum that each node should report. If the nodes report these checksums, it also gives the
+number of copies of all chunks, whichever nodes are offline, so that neither the catalog nor a disk must be read.
+
+With placement groups, the packed form has one record for each group and number of copies, and names no nodes. It thus
+has the same size in any cluster, and stays valid when the layout changes. Without them, it has one record for each set
+of holders, which takes the placement of every chunk after each change, and becomes too large from about twelve nodes.
 
 Unreferenced chunks are included, because they stay on their nodes until the grace period ends.
 """
@@ -17,13 +20,14 @@ from typing import NamedTuple
 from dfs_core.model.health import Finding
 from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, NodeId, PartitionSum, digest_term
 from dfs_core.model.layout import Layout
-from dfs_core.model.placement import holders
+from dfs_core.model.placement import GROUP_BYTES, holders
 
 UNREFERENCED = -1  # in place of a chunk's target number of copies
-GROUPS_MAX = 192  # in one partition; bounds the memory to 30 MB, and suffices for eleven nodes with three copies
-_NODES_MAX = 64
+# Records in one partition, which bounds the memory to 30 MB. Placement groups need 16 for each number of copies.
+GROUPS_MAX = 192
+_NODES_MAX = 64  # without placement groups
 _MODULUS = 2 ** (8 * DIGEST_BYTES)
-_GROUP = struct.Struct(">Qb16sIQ")  # a bit for each holder, target copies, digest, chunks, bytes
+_GROUP = struct.Struct(">Qb16sIQ")  # the placement group or a bit for each holder, target copies, digest, chunks, bytes
 
 ReferenceChange = tuple[bytes, int, int, int]
 """The address, size and target copies of a chunk, and 1 if it is added or -1 if it is removed."""
@@ -67,8 +71,9 @@ class ExpectedSummary(NamedTuple):
     def match(self, reported: Iterable[tuple[NodeId, PartitionSum]]) -> Match:
         """Compare the checksums that nodes have reported with the expected ones."""
         exact, with_unreferenced = [], []
+        referenced = _sums_by_node(self.referenced)
         for node, found in reported:
-            expected = self.sum_of(node)
+            expected = referenced.get(node, EMPTY_SUM)
             if found == expected:
                 exact.append(node)
             elif found == expected.joined(_joined(each for each in self.unreferenced if node in each.holders)):
@@ -85,6 +90,14 @@ def _joined(groups: Iterable[Group]) -> PartitionSum:
     for group in groups:
         digest, chunks = digest + group.sum.digest, chunks + group.sum.chunks
     return PartitionSum(digest % _MODULUS, chunks) if chunks else EMPTY_SUM
+
+
+def _sums_by_node(groups: Iterable[Group]) -> dict[NodeId, PartitionSum]:
+    sums: dict[NodeId, PartitionSum] = {}
+    for group in groups:
+        for node in group.holders:
+            sums[node] = sums[node].joined(group.sum) if node in sums else group.sum
+    return sums
 
 
 def audit_summary(
@@ -134,22 +147,34 @@ class SummaryCodec:
         members = [(each.node.digest, each.role, each.zone, each.capacity, each.is_intermittent) for each in storing]
         numbers = layout.target_copies(), layout.without_intermittent.target_copies()
         # Equal for layouts that place all chunks alike, though they may differ in addresses or operators.
-        self.placement = repr((layout.copies, layout.vault_copies, numbers, members))
+        rule = layout.copies, layout.vault_copies, numbers, members
+        self.placement = repr((*rule, "groups") if layout.placement_groups else rule)
+        # A mirrored cluster needs only one record in a partition instead of 16.
+        self.is_by_group = layout.placement_groups and not self.is_mirrored
+        # Equal for codecs that can use each other's packed summaries. Saved in `expected.sums`.
+        self.packing = "by group" if self.is_by_group else self.placement
 
     def _nodes_in(self, bits: int) -> frozenset[NodeId]:
         return frozenset(node for node, bit in self._bits.items() if bits & bit)
+
+    def _holders_of(self, where: int, copies: int) -> frozenset[NodeId]:
+        if self.is_by_group:
+            return frozenset(holders(where.to_bytes(GROUP_BYTES, "big"), self.layout, max(0, copies)))
+        return self._holders(where)
 
     def changed(self, packed: bytes, changes: Iterable[ReferenceChange]) -> bytes | None:
         """Return the summary `packed` with `changes` applied.
 
         Returns None if it would be too large, or if the changes contradict it.
         """
-        if len(self._bits) > _NODES_MAX:
+        if len(self._bits) > _NODES_MAX and not self.is_by_group:
             return None
-        groups = {(bits, copies): [*numbers] for bits, copies, *numbers in _unpacked(packed)}
+        groups = {(where, copies): [*numbers] for where, copies, *numbers in _unpacked(packed)}
         everywhere, bit_of = sum(self._bits.values()), self._bits.__getitem__
         for address, size_bytes, copies, sign in changes:
-            if self.is_mirrored and copies <= 0:
+            if self.is_by_group:
+                key = int.from_bytes(address[:GROUP_BYTES], "big"), copies
+            elif self.is_mirrored and copies <= 0:
                 key = everywhere, copies
             else:
                 key = sum(map(bit_of, holders(address, self.layout, max(0, copies)))), copies
@@ -160,7 +185,7 @@ class SummaryCodec:
         return _packed(groups)
 
     def adopted(self, packed: bytes) -> bytes | None:
-        """Convert a summary from another layout. Returns None unless that is possible without the addresses."""
+        """Convert a summary from another `packing`. Returns None unless that is possible without the addresses."""
         groups: dict[tuple[int, int], list[int]] = {}
         for _, copies, *numbers in _unpacked(packed):
             if not self.is_mirrored or copies > 0:
@@ -171,8 +196,8 @@ class SummaryCodec:
 
     def decode(self, packed: bytes) -> ExpectedSummary:
         groups = [
-            Group(self._holders(bits), copies, PartitionSum(digest, chunks), size_bytes)
-            for bits, copies, digest, chunks, size_bytes in _unpacked(packed)
+            Group(self._holders_of(where, copies), copies, PartitionSum(digest, chunks), size_bytes)
+            for where, copies, digest, chunks, size_bytes in _unpacked(packed)
         ]
         return ExpectedSummary(
             [each for each in groups if each.copies != UNREFERENCED],
@@ -191,8 +216,8 @@ def totals_of(summaries: Iterable[bytes]) -> tuple[int, int, int, int]:
 
 
 def _unpacked(packed: bytes) -> Iterator[tuple[int, int, int, int, int]]:
-    for bits, copies, digest, chunks, size_bytes in _GROUP.iter_unpack(packed):
-        yield bits, copies, int.from_bytes(digest, "big"), chunks, size_bytes
+    for where, copies, digest, chunks, size_bytes in _GROUP.iter_unpack(packed):
+        yield where, copies, int.from_bytes(digest, "big"), chunks, size_bytes
 
 
 def _packed(groups: dict[tuple[int, int], list[int]]) -> bytes | None:

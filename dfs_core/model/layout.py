@@ -31,6 +31,7 @@ class Layout:
     members: tuple[Member, ...]
     copies: int = COPIES_DEFAULT
     vault_copies: int = 0  # how many of the copies belong on vaults; 0 treats vaults and full nodes alike
+    placement_groups: bool = False  # whether chunks are placed in groups (`placement.py`); never turned off again
 
     def __post_init__(self) -> None:
         if not 1 <= self.copies <= COPIES_MAX:
@@ -154,7 +155,8 @@ LEVEL_LOG_SEGMENTS = 10  # snapshots made of a base and log entries; raised, if 
 LEVEL_INDEXES = 10  # derived tables, which older releases refuse in a snapshot; raised, if possible, by a large catalog
 LEVEL_PLANNED_PURGES = 10  # `PurgePlanned`; below this level, only the node that proposes a purge checks its plan
 LEVEL_HEAD_ROWID = 11  # the table `head` gets a rowid; raised, if possible, by a catalog with many versions
-FEATURE_LEVEL = LEVEL_HEAD_ROWID
+LEVEL_PLACEMENT_GROUPS = 12  # `PlaceGroups`; raised on first use
+FEATURE_LEVEL = LEVEL_PLACEMENT_GROUPS
 
 
 def needed_level(layout: Layout) -> int:

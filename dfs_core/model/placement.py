@@ -30,6 +30,10 @@ ordered by zone and capacity; if there are vaults, a vault comes first and a ful
 **Intermittent nodes** hold the share that they would hold as ordinary nodes. The other nodes hold R copies without
 them.
 
+**Placement groups.** If `Layout.placement_groups` is set, only the first two bytes of the address seed the draw. The
+chunks that share them form a group and have the same order. A partition then has 16 groups however many nodes there
+are, and the holders of a group are computed once for each layout.
+
 **Determinism.** Two nodes that computed different weights or scores would permanently disagree about holders. Scores
 are therefore integers, and the logarithm is a table of 1,024 steps with linear interpolation (error below 2e-7).
 Weights use only +, −, × and ÷ of IEEE doubles in a fixed order, which give the same result on every machine, and our
@@ -38,6 +42,7 @@ own exponential function.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import cache, lru_cache
 from typing import NamedTuple
@@ -46,6 +51,9 @@ from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
+
+GROUP_BYTES = 2  # the first bytes of an address, which name its placement group
+GROUP_COUNT = 256**GROUP_BYTES
 
 _LOG_STEPS = 1024
 _LOG_BITS = 40  # fractional bits of a logarithm
@@ -82,6 +90,17 @@ def ranked(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ...
     order. The result depends only on the address, the number of copies, and the ids, roles, zones and capacities of the
     storing members.
     """
+    if layout.placement_groups:
+        return _group_order(address[:GROUP_BYTES], layout, copies)
+    return _order(address, layout, copies)
+
+
+@lru_cache(maxsize=256)  # the orders of all groups would be too large, and bulk work goes through addresses in order
+def _group_order(group: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
+    return _order(group, layout, copies)
+
+
+def _order(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
     if not layout.intermittent:
         return _ranked(address, layout, copies)
     always_on = _ranked(address, layout.without_intermittent, copies)
@@ -138,6 +157,23 @@ def holders(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ..
     `copies` is the chunk's target number of copies, or 0 for the cluster's setting. Intermittent nodes may be included
     beyond that number, since they hold additional copies.
     """
+    if not layout.placement_groups:
+        return _with_intermittent(address, layout, copies)
+    group = address[:GROUP_BYTES]
+    known, number = _known_holders(layout)[copies], int.from_bytes(group, "big")
+    found = known[number]
+    if found is None:
+        found = known[number] = _with_intermittent(group, layout, copies)
+    return found
+
+
+@lru_cache(maxsize=4)
+def _known_holders(layout: Layout) -> Mapping[int, list[tuple[NodeId, ...] | None]]:
+    """Return the table in which `holders` keeps its results, by number of copies and group: 5 MB for each number."""
+    return defaultdict(lambda: [None] * GROUP_COUNT)
+
+
+def _with_intermittent(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
     usual = _holders(address, layout, copies)
     if not layout.intermittent:
         return usual

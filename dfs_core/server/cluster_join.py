@@ -224,6 +224,7 @@ def _checked(admitted: Admitted, node: NodeId, invitation: Invitation) -> tuple[
         generation=admitted.generation,
         generation_id=admitted.generation_id,
         vault_copies=admitted.vault_copies,
+        placement_groups=admitted.placement_groups,
     )
     mine = [member_of(record) for record in admitted.members if record.node == node.digest]
     if not mine or mine[0].role != invitation.role or admitted.role != invitation.role:

@@ -33,7 +33,7 @@ _log = logging.getLogger(__name__)
 
 STEP_CHUNKS = 4096  # chunks that one call places: about 50 ms
 STEP_GROUPS = 4096  # groups that one call decodes
-MIRRORED_FACTOR = 8  # so many more chunks take as long if none has to be placed
+UNPLACED_FACTOR = 8  # so many more chunks take as long if none has to be placed
 SAVED_FROM = 4096  # chunks; the summaries of fewer are rebuilt in a single step, and so are not saved
 UPDATE_S = 2.0  # the delay before changes are saved; after a crash, their partitions are read again
 PAUSE_S = 0.05  # between two steps in the background
@@ -138,7 +138,7 @@ class ExpectedSummaries:
             self._apply(codec, changes)
         if layout is not codec.layout:
             before, codec = codec, SummaryCodec(layout)
-            if codec.placement != before.placement:
+            if codec.packing != before.packing:
                 self._adopt(codec)
         self._codec, self._position, self._copies_setting = codec, view.position, view.copies_setting
         return codec
@@ -193,8 +193,8 @@ class ExpectedSummaries:
 
     def _build(self, view: ReferenceView, codec: SummaryCodec, partitions: Sequence[int]) -> int:
         """Build the summaries of the first few of `partitions` from the catalog. Return how many these were."""
-        is_fast = codec.is_mirrored and not view.copies_setting
-        partitions = partitions[: self._step_partitions(view, MIRRORED_FACTOR if is_fast else 1)]
+        is_fast = codec.is_by_group or (codec.is_mirrored and not view.copies_setting)
+        partitions = partitions[: self._step_partitions(view, UNPLACED_FACTOR if is_fast else 1)]
         for run in runs_of(partitions):
             built = {partition: codec.changed(b"", each) for partition, each in _by_partition(view.chunks_in(run))}
             for partition in built.keys() | self._packed.keys() & run:
@@ -216,7 +216,7 @@ class ExpectedSummaries:
     # -- the file
 
     def _load(self, view: ReferenceView, codec: SummaryCodec) -> None:
-        saved = self._file.read(codec.placement, view.index)
+        saved = self._file.read(codec.packing, view.index)
         if saved is not None:
             self._position = self._saved_position = saved.position
             self._copies_setting, self._missing = saved.copies_setting, set(saved.missing)
@@ -231,7 +231,7 @@ class ExpectedSummaries:
                 return
             partitions = range(PARTITION_COUNT) if self._file.needs_all else self._unsaved
             saved = SavedSummaries(
-                codec.placement,
+                codec.packing,
                 self._copies_setting,
                 self._position,
                 {each: self._packed.get(each, b"") for each in partitions if each not in self._missing},

@@ -35,9 +35,9 @@ _HEADER = struct.Struct(f">I{_CHECK_BYTES}s")
 
 
 class SavedSummaries(msgspec.Struct, array_like=True):
-    """Packed summaries by partition, for one placement and one state of the catalog. Those in `missing` are unknown."""
+    """Packed summaries by partition, for one packing and one state of the catalog. Those in `missing` are unknown."""
 
-    placement: str
+    packing: str  # see `SummaryCodec`
     copies_setting: int
     position: CatalogPosition
     packed: dict[int, bytes | None]
@@ -60,11 +60,11 @@ class SummaryFile:
         """Make the next `write` replace the file."""
         self._room = 0
 
-    def read(self, placement: str, index: int) -> SavedSummaries | None:
-        """Return the newest state that is not after the log entry `index`, or None if `placement` has none."""
+    def read(self, packing: str, index: int) -> SavedSummaries | None:
+        """Return the newest state that is not after the log entry `index`, or None if `packing` has none."""
         found = None
         for frame in self._frames():
-            if frame.placement != placement or frame.position.index > index:
+            if frame.packing != packing or frame.position.index > index:
                 break
             if found is not None:
                 found.packed.update(frame.packed)

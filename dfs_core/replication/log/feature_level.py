@@ -9,10 +9,10 @@ import asyncio
 from contextlib import suppress
 
 from dfs_core.advice import START, UPGRADE, it, with_advice
-from dfs_core.encoding.commands import RaiseLevel
+from dfs_core.encoding.commands import PlaceGroups, RaiseLevel
 from dfs_core.errors import Refused
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import FEATURE_LEVEL, Layout, members_below
+from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_PLACEMENT_GROUPS, Layout, members_below
 from dfs_core.replication.log.node_context import FullContext
 
 REPORT_WAIT_S = 3.0  # for members that have just started; they report once a second
@@ -96,3 +96,8 @@ class FeatureLevels:
                 await clock.sleep(POLL_S)
             else:
                 raise Refused("level", why)
+
+    async def place_groups(self) -> None:
+        """Turn on placement groups, unless they are on already. Raises the same errors as `require`."""
+        await self.require(LEVEL_PLACEMENT_GROUPS)
+        await self._context.consensus.propose(PlaceGroups(self._context.token(16)))

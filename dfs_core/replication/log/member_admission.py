@@ -268,6 +268,7 @@ class Admission:
             generation=known.generation,
             generation_id=known.generation_id,
             vault_copies=known.vault_copies,
+            placement_groups=known.placement_groups,
             secrets=self._secrets().encode() if record.role == "full" else b"",
         )
 

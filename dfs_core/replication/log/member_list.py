@@ -133,6 +133,7 @@ def known_members(
     members: Sequence[Member],
     generation: tuple[int, bytes] = (0, b""),
     vault_copies: int = 0,
+    placement_groups: bool = False,
 ) -> MembersKnown:
     """Build the message that carries a member list to other nodes."""
     number, id_ = generation
@@ -143,6 +144,7 @@ def known_members(
         generation=number,
         generation_id=id_,
         vault_copies=vault_copies,
+        placement_groups=placement_groups,
     )
 
 
@@ -150,10 +152,11 @@ def members_in(catalog: CatalogReader) -> MembersKnown:
     """Read the current member list from the catalog. Does blocking I/O."""
     layout, log = catalog.layout(), catalog.generation()
     generation = log.number, log.generation_id
-    return known_members(layout.revision, layout.copies, layout.members, generation, layout.vault_copies)
+    return known_members(
+        layout.revision, layout.copies, layout.members, generation, layout.vault_copies, layout.placement_groups
+    )
 
 
 def _layout_of(known: MembersKnown) -> Layout:
-    return Layout(
-        known.revision, tuple(member_of(record) for record in known.members), known.copies, known.vault_copies
-    )
+    members = tuple(member_of(record) for record in known.members)
+    return Layout(known.revision, members, known.copies, known.vault_copies, known.placement_groups)

@@ -746,6 +746,7 @@ def _members(
         generation.number,
         generation.generation_id,
         layout.vault_copies,
+        layout.placement_groups,
     )
 
 
