@@ -57,7 +57,7 @@ help:
 	@echo "make months       simulate people who work in a synced folder, SEEDS=1000 times"
 	@echo "make dashboards   compare the dashboard with the command line on real nodes, SEEDS=20 times (a minute each)"
 	@echo "make space        add and delete data on small disks, and check the space account, SEEDS=20 times (two minutes each)"
-	@echo "make thrash       kill, pause, disconnect and fill up five real nodes for SECONDS=300"
+	@echo "make thrash       kill, pause, disconnect and fill up NODES=5 real nodes for SECONDS=300"
 	@echo "make thrash-long  upgrade, damage and restore ten real nodes and a vault that are in use for MINUTES=60;"
 	@echo "                  they hold GB=12 of the files in SOURCES='/usr /opt'"
 	@echo "make ablation     disable each safeguard in turn, and find a simulation seed that fails without it"
@@ -206,8 +206,9 @@ space: $(INSTALLED_DEV)
 	DFS_SPACE_SEEDS=1-$(if $(filter file,$(origin SEEDS)),20,$(SEEDS)) $(BIN)/python -m pytest -x tests/process/space
 
 SECONDS ?= 300
+NODES ?= 5
 thrash: $(INSTALLED_DEV)
-	$(BIN)/python -m tests.thrash $(SECONDS) $(SEED)
+	$(BIN)/python -m tests.thrash --nodes $(NODES) $(SECONDS) $(SEED)
 
 MINUTES ?= 60
 GB ?= 12

@@ -1,5 +1,9 @@
-"""Run the thrasher on real nodes: `python -m tests.thrash [SECONDS [SEED…]]`. The exit code is 1 if a check fails."""
+"""Run the thrasher on real nodes: `python -m tests.thrash [--nodes N] [SECONDS [SEED…]]`.
 
+The exit code is 1 if a check fails.
+"""
+
+import argparse
 import asyncio
 import logging
 import sys
@@ -8,7 +12,7 @@ import time
 import traceback
 from pathlib import Path
 
-from tests.thrash.nodes import may_read_proc
+from tests.thrash.nodes import NODES, may_read_proc
 from tests.thrash.storm import Thrash
 
 
@@ -16,10 +20,16 @@ def main() -> int:
     if not may_read_proc():
         print("the thrasher needs Linux's /proc to find the process that opened a connection", file=sys.stderr)
         return 2
-    fault_phase_s = float(sys.argv[1]) if len(sys.argv) > 1 else 300.0
+    parser = argparse.ArgumentParser(prog="python -m tests.thrash")
+    parser.add_argument("--nodes", type=int, default=NODES)
+    parser.add_argument("seconds", type=float, nargs="?", default=300.0)
+    parser.add_argument("seeds", type=int, nargs="*", default=[1])
+    options = parser.parse_args()
+    if options.nodes < NODES:
+        parser.error(f"the thrasher needs at least {NODES} nodes")
     logging.getLogger("dfs.s3").setLevel(logging.ERROR)  # the gateways log every 503
     failed = []
-    for seed in [int(text) for text in sys.argv[2:]] or [1]:
+    for seed in options.seeds:
         began = time.monotonic()
 
         def report(text: str, began: float = began) -> None:
@@ -27,7 +37,7 @@ def main() -> int:
 
         with tempfile.TemporaryDirectory(prefix="dfs-thrash-") as folder:
             try:
-                stats = asyncio.run(Thrash(Path(folder), seed, report).run(fault_phase_s))
+                stats = asyncio.run(Thrash(Path(folder), seed, report, options.nodes).run(options.seconds))
             except (AssertionError, ExceptionGroup):
                 failed.append(seed)
                 traceback.print_exc()

@@ -1,4 +1,4 @@
-"""Five real node processes behind TCP proxies, which can be killed, paused, partitioned, and given a full disk or a
+"""Real node processes behind TCP proxies, which can be killed, paused, partitioned, and given a full disk or a
 skewed clock.
 """
 
@@ -121,11 +121,12 @@ def _inode_of(port: int) -> str:
     return _UNKNOWN
 
 
-NODES = 5
+NODES = 5  # the default, and the fewest that keep three copies while two are down
 DISK_BYTES = GIB
 SMALL_DISK_BYTES = 160 * MIB  # the last node's capacity: the workload fills it, and faults fill the rest of the disk
 MAX_SKEW_S = 86_400.0
 READY_WITHIN_S = 60.0
+JOINS_AT_ONCE = 4  # dozens of processes that start together would exceed their timeouts
 
 
 @dataclass
@@ -170,7 +171,9 @@ class ThrashNode:
 class ThrashCluster:
     """A cluster of real node processes. Call `create` first; `close` releases all processes, mounts and ports."""
 
-    def __init__(self, root: Path, rng: Random, *, out_after_s: float, commit_delay_s: float) -> None:
+    def __init__(
+        self, root: Path, rng: Random, *, out_after_s: float, commit_delay_s: float, nodes: int = NODES
+    ) -> None:
         """`root` is an empty directory. `commit_delay_s` is the longest time that an upload stalls before its
         commit.
         """
@@ -180,7 +183,7 @@ class ThrashCluster:
         self._mounted: list[Path] = []
         base = draw_base_port()  # not from the seed: a node's port must stay free while it is down
         self.nodes: list[ThrashNode] = []
-        for number in range(1, NODES + 1):
+        for number in range(1, nodes + 1):
             port = choose_port(base, {node.port for node in self.nodes})
             self.nodes.append(ThrashNode(f"n{number}", root / f"n{number}", port))
         self.proxies = Proxies(lambda: {node.name: node.process.pid for node in self.nodes if node.process})
@@ -198,7 +201,9 @@ class ThrashCluster:
         options = ("--listen", f"127.0.0.1:{first.port}", "--capacity", capacity[first.name])
         await self._run(first, "init", *options, "--out-after", out_after)
         await self.start(first)
-        await asyncio.gather(*(self._join(node, first, capacity[node.name]) for node in others))
+        for start in range(0, len(others), JOINS_AT_ONCE):
+            joining = others[start : start + JOINS_AT_ONCE]
+            await asyncio.gather(*(self._join(node, first, capacity[node.name]) for node in joining))
         await self.until_all_linked()
 
     async def _join(self, node: ThrashNode, inviter: ThrashNode, capacity: str) -> None:

@@ -267,7 +267,7 @@ def _short(content: bytes | None) -> str:
 
 
 CLIENTS = 6
-DOWN_AT_ONCE_MAX = 2  # of five nodes; together with partitions, this sometimes leaves no majority
+DOWN_AT_ONCE_MAX = 2  # of five voters; together with partitions, this sometimes leaves no majority
 CLEAN_WITHIN_S = 360.0
 COLLECTED_WITHIN_S = 180.0
 FINAL_GRACE_S = 2.0  # the grace period at the end, during which purged bytes are shown as pending
@@ -279,11 +279,14 @@ EXTENSION_FACTOR_MAX = 10.0  # the fault phase is extended up to this factor whi
 class Thrash:
     """One run of the thrasher. Call `run` only once."""
 
-    def __init__(self, root: Path, seed: int, report: Callable[[str], None] = lambda text: None) -> None:
+    def __init__(
+        self, root: Path, seed: int, report: Callable[[str], None] = lambda text: None, nodes: int = NODES
+    ) -> None:
         """`root` is an empty directory. The seed drives the random choices, but real processes are not
         deterministic.
         """
         self._root, self._seed, self._report = root, seed, report
+        self._node_count = nodes
         self._random = Random(f"thrash {seed}")
         self.clients: list[ThrashClient] = []
         self._absent: ThrashNode | None = None
@@ -300,6 +303,7 @@ class Thrash:
             Random(f"cluster {self._seed}"),
             out_after_s=timing.out_after_s,
             commit_delay_s=2.0 * timing.grace_s,
+            nodes=self._node_count,
         )
         contents: list[bytes] = []
         self.clients = [
@@ -311,7 +315,7 @@ class Thrash:
             await self._set_grace(timing.grace_s)
             self._report("created")
             stats, s3 = self.stats, S3Workload(Random(f"s3 {self._seed}"), timing.s3_pause_s)
-            async with s3.gateways(self.cluster.nodes):
+            async with s3.gateways(self._s3_nodes()):
                 await self._run_workload(fault_phase_s, timing, s3)
                 stats.clean_s = await self._until(self._clean, "the cluster is healthy", CLEAN_WITHIN_S)
                 self._report("clean")
@@ -328,6 +332,10 @@ class Thrash:
         finally:
             await self.cluster.close()
 
+    def _s3_nodes(self) -> list[ThrashNode]:
+        """Return the nodes with S3 clients. Checking a history takes time exponential in the number of clients."""
+        return self.cluster.nodes[-NODES:]
+
     async def _set_grace(self, grace_s: float) -> None:
         async with await Client.connect(self.cluster.nodes[0].control) as client:
             await client.change_setting("grace_ms", int(grace_s * 1000))
@@ -337,7 +345,7 @@ class Thrash:
         async with asyncio.TaskGroup() as group:
             for client in clients:
                 group.create_task(client.work())
-            for node in self.cluster.nodes:
+            for node in self._s3_nodes():
                 group.create_task(s3.work(node))
             content = Random(f"doomed {self._seed}").randbytes(DOOMED_BYTES)
             await self._at_any_node(lambda client: client.store(DOOMED, content))
@@ -427,7 +435,7 @@ class Thrash:
         return [node for node in self.cluster.nodes if node.process is not None and not node.paused]
 
     def _may_take_one_down(self) -> bool:
-        return len(self._up()) > NODES - DOWN_AT_ONCE_MAX
+        return len(self._up()) > self._node_count - DOWN_AT_ONCE_MAX
 
     async def _kill(self) -> str:
         if not self._may_take_one_down():
@@ -548,7 +556,7 @@ class Thrash:
                     found = listed.get(key.name, "")
                     if key.name not in listed:
                         key.check(None, node.name)
-                    elif number % NODES == turn:
+                    elif number % self._node_count == turn:
                         content = await client.retrieve(key.name)
                         key.check(content, node.name)
                         assert found == blake3(content).hexdigest()
