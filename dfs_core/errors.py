@@ -68,6 +68,7 @@ from dfs_core.advice import (
     explained,
     it,
 )
+from dfs_core.name_lists import some_names
 from dfs_core.released_texts import STALE_MARK, decode_error
 
 
@@ -312,7 +313,7 @@ class NotEnoughCopies(DfsError):
         by_reason: dict[str, list[str]] = {}
         for node, reason in failures.items():
             by_reason.setdefault(reason, []).append(node[:12])
-        why = "; ".join(f"{', '.join(ids)}: {reason}" for reason, ids in by_reason.items()) or "no other node is known"
+        why = "; ".join(f"{some_names(ids)}: {reason}" for reason, ids in by_reason.items()) or "no other node is known"
         step = FREE_SPACE() if NO_ROOM in failures.values() else FOLLOW_HEALTH() if failures else ADD()
         super().__init__(explained(f"only {reached} of {needed} required copies could be made: {why}", step))
         self.needed, self.reached, self.failures = needed, reached, dict(failures)

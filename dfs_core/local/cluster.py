@@ -41,6 +41,7 @@ from dfs_core.local.state import (
     record_of,
     with_defaults,
 )
+from dfs_core.name_lists import some_names
 from dfs_core.paths import DATA_NAME, local_root
 from dfs_core.released_texts import WAS_REMOVED
 from dfs_core.store.data_dir import MARKER_NAME
@@ -275,7 +276,7 @@ class LocalCluster:
             linked = {peer.node for peer in status.peers if peer.liveness in ("self", "up")}
             missing = [name for other, name in ids.items() if other not in linked]
             if missing:
-                return NodeFailed(node.name, f"no connection to {', '.join(missing)}")
+                return NodeFailed(node.name, f"no connection to {some_names(missing)}")
             if not status.leader:
                 return NodeFailed(node.name, "no leader is known")
             if len(status.voters) < _expected_voters(len(ids)):  # before that, losing one node could stop the cluster

@@ -57,6 +57,7 @@ from dfs_core.model.placement import holders
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.single_copies import single_copy_findings
 from dfs_core.model.storage_state import WHY_SLOW, Storage
+from dfs_core.name_lists import some_names
 
 _MODULUS = 2**128
 
@@ -168,7 +169,6 @@ def not_placed_on(expected: ExpectedCopies, nodes: Collection[NodeId]) -> list[A
 HEALTHY, DEGRADED, AT_RISK, LOST = "HEALTHY", "DEGRADED", "AT RISK", "LOST"
 STATES = (HEALTHY, DEGRADED, AT_RISK, LOST)  # from best to worst
 OUTDATED_S = 30.0  # older counts no longer show that data is safe
-_NAMES_MAX = 5
 
 
 @dataclass(slots=True)
@@ -559,9 +559,7 @@ def _worse(one: str, other: str) -> str:
 
 
 def _names(nodes: Collection[NodeId]) -> str:
-    names = [node.short for node in nodes]
-    more = len(names) - _NAMES_MAX
-    return ", ".join(names[:_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
+    return some_names(node.short for node in nodes)
 
 
 def _chunks(count: int) -> str:

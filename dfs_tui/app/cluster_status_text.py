@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from rich.cells import cell_len
 
+from dfs_core.name_lists import some_names
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.connect import is_path
 from dfs_tui.cluster.events import Noted
@@ -246,7 +247,7 @@ def unreachable_warning(view_model: ViewModel, *, in_nodes_view: bool) -> Cell:
     if not silent:
         return ()
     verb = "does" if len(silent) == 1 else "do"
-    named = ", ".join(silent[:4]) + (f" and {len(silent) - 4} more" if len(silent) > 4 else "")
+    named = some_names(silent)
     text = (
         f"{view_model.glyphs.attention} {len(silent)} of {len(rows)} nodes {verb} not answer: {fmt.printable(named)}."
     )

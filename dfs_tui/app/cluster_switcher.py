@@ -12,6 +12,7 @@ from functools import partial
 
 from dfs_core.client import NodeStatus
 from dfs_core.client.progress.job_progress import job_name
+from dfs_core.name_lists import some_names
 from dfs_tui.app.clusters_dialog import ClustersDialog
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import local_fs
@@ -281,7 +282,7 @@ class Clusters(Controller):
         verb = "was" if len(nodes) == 1 else "were"
         if self.bridge.view.connection is Connection.OPENING:
             verb = "is being" if len(nodes) == 1 else "are being"
-        text = [f"{', '.join(nodes)} {verb} started by this dashboard."]
+        text = [f"{some_names(nodes)} {verb} started by this dashboard."]
         answers = Answer("Keep running", partial(then, False), harmless=True), Answer("Stop them", partial(then, True))
         self.confirm("Quit?", text, *answers)
 

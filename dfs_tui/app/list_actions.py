@@ -18,7 +18,7 @@ from dfs_tui.keymap import MACHINE, NEWEST
 from dfs_tui.local_pane.state import SORTS
 from dfs_tui.logs.render import line_of
 from dfs_tui.nodes.state import node_rows
-from dfs_tui.peers.state import peer_links
+from dfs_tui.peers.state import links_by_id
 from dfs_tui.transfers.state import path_retrieved_to
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import MenuItem
@@ -333,7 +333,7 @@ class ListActions(Controller):
             case "gateways":
                 return self.app.main_widget(GatewaysPane, "#gateways").selected()
             case "peers":
-                return next((link for link in peer_links(bridge.view) if link.id == row), None)
+                return next(iter(links_by_id(bridge.view, [row])), None)
         if transfer := bridge.transfers.get(self.app.pane.selected_transfer()):
             return transfer
         return next((node for node in node_rows(bridge.view) if node.id == self.app.pane.selected_node()), None)

@@ -31,7 +31,7 @@ from dfs_tui.nodes.render import NODE_COLUMNS_WIDE, fit_names, node_cells, node_
 from dfs_tui.nodes.state import NAME_MAX, NodeRow, attention_first, node_rows, row_id, shared_disk_note
 from dfs_tui.nodes.table import NodeTable
 from dfs_tui.peers.render import PEER_COLUMNS, link_detail, link_graphs, reachability_lines
-from dfs_tui.peers.state import PeerLink, peer_links, reachability_of
+from dfs_tui.peers.state import PeerLink, links_around, peer_links, reachability_of, way_back
 from dfs_tui.peers.view import list_peers
 from dfs_tui.repair.render import UNDER_REPLICATED_COLUMNS, UnderReplicatedKeys, repair_lines
 from dfs_tui.repair.state import WORKER_COLUMNS, worker_rows
@@ -176,7 +176,8 @@ class NodesPane(Pane):
         top = min(self.table.full_height + _FRAME, most) if has_top else 0
         repair = max(len(repair_lines(view_model, self._weakest, width)), 1) + _FRAME
         space = (3 if part == "space" else 2 if height >= _LOW else 1) + _FRAME
-        links = len(peer_links(view_model.view)) if part == "peers" and size < 1 else len(rows) - 1
+        reported = sum(len(received.report.peers) - 1 for received in view_model.view.reports.values())
+        links = reported if part == "peers" and size < 1 else len(rows) - 1
         wanted = max(
             (links + 1 + _FRAME) * (self.peers in shown),
             repair * (self.repair in shown) + space * (self.space in shown),
@@ -261,8 +262,10 @@ class NodesPane(Pane):
         self.detail.set_lines([*lines[: max(height - len(below), 0)], *below])
 
     def _show_peers(self, view_model: ViewModel, node: NodeRow | None) -> PeerLink | None:
-        """List the connections of `node` and all broken ones, or all while the box is selected. Returns the chosen."""
-        broken_first = sorted(peer_links(view_model.view), key=lambda link: link.peer.liveness == "up")
+        """List the connections of `node` and the broken ones, or more while the box is selected. Returns the chosen."""
+        view = view_model.view
+        listed = peer_links(view) if self.peers.filter else links_around(view, node.node if node is not None else "")
+        broken_first = sorted(listed, key=lambda link: link.peer.liveness == "up")
         links = {link.id: link for link in broken_first}
         marked = self.show_marks(self.peers, view_model, links, "peers")
         if self.part == "peers":
@@ -281,8 +284,8 @@ class NodesPane(Pane):
         self.detail.set_title(fmt.printable(f"{chosen.seen_by} to {chosen.name}") if chosen is not None else "")
         lines = [cell("Details of the selected connection appear here.", "dim")]
         if chosen is not None and width:
-            trips, every = traffic.round_trips(*chosen.nodes), peer_links(view_model.view)
-            lines = link_detail(chosen, every, glyphs, width, trips, changeable=view_model.changeable)
+            trips, back = traffic.round_trips(*chosen.nodes), way_back(view_model.view, chosen)
+            lines = link_detail(chosen, back, glyphs, width, trips, changeable=view_model.changeable)
             if (spare := height - len(lines) - 1) > 0:
                 lines += [(), *reachability_lines(reachability_of(view_model.view), glyphs, (width, spare))]
         self.detail.set_lines(lines)

@@ -1,4 +1,4 @@
-"""The map of the cluster: cards and lines for a few nodes, and for more a table with a matrix of their connections."""
+"""The map of the cluster: cards and lines for a few nodes, and for more a table with their connections."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from dfs_tui.home.layouts import Layout, lay_out
 from dfs_tui.nodes.render import NODE_COLUMNS, fill_bar, fit_names, node_cells, nodes_empty
 from dfs_tui.nodes.state import NAME_MAX, NodeRow, NodeState, attention_first
 from dfs_tui.nodes.table import NodeTable
-from dfs_tui.peers.pairs import Pair, Pairs, PairState
+from dfs_tui.peers.pairs import EVERY_PAIR_MAX, Pair, Pairs, PairState
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import GAP, Cell, Column, Glyphs, Row, Span, cell
 from dfs_tui.widgets.text_lines import base_style, line
@@ -46,6 +46,12 @@ def connection_strip(row: NodeRow, rows: Sequence[NodeRow], pairs: Pairs, width:
         signs = space.join((" " if pair is None else _sign(pair, glyphs)) * len([*run]))
         spans.append((space * bool(spans) + signs, "" if pair is None else PAIR_TONES[pair.state]))
     return tuple(spans)
+
+
+def connection_count(row: NodeRow, rows: Sequence[NodeRow], pairs: Pairs) -> Cell:
+    """Return how many of the other nodes `row` is connected to, for a cluster that is too large for the matrix."""
+    reached, others = pairs.count_reached(row, rows), len(rows) - 1
+    return cell(f"{reached} of {others}", "dim" if row.stale else "" if 2 * reached >= others else "bad")
 
 
 def _sign(pair: Pair, glyphs: Glyphs) -> str:
@@ -89,6 +95,8 @@ class NodeMap(NodeTable):
             if nodes[name].state in (NodeState.STARTING, NodeState.UNMADE) and ">address" in row:
                 return {**row, ">links": cell(fmt.printable(nodes[name].note), "dim")}  # it has no connections yet
             fill = fill_bar(nodes[name], self.column_width("fill"), glyphs)
+            if len(rows) > EVERY_PAIR_MAX:
+                return {**row, "fill": fill, "links": connection_count(nodes[name], rows, pairs)}
             return {**row, "fill": fill, "links": connection_strip(nodes[name], rows, pairs, width, glyphs)}
 
         self.set_nodes(rows, cells, nodes_empty(view_model))
@@ -100,6 +108,8 @@ class NodeMap(NodeTable):
     def _columns_for(self, rows: Sequence[NodeRow]) -> list[Column]:
         """Return the columns of the table, with as much width for the matrix as it can use and the box can spare."""
         name, state, fill, links, *_ = columns = fit_names(NODE_COLUMNS, rows, min(NAME_MAX, self.size.width // 4))
+        if len(rows) > EVERY_PAIR_MAX:
+            return [*columns]
         spare = self.size.width - self.margin_width - 1 - name.width - state.width - 2 * GAP
         spaced = 2 * len(rows) - 1
         wanted = max(spaced if spaced + GAP + fill.width <= spare else len(rows), links.width)

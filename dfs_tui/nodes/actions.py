@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client import LayoutPreviewed, MemberChange, OperatorStatus
+from dfs_core.name_lists import some_names
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
 from dfs_tui.cluster.events import OperatorsListed
@@ -519,8 +520,8 @@ async def bring_up(bridge: Bridge, wanted: int, stopped: Sequence[str], new: int
         try:
             await bridge.source.manage(start)
         except SourceError as error:
-            raise SourceError(f"started {', '.join(done)}, then failed: {error}" if done else str(error)) from error
-        action.message = f"{', '.join(done)} {'is' if len(done) == 1 else 'are'} now running"
+            raise SourceError(f"started {some_names(done)}, then failed: {error}" if done else str(error)) from error
+        action.message = f"{some_names(done)} {'is' if len(done) == 1 else 'are'} now running"
 
 
 async def node_log(bridge: Bridge, name: str) -> tuple[str, ...] | str:
@@ -541,6 +542,6 @@ async def list_operators(bridge: Bridge) -> None:
 
 
 def _describe_bring_up(stopped: Sequence[str], new: int) -> str:
-    parts = [f"start {', '.join(stopped)}"] if stopped else []
+    parts = [f"start {some_names(stopped)}"] if stopped else []
     parts += [f"add {fmt.plural(new, 'node')}"] if new else []
     return " and ".join(parts)

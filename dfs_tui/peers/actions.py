@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.peers.render import ban_lines, disconnect_lines
-from dfs_tui.peers.state import PeerLink, peer_links
+from dfs_tui.peers.state import PeerLink, links_by_id, peer_links
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 
@@ -28,7 +28,7 @@ class PeerActions(Controller):
 
     def can_disconnect(self) -> bool:
         selected = self.app.lists.selected_rows()
-        return any(link.id in selected and not link.stale for link in peer_links(self.bridge.view))
+        return any(not link.stale for link in links_by_id(self.bridge.view, selected))
 
     can_ban = can_disconnect
 
@@ -37,8 +37,7 @@ class PeerActions(Controller):
 
         Shows a warning if none remain.
         """
-        known = {link.id: link for link in peer_links(self.bridge.view)}
-        found = [known[row] for row in self.app.lists.selected_rows() if row in known]
+        found = links_by_id(self.bridge.view, self.app.lists.selected_rows())
         live = [link for link in found if not link.stale]
         if not found:
             self.show_message("No connection is selected.", Level.WARNING)

@@ -19,6 +19,8 @@ from dfs_tui.nodes.metrics_history import BUSY_BYTES_S, Traffic
 from dfs_tui.nodes.state import GONE, NodeRow, NodeState, node_rows
 from dfs_tui.widgets import format as fmt
 
+EVERY_PAIR_MAX = 20  # with more nodes, the views show counts and problems instead of every pair
+
 
 class PairState(IntEnum):
     """The state of a connection. Where one symbol stands for several connections, it shows the highest."""
@@ -48,6 +50,10 @@ class Pair(msgspec.Struct, frozen=True):
 
 
 _PLAIN = {state: Pair(state) for state in PairState}
+
+
+def _is_gone(row: NodeRow) -> bool:
+    return row.state in GONE and row.state is not NodeState.OUT  # a node that is out may be running
 
 
 class Pairs:
@@ -92,7 +98,16 @@ class Pairs:
 
     def count_working(self, rows: Sequence[NodeRow]) -> int:
         """Return how many of the connections between these nodes are known to work."""
-        return comb(len(rows), 2) - sum(self._state(*pair) is not PairState.IDLE for pair in self._doubtful(rows))
+        present = [row for row in rows if not (row.stale or _is_gone(row))]
+        return comb(len(present), 2) - sum(self._state(*pair) is not PairState.IDLE for pair in self._doubtful(present))
+
+    def count_reached(self, one: NodeRow, rows: Sequence[NodeRow]) -> int:
+        """Return how many of the other nodes in `rows` are known to be connected to `one`."""
+        return sum(other.id != one.id and self._works(one, other) for other in rows)
+
+    def _works(self, one: NodeRow, other: NodeRow) -> bool:
+        is_sound = one.node in self._sound and other.node in self._sound and not one.stale
+        return is_sound or self._state(one, other) is PairState.IDLE
 
     def broken(self, rows: Sequence[NodeRow]) -> list[tuple[NodeRow, NodeRow]]:
         """Return the pairs of these nodes whose connection is broken."""
@@ -121,7 +136,7 @@ class Pairs:
         """Return the state of a connection without regard to its traffic, so never BUSY."""
         if one.stale or other.stale:
             return PairState.UNKNOWN
-        if any(row.state in GONE and row.state is not NodeState.OUT for row in (one, other)):
+        if _is_gone(one) or _is_gone(other):
             return PairState.BROKEN
         if NodeState.STARTING in (one.state, other.state):
             return PairState.UNKNOWN

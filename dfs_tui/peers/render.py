@@ -6,8 +6,10 @@ from collections.abc import Callable, Sequence
 
 from rich.cells import cell_len
 
+from dfs_core.name_lists import NAMES_MAX, some_names
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.nodes.metrics_history import BUSY_BYTES_S, Traffic
+from dfs_tui.peers.pairs import EVERY_PAIR_MAX
 from dfs_tui.peers.state import PeerLink, Reachability, peer_links
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
@@ -74,12 +76,10 @@ def ban_left(link: PeerLink) -> str:
 
 def describe_bans(view: ClusterView) -> list[str]:
     """Return one line of text for each active ban in the cluster."""
-    if not any(peer.banned_s for received in view.reports.values() for peer in received.report.peers):
-        return []
     return [
         f"{link.seen_by} refuses {link.name}: {ban_left(link)}"
-        for link in peer_links(view)
-        if link.peer.banned_s and not link.stale
+        for link in peer_links(view, lambda _, peer: peer.banned_s > 0)
+        if not link.stale
     ]
 
 
@@ -267,7 +267,9 @@ def reachability_lines(reach: Reachability, glyphs: Glyphs, size: tuple[int, int
         return [cell("Shown as soon as a node answers.", "dim")]
     lines, names = _connectivity_summary(reach, glyphs), [fmt.printable(name) for name in reach.nodes]
     width = min(max(map(cell_len, names)), _NAME_WIDTH) + 2
-    if len(names) < 2 or width * (len(names) + 1) > size[0] or len(lines) + len(names) + 1 > size[1]:
+    if not 2 <= len(names) <= EVERY_PAIR_MAX:
+        return lines
+    if width * (len(names) + 1) > size[0] or len(lines) + len(names) + 1 > size[1]:
         return lines
     signs = {"self": glyphs.dot, "up": glyphs.up, "suspect": glyphs.suspect, "down": glyphs.down}
     labels = [fmt.pad(fmt.clip(name, width - 2, glyphs.ellipsis), width) for name in names]
@@ -275,7 +277,7 @@ def reachability_lines(reach: Reachability, glyphs: Glyphs, size: tuple[int, int
     for one, label in zip(reach.nodes, labels, strict=True):
         spans: list[Span] = [(label, "strong")]
         for other in reach.nodes:
-            liveness = reach.seen.get((one, other), "")
+            liveness = reach.seen.get(one, {}).get(other, "")
             spans.append(
                 (signs.get(liveness, "?").ljust(width), _SIGN_TONES.get(liveness, "warn" if liveness else "faint"))
             )
@@ -287,9 +289,9 @@ def _connectivity_summary(reach: Reachability, glyphs: Glyphs) -> list[Cell]:
     parts = reach.groups()
     lines: list[Cell] = []
     if len(parts) > 1:
-        message = " | ".join(" ".join(fmt.printable(name) for name in part) for part in parts)
+        message = " | ".join(fmt.printable(some_names(part)) for part in parts[:NAMES_MAX])
         lines.append(((f"{glyphs.attention} The running nodes are split into groups: ", "bad"), (message, "strong")))
-    for one, other in reach.one_way():
+    for one, other in reach.one_way()[:NAMES_MAX]:
         lines.append(cell(f"{glyphs.attention} {one} reaches {other}, but not the other way round", "warn"))
     if not lines and reach.broken:
         names, more = fmt.printable(" and ".join(reach.broken[0])), len(reach.broken) - 1

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.advice import ARROW
 from dfs_core.client import KeyEntry, NodeStatus
+from dfs_core.name_lists import some_names
 from dfs_core.released_texts import decode_message
 from dfs_tui.cluster.trends import CounterId
 from dfs_tui.nodes.state import GONE, count_writable, node_rows
@@ -123,7 +124,7 @@ def _progress_text(report: NodeStatus, *, rate: bool = True) -> str:
     if repair.eta_s >= 0:
         parts.append(f"{fmt.age(repair.eta_s)} to go")
     if repair.waits_for:
-        parts.append(f"waiting for space on {fmt.printable(', '.join(repair.waits_for))}")
+        parts.append(f"waiting for space on {fmt.printable(some_names(repair.waits_for))}")
     return ", ".join(parts)
 
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, NoReturn
 
+from dfs_core.name_lists import some_names
 from dfs_core.util.format import shell_word
 
 SIGNALS = tuple(
@@ -53,7 +54,7 @@ def still_running() -> str:
         return ""
     root = f" --root {shell_word(str(cluster.root))}" if "DFS_HOME" in os.environ else ""
     verb = "is" if len(names) == 1 else "are"
-    return f"dfs-tui: {', '.join(names)} {verb} still running; stop with: {_dfs_core_command()} local down{root}"
+    return f"dfs-tui: {some_names(names)} {verb} still running; stop with: {_dfs_core_command()} local down{root}"
 
 
 def _dfs_core_command() -> str:

@@ -49,6 +49,7 @@ from dfs_core.encoding.space_messages import Room
 from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.model.health_finding import findings_of
+from dfs_core.name_lists import some_names
 from dfs_core.natural_order import natural_key
 from dfs_core.paths import local_add_command
 from dfs_core.released_texts import decode_removal_refusal
@@ -296,7 +297,7 @@ def _notes(peer: PeerStatus, names: Mapping[str, str]) -> list[str]:
     """
     banned = f"banned, ends in {format_duration(peer.banned_s)}" if peer.banned_s else ""
     via = f"reached through {names.get(peer.via, short_id(peer.via))}" if peer.via else ""
-    cut_off = ", ".join(names.get(node, short_id(node)) for node in peer.unheard_by)
+    cut_off = some_names(names.get(node, short_id(node)) for node in peer.unheard_by)
     storage = f"storage {peer.storage}: {printable(peer.storage_reason)}" if peer.storage_reason else ""
     return list(filter(None, (storage, banned, peer.error, via, f"not reachable from {cut_off}" if cut_off else "")))
 
@@ -373,7 +374,7 @@ def _free_space_fields(found: LayoutFound) -> list[tuple[str, str]]:
         return []
     fields = [("free", f"{format_size(space.free_bytes)} of files{_beyond_vaults_text(space)}")]
     if space.full and space.left_bytes > UNUSABLE_FRACTION_MIN * space.offered_bytes:
-        names = ", ".join(label_of(node) for node in found.nodes if node.node in space.full)
+        names = some_names(label_of(node) for node in found.nodes if node.node in space.full)
         fields.append(
             ("limit", f"{names} will fill up first, leaving {format_size(space.left_bytes)} unusable on other nodes")
         )

@@ -55,6 +55,7 @@ from dfs_core.advice import (
     USE_DYNAMIC_DNS,
     USE_NEWER_PYTHON,
     explained,
+    it,
 )
 from dfs_core.cli.options import json_option, node_options
 from dfs_core.cli.output import out_json
@@ -68,6 +69,7 @@ from dfs_core.model.disk_report import DISK_LOST
 from dfs_core.model.fullness import is_full
 from dfs_core.model.health_finding import findings_of
 from dfs_core.model.single_copies import SINGLE_COPIES
+from dfs_core.name_lists import NAMES_MAX, some_names
 from dfs_core.node_record import DEFAULT_SERVICE
 from dfs_core.paths import local_cluster_of, meant_node, operator_dir
 from dfs_core.rejection_mark import why_rejected
@@ -306,13 +308,16 @@ def _check_members(status: NodeStatus, members: list[MemberExamined] | None) -> 
         for member in members
         if member.error and (not member.away_s or decode_refusal(member.error).is_permanent)
     ]
-    for member in offline:
+    for member in offline[:NAMES_MAX]:
         usual = START(it="it") + (f"; {REPLACE(it='it')}" if status.leader else "")
         text = f"{member.name} cannot be reached: {decode_message(reworded(member.error)).problem}"
         yield Finding("links", "wrong", text, decode_message(member.error).advice or usual)
+    if others := offline[NAMES_MAX:]:
+        text = f"{some_names(member.name for member in others)} cannot be reached either"
+        yield Finding("links", "wrong", text, START(it=it(len(others))))
     if not offline:
         intermittent = [member.name for member in members if member.error]
-        expected = f"; intermittent nodes that are offline: {', '.join(intermittent)}" if intermittent else ""
+        expected = f"; intermittent nodes that are offline: {some_names(intermittent)}" if intermittent else ""
         yield Finding("links", "ok", f"{counted(len(members) - len(intermittent), 'other node')} reachable{expected}")
     yield from _check_ports(status, [member for member in members if member.asked])
     yield from _check_clocks(status, [member for member in members if member.asked])
@@ -364,7 +369,7 @@ def _check_zones(status: NodeStatus) -> Iterator[Finding]:
             step = SHARE_ZONE(node=short_id(peer.node), zone=shell_word(peer.proposed_zone))
             steps.setdefault(frozenset((peer.node, *peer.same_machine)), []).append(step)
     for machine, advice in steps.items():
-        names = ", ".join(peer.name for peer in status.peers if peer.node in machine)
+        names = some_names(peer.name for peer in status.peers if peer.node in machine)
         text = f"{names} are on one machine but not in one zone, so that machine may hold several copies of a file"
         yield Finding("zones", "note", text, "; ".join(advice))
 
@@ -386,11 +391,11 @@ def _check_ports(status: NodeStatus, responders: list[MemberExamined]) -> Iterat
     one_way = [member for member in responders if member.no_way_back]
     port, settings = status.listen.rpartition(":")[2], Path(status.data_dir) / "node.toml"
     if one_way:  # they responded, so this node connected to them or another node relays
-        names = ", ".join(member.name for member in one_way)
+        names = some_names(member.name for member in one_way)
         text = f"connected, but {names} cannot open a connection to this node: {one_way[0].no_way_back}"
         yield Finding("port", "note", text, OPEN_PORT(port=port, file=settings))
     if through := [member for member in responders if member.forwarded]:
-        names = ", ".join(member.name for member in through)
+        names = some_names(member.name for member in through)
         text = f"{names} can only reach this node at {through[0].forwarded}, which your ISP may change at any time"
         yield Finding("port", "note", text, USE_DYNAMIC_DNS())
     elif responders and not one_way:

@@ -17,6 +17,7 @@ from dfs_core.errors import InvalidInput, NodeFailed
 from dfs_core.local import NODES_DEFAULT, LocalCluster, LocalNode, NodeWish
 from dfs_core.local.cluster import SHEET_NAME
 from dfs_core.local.state import PORT_MAX, PORT_MIN
+from dfs_core.name_lists import some_names
 from dfs_core.paths import default_node
 from dfs_core.util.format import command_line, shell_word, short_id, suggest
 
@@ -67,7 +68,7 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
         running = [node.name for node in cluster.nodes() if node.pid is not None]
         if running:
             root_flag = f" --root {shell_word(str(root))}" if root else ""
-            say(f"these nodes keep running: {', '.join(running)}; 'dfs-core local down{root_flag}' stops them")
+            say(f"these nodes keep running: {some_names(running)}; 'dfs-core local down{root_flag}' stops them")
         raise
     _show(cluster, cluster.nodes(), as_json)
     if fresh and not as_json:

@@ -25,6 +25,7 @@ from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound, N
 from dfs_core.limits import CHUNKS_LISTED_MAX
 from dfs_core.model.health_finding import findings_of
 from dfs_core.model.ids import to_nfc
+from dfs_core.name_lists import some_names
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
@@ -111,7 +112,7 @@ def format_repair(repair: Repair) -> str:
         f"{format_size(repair.left_bytes)} left",
         f"{format_size(int(repair.rate))}/s" if repair.rate or not repair.waits_for else "",
         f"done in {format_duration(repair.eta_s)}" if repair.eta_s >= 0 else "",
-        f"waiting for space on {printable(', '.join(repair.waits_for))}" if repair.waits_for else "",
+        f"waiting for space on {printable(some_names(repair.waits_for))}" if repair.waits_for else "",
     )
     return ", ".join(filter(None, parts))
 

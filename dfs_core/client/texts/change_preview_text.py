@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from dfs_core.model.access_rules import ADD, OBJECTS, POLICY, WRITE_ONLY, BucketScope, KeyPolicy, has_expired
+from dfs_core.name_lists import some_names
 from dfs_core.util.format import counted, escaped, format_size
 
 if TYPE_CHECKING:
@@ -168,7 +169,7 @@ def disk_usage_notes(found: CopiesListed) -> list[str]:
     if blocked := sum(each.blocked_bytes for each in found.folders):
         notes += [f"{format_size(blocked)} of copies are missing and wait for space", *found.space_wait]
     if found.uncounted:
-        notes.append(f"the copies on {', '.join(found.uncounted)} could not be counted")
+        notes.append(f"the copies on {some_names(found.uncounted)} could not be counted")
     return notes
 
 

@@ -9,6 +9,7 @@ from dfs_core.advice import FREE_SPACE, with_advice
 from dfs_core.encoding.control_messages import FileStored, PeerStatus
 from dfs_core.limits import COPIES_MAX
 from dfs_core.model.disk_report import are_all_lost
+from dfs_core.name_lists import some_names
 from dfs_core.util.format import counted
 
 
@@ -59,6 +60,6 @@ class SpaceForCopies:
 
                     advice = lost_disk_advice(peer.disks[0], where=f" on {name}")
                     return with_advice(f"warning: not all {target} copies fit; {name} has no working disk", advice)
-                names = ", ".join(peer.name or peer.node for peer in lacking)
+                names = some_names(peer.name or peer.node for peer in lacking)
                 return with_advice(f"warning: not all {target} copies fit; too little space on {names}", FREE_SPACE())
         return ""

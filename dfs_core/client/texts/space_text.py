@@ -18,6 +18,7 @@ from dfs_core.model.space_account import (
     UNLISTED,
     UNUSED_PAGES,
 )
+from dfs_core.name_lists import some_names
 from dfs_core.util.format import counted, format_size, short_id
 
 if TYPE_CHECKING:
@@ -94,7 +95,7 @@ def notes(found: FreeableFound) -> list[str]:
         ],
         "the chunks are in object storage": [each.name for each in accounts if each.object_storage],
     }
-    lines = [f"{', '.join(nodes)}: {remark}" for remark, nodes in remarks.items() if nodes]
+    lines = [f"{some_names(nodes)}: {remark}" for remark, nodes in remarks.items() if nodes]
     if not accounts:
         lines.append("this node's release does not report the space of each node; that needs dfs 0.10.0")
     unfinished_bytes = sum(each.used.get(UNFINISHED, 0) for each in accounts)

@@ -13,6 +13,7 @@ from dfs_core.encoding.commands import PlaceGroups, RaiseLevel
 from dfs_core.errors import Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_PLACEMENT_GROUPS, Layout, members_below
+from dfs_core.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext
 
 REPORT_WAIT_S = 3.0  # for members that have just started; they report once a second
@@ -54,7 +55,7 @@ class FeatureLevels:
         if not behind:
             return ""
         older = [node for node in behind if node in levels]
-        names, they = ", ".join(node.short for node in older or behind), it(len(older or behind))
+        names, they = some_names(node.short for node in older or behind), it(len(older or behind))
         if older:
             return with_advice(f"an older dfs, which lacks this feature, runs on {names}", UPGRADE(it=they))
         return with_advice(

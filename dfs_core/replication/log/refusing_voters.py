@@ -10,6 +10,7 @@ from collections.abc import Collection
 
 from dfs_core.advice import AWAIT_REJOIN, FORCE_THERE, REJOIN_HERE, RESTORE, START, Explanation, explained
 from dfs_core.model.ids import NodeId
+from dfs_core.name_lists import some_names
 from dfs_core.released_texts import GIVEN_UP, decode_refusal
 from dfs_core.replication.log.node_context import NodeContext
 
@@ -21,7 +22,7 @@ def why_refused(context: NodeContext, voters: Collection[NodeId]) -> Explanation
     if not refusals:
         return Explanation()
     fact = (
-        f"this node is refused by {', '.join(node.short for node in refusals)}, so it cannot store or change anything"
+        f"this node is refused by {some_names(node.short for node in refusals)}, so it cannot store or change anything"
     )
     if any(each.is_duplicate for each in refusals.values()):
         return explained(f"{fact}: another process may be running as the same node, on a copy of its data directory")
@@ -34,7 +35,7 @@ def why_refused(context: NodeContext, voters: Collection[NodeId]) -> Explanation
         return explained(fact, REJOIN_HERE(option=""))
     if full := [node for node in refusals if context.members.layout.has_role(node, "full")]:
         offline = sorted(set(voters) - context.peers.alive() - refusals.keys() - {context.node})
-        names = ", ".join(node.short for node in offline)
+        names = some_names(node.short for node in offline)
         if offline:  # forcing a quorum would give up the changes that only these voters have
             fact = f"{fact}. {names} cannot be reached, and may have changes that the running nodes lack"
         return explained(fact, f"first {START(it=names)}" if offline else "", FORCE_THERE(node=full[0].short))

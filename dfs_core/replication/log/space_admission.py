@@ -25,6 +25,7 @@ from dfs_core.limits import REPORT_LAG_S
 from dfs_core.model.fullness import has_room
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import Address, NodeId, is_hidden
+from dfs_core.name_lists import some_names
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import NodeContext
 
@@ -94,7 +95,7 @@ class LogAdmission:
         room = min(nlargest(len(voters) // 2 + 1, rooms.values()), default=inf)
         lacking = [node for node in rooms if layout.has_role(node, "full") and rooms[node] < size]
         if lacking and room < size:
-            names = ", ".join(node.short for node in sorted(lacking))
+            names = some_names(node.short for node in sorted(lacking))
             problem = f"no files can be added, because the disk space that is left on {names} is reserved for deleting"
             raise _refusal(lacking, problem, *space_advice(sorted(lacking), crowded_nodes(reports)))
         if self._is_stalled():

@@ -22,6 +22,7 @@ from dfs_core.model.layout import (
     members_below,
     needed_level,
 )
+from dfs_core.name_lists import some_names
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats
@@ -74,7 +75,7 @@ class FeatureLevelWorker:
         if target <= level:
             older = [node for node in members_below(layout, level, levels) if node in levels]
             if older:
-                names = ", ".join(node.short for node in older)
+                names = some_names(node.short for node in older)
                 self.stats.detail = with_advice(
                     f"the dfs release on {names} is too old for this cluster", UPGRADE(it=it(len(older)))
                 )

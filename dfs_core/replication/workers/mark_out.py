@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from dfs_core.encoding.commands import SetMember
 from dfs_core.model.ids import NodeId
 from dfs_core.model.liveness import OutDecision, decide_out
+from dfs_core.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats
 
@@ -65,7 +66,7 @@ class MarkOutWorker:
         overdue = set(self.held) & set(decision.out)
         self.held = decision.held
         self.stats.waiting = len(self.held)
-        names = ", ".join(node.short for node in self.held)
+        names = some_names(node.short for node in self.held)
         self.stats.detail = f"nodes not marked out yet, since many failed at once: {names}" if names else ""
         if overdue:
             self._last_out_at = self._clock.now()

@@ -18,6 +18,7 @@ from dfs_core.model.fullness import full_below
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
+from dfs_core.name_lists import some_names
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.server.cluster_space import free_spaces
 from dfs_core.util.format import format_size
@@ -85,7 +86,7 @@ class CopySpace:
         return shortages(needed, free_spaces(self._chunks.layout(), reports), kept_free)
 
     def _refusal(self, subject: str, copies: int, added_bytes: int, lacking: Mapping[NodeId, int]) -> NotEnoughCopies:
-        nodes = ", ".join(f"{format_size(size)} more on {node.short}" for node, size in sorted(lacking.items()))
+        nodes = some_names(f"{format_size(size)} more on {node.short}" for node, size in sorted(lacking.items()))
         problem = f"{subject} needs {copies} copies, and the additional {format_size(added_bytes)} do not fit"
         error = NotEnoughCopies(copies, 0, dict.fromkeys(map(str, lacking), NO_ROOM))
         advice = space_advice(lacking, self._chunks.space.crowded_nodes())

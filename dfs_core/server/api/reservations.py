@@ -39,6 +39,7 @@ from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
+from dfs_core.name_lists import some_names
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.stored_content import StoredContent
@@ -434,4 +435,4 @@ def _is_draining(member: Member | None) -> bool:
 
 
 def _names(nodes: list[NodeId]) -> str:
-    return ", ".join(node.short for node in nodes) or "all nodes"
+    return some_names(node.short for node in nodes) or "all nodes"

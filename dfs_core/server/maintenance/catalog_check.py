@@ -32,6 +32,7 @@ from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
+from dfs_core.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
 
@@ -160,7 +161,7 @@ class CatalogComparison:
                 self._path,
                 f"this node's catalog differs from those of {len(others)} other nodes after log entry {index}",
             )
-        names = ", ".join(node.short for node in others)
+        names = some_names(node.short for node in others)
         self._set_alarm(
             others,
             index,
@@ -188,7 +189,7 @@ class CatalogComparison:
 
     async def _check(self, index: int, others: list[NodeId]) -> None:
         await asyncio.to_thread(self._context.catalog.check)
-        names = ", ".join(node.short for node in others)
+        names = some_names(node.short for node in others)
         self._set_alarm(
             others,
             index,

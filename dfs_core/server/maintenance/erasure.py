@@ -38,6 +38,7 @@ from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.space_messages import ErasePurged, ErasureKnown
 from dfs_core.errors import DfsError, FenceBehind, Refused, StoreFull
 from dfs_core.model.ids import NodeId
+from dfs_core.name_lists import some_names
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
@@ -292,7 +293,7 @@ class Eraser:
         return with_advice(problem, START_OR_REMOVE(it=it(len(absent))))
 
     def _named(self, nodes: Sequence[NodeId]) -> str:
-        return self._context.events.name_nodes(", ".join(node.short for node in nodes))
+        return self._context.events.name_nodes(some_names(node.short for node in nodes))
 
     async def _snapshot_index(self) -> int:
         kept = await asyncio.to_thread(self._catalog.snapshots)

@@ -13,6 +13,7 @@ from dfs_core.encoding.space_messages import ErasePurged, ErasureKnown, Freeable
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.space_account import DELETED
+from dfs_core.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.maintenance.erasure import WAIT_S, Eraser
 
@@ -50,7 +51,7 @@ class ErasureRequests:
                 older.append(name)
             else:
                 delayed["no answer"].append(name)
-        notes = [f"purged files are not erased yet on {', '.join(names)}: {why}" for why, names in delayed.items()]
+        notes = [f"purged files are not erased yet on {some_names(names)}: {why}" for why, names in delayed.items()]
         if older:
             problem = f"purged files stay in the databases of {', '.join(older)}, since erasing them needs dfs 0.13.0"
             notes.append(with_advice(problem, UPGRADE(it=it(len(older)))))

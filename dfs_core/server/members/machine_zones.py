@@ -11,6 +11,7 @@ from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.machine_zones import ZoneChange, zone_changes
 from dfs_core.model.member import split_host_port
+from dfs_core.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.store.node_state import NodeState
@@ -63,6 +64,6 @@ async def _apply(context: FullContext, changes: list[ZoneChange]) -> None:
         [SetMember(context.token(16), each.node.digest, zone=each.zone, unzoned=not each.zone) for each in changes]
     )
     for node, zone, beside, _ in changes:
-        others = ", ".join(other.short for other in beside)
+        others = some_names(other.short for other in beside)
         text = f"is on one machine with {others}, and gets the zone {zone}" if zone else "now has its own machine"
         context.events.record("info", f"layout changed: {node.short} {text}")

@@ -15,6 +15,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PERMISSIONS
 from dfs_core.model.member import Member, split_host_port
 from dfs_core.model.single_copies import findings_before_join
+from dfs_core.name_lists import some_names
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_admission import WITNESS, Admission
 from dfs_core.replication.log.node_context import FullContext
@@ -134,7 +135,7 @@ class RemovalCheck:
             return (DRAIN(node=node.short),)
         storing = [each.node for each in self._members.layout.members if each.listed and each.stores_chunks]
         if others := [each.short for each in storing if each != node and each not in reachable]:
-            return START(it=f"it or the other unreachable nodes ({', '.join(others)})"), FORCE_REMOVE(it="them")
+            return START(it=f"it or the other unreachable nodes ({some_names(others)})"), FORCE_REMOVE(it="them")
         return START(it="it"), FORCE_REMOVE(it="it")
 
     def _leaves_one(self, member: Member) -> bool:

@@ -28,6 +28,7 @@ from dfs_core.encoding.peer_messages import MembersKnown, Met
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import KNOWN_LOSS, Incarnation, Incarnations
+from dfs_core.name_lists import some_names
 from dfs_core.released_texts import GIVEN_UP, REFUSED, STILL_MEMBER, TWICE, Refusal, decode_refusal, reworded
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.status import NodeInfo
@@ -341,4 +342,4 @@ def _refusals(members: MemberList, mesh: Mesh) -> list[str]:
     for member in members.layout.members:
         if reason := _refusal(mesh, member.node).reason:
             found.setdefault(reason, []).append(member.node.short)
-    return [f"{', '.join(nodes)}: this node is {REFUSED}{reworded(reason)}" for reason, nodes in found.items()]
+    return [f"{some_names(nodes)}: this node is {REFUSED}{reworded(reason)}" for reason, nodes in found.items()]

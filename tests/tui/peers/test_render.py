@@ -75,7 +75,7 @@ def test_a_network_split_is_shown_as_groups():
         view = reduce(view, events.NodeReported(name, report(name, **other)), 0.0)
     reach = reachability_of(view)
     assert reach.groups() == [("n1", "n2"), ("n3",)]
-    assert "n1 n2 | n3" in text_of(reachability_lines(reach, ASCII, (80, 20))[0])
+    assert "n1, n2 | n3" in text_of(reachability_lines(reach, ASCII, (80, 20))[0])
 
 
 def test_a_one_way_connection_is_named():

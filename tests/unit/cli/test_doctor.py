@@ -66,6 +66,14 @@ async def test_small_clusters_get_advice_on_copies_and_voters(at, world):
     assert await advice("votes", *two, replace(vault, voter=True)) == ""
 
 
+async def test_dozens_of_unreachable_nodes_fit_on_one_screen(at, world):
+    members = [MemberExamined(f"{number:064x}", f"n{number}", error="no route") for number in range(1, 50)]
+    world.answers[ExamineCluster] = ClusterExamined(members)
+    lines = [line for line in (await at("doctor")).out.splitlines() if "cannot be reached" in line]
+    assert len(lines) == 6
+    assert "n6, n7, n8, n9, n10 and 39 more" in lines[-1]
+
+
 async def test_advice_is_printed_below_each_problem(at, world):
     world.answers[ExamineCluster] = ClusterExamined([nas(error="no route")])
     ended = await at("doctor")
