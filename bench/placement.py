@@ -1,6 +1,6 @@
 """Measure how evenly chunks are placed, and how many copies move when a node joins or leaves.
 
-    python -m bench.placement [--chunks 10000000]
+    python -m bench.placement [--chunks 10000000] [--no-groups]
 
 For layouts of up to 100 nodes with unequal capacities, it prints the largest deviation of a node from its achievable
 share, and the ratio of moved copies to the minimum possible. The real placement function needs 15 minutes for ten
@@ -22,7 +22,7 @@ from dfs_core.limits import GIB
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
-from dfs_core.model.placement import _plan, achievable_shares, holders
+from dfs_core.model.placement import GROUP_BYTES, _plan, achievable_shares, holders
 
 COPIES = 3
 BATCH = 250_000
@@ -31,7 +31,7 @@ _C1, _C2 = np.uint64(0xFF51AFD7ED558CCD), np.uint64(0xC4CEB9FE1A85EC53)
 _S33 = np.uint64(33)
 
 
-def layout(capacities: Sequence[int], revision: int) -> Layout:
+def layout(capacities: Sequence[int], revision: int, groups: bool) -> Layout:
     """Return a layout of nodes with these capacities in GiB, each in its own zone.
 
     A node's id depends only on its index, so it is the same in every layout.
@@ -40,7 +40,7 @@ def layout(capacities: Sequence[int], revision: int) -> Layout:
     members = [
         Member(node, b"", "full", "", c * GIB, "joined", (), 1) for node, c in zip(nodes, capacities, strict=True)
     ]
-    return Layout(revision, tuple(members), COPIES)
+    return Layout(revision, tuple(members), COPIES, placement_groups=groups)
 
 
 class ArrayPlacement:
@@ -48,6 +48,7 @@ class ArrayPlacement:
 
     def __init__(self, made: Layout) -> None:
         candidates = _plan(made).candidates
+        self._unused_bits = np.uint64(64 - 8 * GROUP_BYTES if made.placement_groups else 0)
         self.nodes = [candidate.node for candidate in candidates]
         self._hashed = np.array([candidate.hashed for candidate in candidates], dtype=np.uint64)
         self._rarity = np.array([candidate.rarity / 2**64 for candidate in candidates])
@@ -57,6 +58,7 @@ class ArrayPlacement:
 
         `seeds` has the first 8 bytes of each address as an integer.
         """
+        seeds = seeds >> self._unused_bits
         scores = np.empty((len(seeds), len(self.nodes)))
         for place, (hashed, rarity) in enumerate(zip(self._hashed, self._rarity, strict=True)):
             mixed = seeds ^ hashed
@@ -75,13 +77,13 @@ class ArrayPlacement:
             assert {self.nodes[place] for place in row} == set(holders(address, made))
 
 
-def measure(capacities: Sequence[int], new: int, chunks: int) -> tuple[float, float, float]:
+def measure(capacities: Sequence[int], new: int, chunks: int, groups: bool) -> tuple[float, float, float]:
     """Place `chunks` chunks before and after a node of capacity `new` joins.
 
     Returns the largest relative deviation of a node from its achievable share, and the ratio of moved copies to the
     minimum possible, once for the node joining and once for it leaving.
     """
-    before, after = layout(capacities, 1), layout([*capacities, new], 2)
+    before, after = layout(capacities, 1, groups), layout([*capacities, new], 2, groups)
     one, two = ArrayPlacement(before), ArrayPlacement(after)
     one.check(before)
     two.check(after)
@@ -109,7 +111,9 @@ def measure(capacities: Sequence[int], new: int, chunks: int) -> tuple[float, fl
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--chunks", type=int, default=10_000_000)
-    chunks = parser.parse_args().chunks
+    parser.add_argument("--no-groups", action="store_true", help="place each chunk by itself")
+    arguments = parser.parse_args()
+    chunks, groups = arguments.chunks, not arguments.no_groups
     random = Random(3)
     tables = {
         "3 equal": [1000] * 3,
@@ -117,13 +121,14 @@ def main() -> None:
         "10, 1 to 10": list(range(100, 1100, 100)),
         "30, 1 to 20 at random": [random.randint(100, 2000) for _ in range(30)],
         "100, 1 to 40 at random": [random.randint(100, 4000) for _ in range(100)],
+        "100 equal": [1000] * 100,
         "100, ninety of 1, ten of 10": [100] * 90 + [1000] * 10,
     }
     print(f"{chunks:,} chunks, {COPIES} copies; one node of mean capacity joins or leaves")
     print(f"{'nodes':30} {'worst deviation from share':>26} {'moved ÷ minimum: join':>23} {'leave':>8} {'s':>6}")
     for name, capacities in tables.items():
         began = time.perf_counter()
-        worst, joining, leaving = measure(capacities, sum(capacities) // len(capacities), chunks)
+        worst, joining, leaving = measure(capacities, sum(capacities) // len(capacities), chunks, groups)
         took = time.perf_counter() - began
         print(f"{name:30} {worst:>25.2%} {joining:>23.3f} {leaving:>8.3f} {took:>6.0f}", flush=True)
 

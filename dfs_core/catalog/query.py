@@ -67,6 +67,7 @@ from dfs_core.model.layout import (
 )
 from dfs_core.model.locked_version import LockedVersion
 from dfs_core.model.member import STATES, Member, check_permission, check_role
+from dfs_core.model.placement import GROUP_COUNT
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.snapshot_note import SnapshotNote
 
@@ -917,10 +918,17 @@ class CatalogReader:
             return [ChunkedVersion(*row) for row in connection.execute(query, (key, number, limit))]
 
     def sample(self, limit: int) -> Sequence[tuple[bytes, int]]:
-        """Return (address, size) for a sample of referenced chunks: the first `limit`, since addresses are random."""
-        query = "SELECT address, bytes FROM reference WHERE count > 0 ORDER BY address LIMIT ?"
+        """Return (address, size) for a sample of up to `limit` referenced chunks, or for all if there are no more.
+
+        Addresses are random, but neighbours share a placement group. A large catalog is therefore sampled at even
+        distances.
+        """
+        query = "SELECT address, bytes FROM reference WHERE address >= ? AND count > 0 ORDER BY address LIMIT ?"
         with self._borrowed() as connection:
-            return connection.execute(query, (limit,)).fetchall()
+            if counter(connection, "chunks") <= GROUP_COUNT:
+                return connection.execute(query, (b"", limit)).fetchall()
+            starts = ((number * 2**32 // limit).to_bytes(4, "big") for number in range(limit))
+            return sorted({row for start in starts for row in connection.execute(query, (start, 1))})
 
     def uploads(self) -> list[Upload]:
         """Return the unfinished uploads, ordered by version id."""

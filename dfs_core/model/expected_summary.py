@@ -17,14 +17,15 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
+from dfs_core.limits import COPIES_MAX
 from dfs_core.model.health import Finding
-from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, NodeId, PartitionSum, digest_term
+from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, PARTITION_COUNT, NodeId, PartitionSum, digest_term
 from dfs_core.model.layout import Layout
-from dfs_core.model.placement import GROUP_BYTES, holders
+from dfs_core.model.placement import GROUP_BYTES, GROUP_COUNT, holders
 
 UNREFERENCED = -1  # in place of a chunk's target number of copies
-# Records in one partition, which bounds the memory to 30 MB. Placement groups need 16 for each number of copies.
-GROUPS_MAX = 192
+# Records in one partition: 192, or 30 MB in all. That is enough for each placement group with each value of `copies`.
+GROUPS_MAX = GROUP_COUNT // PARTITION_COUNT * len(range(UNREFERENCED, COPIES_MAX + 1))
 _NODES_MAX = 64  # without placement groups
 _MODULUS = 2 ** (8 * DIGEST_BYTES)
 _GROUP = struct.Struct(">Qb16sIQ")  # the placement group or a bit for each holder, target copies, digest, chunks, bytes
@@ -144,15 +145,10 @@ class SummaryCodec:
         self._holders = lru_cache(maxsize=4096)(self._nodes_in)
         # Whether every node holds every chunk that has no number of copies of its own.
         self.is_mirrored = len(storing) <= layout.copies and not layout.intermittent
-        members = [(each.node.digest, each.role, each.zone, each.capacity, each.is_intermittent) for each in storing]
-        numbers = layout.target_copies(), layout.without_intermittent.target_copies()
-        # Equal for layouts that place all chunks alike, though they may differ in addresses or operators.
-        rule = layout.copies, layout.vault_copies, numbers, members
-        self.placement = repr((*rule, "groups") if layout.placement_groups else rule)
         # A mirrored cluster needs only one record in a partition instead of 16.
         self.is_by_group = layout.placement_groups and not self.is_mirrored
         # Equal for codecs that can use each other's packed summaries. Saved in `expected.sums`.
-        self.packing = "by group" if self.is_by_group else self.placement
+        self.packing = "by group" if self.is_by_group else layout.placement
 
     def _nodes_in(self, bits: int) -> frozenset[NodeId]:
         return frozenset(node for node, bit in self._bits.items() if bits & bit)

@@ -85,9 +85,9 @@ class NodeId(_Id, frozen=True):
 class ClusterId(_Id, frozen=True):
     """The id of a cluster, chosen at random when the cluster is created.
 
-    The id also records that a cluster was created with compression on: its last four bytes are then a checksum of the
-    others. The log cannot record this, because a node of an older release may still join the new cluster, and must
-    apply the log with the same result.
+    The id also records two defaults of a new cluster, each as a checksum of the preceding bytes: placement groups in
+    bytes 8 to 11, and compression in the last four. The log cannot record them, because a node of an older release may
+    still join the new cluster, and must apply the log with the same result.
     """
 
     size: ClassVar[int] = 16
@@ -101,6 +101,16 @@ class ClusterId(_Id, frozen=True):
     def compresses_by_default(self) -> bool:
         """Whether the setting `compress` is on in this cluster until somebody changes it."""
         return self == self.with_compression()
+
+    def with_placement_groups(self) -> ClusterId:
+        """Return an id like this one for which `groups_by_default` is true. Call this before `with_compression`."""
+        start = self.digest[:8]
+        return ClusterId(start + blake3(b"dfs groups" + start).digest(4) + self.digest[12:])
+
+    @property
+    def groups_by_default(self) -> bool:
+        """Whether this cluster turns on placement groups by itself."""
+        return self == self.with_placement_groups()
 
 
 class VersionId(_Id, frozen=True):

@@ -79,6 +79,17 @@ class Layout:
             each.node for each in self.members if each.role == "vault" and each.listed and each.stores_chunks
         )
 
+    @cached_property
+    def placement(self) -> str:
+        """A key that is equal for layouts that place all chunks alike, whatever their addresses and operators.
+
+        `expected.sums` contains it, so a change of its form makes every full node read its catalog once.
+        """
+        storing = sorted(self._storing, key=lambda each: each.node)
+        members = [(each.node.digest, each.role, each.zone, each.capacity, each.is_intermittent) for each in storing]
+        numbers = self.target_copies(), self.without_intermittent.target_copies()
+        return repr((self.copies, self.vault_copies, numbers, members)) + " in groups" * self.placement_groups
+
     def member(self, node: NodeId) -> Member | None:
         """Return the member with this id, even if it was removed, or None if the id is unknown."""
         return self._by_node.get(node)

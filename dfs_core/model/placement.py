@@ -160,7 +160,7 @@ def holders(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ..
     if not layout.placement_groups:
         return _with_intermittent(address, layout, copies)
     group = address[:GROUP_BYTES]
-    known, number = _known_holders(layout)[copies], int.from_bytes(group, "big")
+    known, number = _known_holders(layout.placement)[copies], int.from_bytes(group, "big")
     found = known[number]
     if found is None:
         found = known[number] = _with_intermittent(group, layout, copies)
@@ -168,7 +168,7 @@ def holders(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ..
 
 
 @lru_cache(maxsize=4)
-def _known_holders(layout: Layout) -> Mapping[int, list[tuple[NodeId, ...] | None]]:
+def _known_holders(placement: str) -> Mapping[int, list[tuple[NodeId, ...] | None]]:
     """Return the table in which `holders` keeps its results, by number of copies and group: 5 MB for each number."""
     return defaultdict(lambda: [None] * GROUP_COUNT)
 

@@ -134,14 +134,16 @@ def init(
     chunk_bytes: int = CHUNK_BYTES_DEFAULT,
     settings: Mapping[str, int] | None = None,
     name: str | None = None,
+    placement_groups: bool = True,
     token: Callable[[int], bytes] = random_bytes.token_bytes,
 ) -> InitResult:
     """Create a new cluster, and the data directory of its only node. The directory is durable on return.
 
     `capacity` is in bytes and defaults to 90% of the free disk space. `chunks` is a URL in object storage at which to
     keep the chunks instead of in `data_dir` (see `NodeConfig.chunks`); it requires `capacity`. `settings` are the
-    cluster settings that differ from the defaults. `name` is the node's name and defaults to the host name. `token`
-    generates the random bytes for all secrets and ids.
+    cluster settings that differ from the defaults. `name` is the node's name and defaults to the host name. If
+    `placement_groups` is false, the cluster does not turn them on by itself, like one that an older release created.
+    `token` generates the random bytes for all secrets and ids.
 
     Raises StoreError if the directory is in use (existing files are never overwritten), InvalidInput if a setting is
     unknown or has an invalid value, and StoreFull if the disk has too little free space.
@@ -159,6 +161,8 @@ def init(
     identity = Identity.from_seed(token(SEED_BYTES))
     secrets = ClusterSecrets.generate(token)
     cluster = ClusterId(token(ClusterId.size))
+    if placement_groups:
+        cluster = cluster.with_placement_groups()
     if cluster_settings.pop("compress", 1):
         cluster = cluster.with_compression()
     with DataDir.create(data_dir) as directory, claim_object_storage(directory, config.chunks, identity.node_id):

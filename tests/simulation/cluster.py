@@ -240,6 +240,11 @@ class SimNode:
         return self.instance
 
 
+def has_groups(seed: int) -> bool:
+    """Return whether a seed runs with placement groups. Half do; the two lowest bits already select other variants."""
+    return seed % 8 >= 4
+
+
 class SimCluster:
     """A simulated cluster: its nodes, its network, and methods to start, kill and call the nodes.
 
@@ -265,6 +270,7 @@ class SimCluster:
         windows=None,
         hold="",
         always_chains=False,
+        placement_groups=False,
     ):
         """Configure a cluster whose data directories go into the empty directory `directory`.
 
@@ -277,6 +283,7 @@ class SimCluster:
         - `windows` limits the chunk data in each node's memory.
         - `hold` is the deletion hold setting of the vaults.
         - `always_chains` makes even small batches travel in chains.
+        - `placement_groups` turns them on from the start. Otherwise the cluster is like one of an older release.
         """
         loop = asyncio.get_running_loop()
         assert isinstance(loop, VirtualLoop), "a simulation needs a virtual loop"
@@ -287,7 +294,7 @@ class SimCluster:
         self.copies, self._chunk_bytes, self._directory = copies, chunk_bytes, directory
         self._max_skew_s, self._hold = max_skew_s, hold
         self._always_on_count = nodes
-        self._always_chains = always_chains
+        self._always_chains, self._placement_groups = always_chains, placement_groups
         others = [("vault", 0)] * vaults + [(WITNESS, 0)] * witness + [("full", AWAY_MS)] * intermittent
         self._to_join = [("full", 0)] * (nodes - 1) + others
         self._settings, self._log_kept_bytes, self._windows = settings or {}, log_kept_bytes, windows or WindowSizes()
@@ -306,10 +313,13 @@ class SimCluster:
             copies=self.copies,
             chunk_bytes=self._chunk_bytes,
             settings=self._settings,
+            placement_groups=False,
             token=self.random.randbytes,
         )
         self.nodes.append(self._new_node(1, data_dir, NodeId.parse(created.node_id)))
         await self.start(self.nodes[0])
+        if self._placement_groups:
+            await self.ask(self.nodes[0], self.nodes[0].ready.full.levels.place_groups())
         for role, away_ms in self._to_join:
             await self.join(role, away_ms)
         wanted = min(self._always_on_count, 5 if self._always_on_count != 4 else 3)

@@ -12,7 +12,7 @@ from pathlib import Path
 from random import Random
 
 from dfs_core.limits import LOG_KEPT_BYTES
-from tests.simulation.cluster import SimNode, run_seed
+from tests.simulation.cluster import SimNode, has_groups, run_seed
 from tests.simulation.procedures import SIZES, Owner
 from tests.simulation.recovery_cluster import RecoveryCluster
 
@@ -35,6 +35,7 @@ def random_cluster(seed: int, folder: Path, random: Random) -> RecoveryCluster:
         copies=random.randint(1, 3),
         settings=SETTINGS,
         log_kept_bytes=random.choice((LOG_KEPT_BYTES, 500)),
+        placement_groups=has_groups(seed),
     )
 
 
@@ -289,7 +290,15 @@ class VoterEmergencies(Emergencies):
     def cluster(seed: int, folder: Path, random: Random) -> RecoveryCluster:
         nodes = random.choice((1, 1, 3, 3))
         options = {"intermittent": 1, "vaults": int(nodes == 1 and random.random() < 0.5), "log_kept_bytes": 500}
-        return RecoveryCluster(seed, folder, nodes=nodes, copies=random.randint(1, 3), settings=SETTINGS, **options)
+        return RecoveryCluster(
+            seed,
+            folder,
+            nodes=nodes,
+            copies=random.randint(1, 3),
+            settings=SETTINGS,
+            placement_groups=has_groups(seed),
+            **options,
+        )
 
     def _exposed(self, nodes: Sequence[SimNode]) -> list[SimNode]:
         voters = self._owner.serving[0].ready.voters

@@ -48,7 +48,7 @@ from tests.simulation.clients import (
     SimClient,
     read_range,
 )
-from tests.simulation.cluster import NodeDied, SimCluster, SimNode, run_seed
+from tests.simulation.cluster import NodeDied, SimCluster, SimNode, has_groups, run_seed
 from tests.simulation.departures import Departure
 from tests.simulation.faults import FaultInjector
 from tests.simulation.read_errors import pass_read_errors
@@ -215,6 +215,8 @@ class Simulation:
         # The setting `compress` at the start, and the values that it gets during the faults.
         compress, *self._switches = self.random.choices(((1,), (0,), (0, 1), (1, 0, 1)), (14, 2, 3, 1))[0]
         self._encodings = Counter[str]()  # of the chunks of all versions that are checked at the end
+        self._switches_to_groups = has_groups(seed) and seed % 16 >= 8
+        self._groups_random = Random(f"groups {seed}")
         self.cluster = SimCluster(
             seed,
             folder,
@@ -228,6 +230,7 @@ class Simulation:
             log_kept_bytes=self.random.choice((LOG_KEPT_BYTES, 2_000, 10_000)),
             windows=WINDOWS,
             always_chains=seed % 5 != 0,  # these files are too small for chains otherwise
+            placement_groups=has_groups(seed) and not self._switches_to_groups,
         )
         self.bounds = MemoryBounds()
         self.faults = FaultInjector(self.cluster, Random(f"luck {seed}"))
@@ -252,6 +255,8 @@ class Simulation:
                 for client in self.clients:
                     group.create_task(client.work(), name=client.name)
                 group.create_task(self._switch_compression(), name="compress")
+                if self._switches_to_groups:
+                    group.create_task(self._switch_to_groups(), name="groups")
                 group.create_task(self.storage_failures.inject(self._fault_phase_s), name="storage")
                 await self._inject_faults()
                 for client in self.clients:
@@ -259,6 +264,8 @@ class Simulation:
             await self._settle()
             watching.cancel()
         await self._settle_open_attempts()
+        if self._switches_to_groups:  # if the faults have prevented or undone the switch, it happens now
+            await self.cluster.ask(self.cluster.nodes[0], self.cluster.nodes[0].ready.full.levels.place_groups())
         await self._check()
         if await self.storage_failures.check_one():
             await self.cluster.until(self._is_healed, "the cluster has healed after failed storage", HEALED_WITHIN_S)
@@ -304,6 +311,18 @@ class Simulation:
                 await self.cluster.ask(node, node.ready.full.levels.require(LEVEL_COMPRESSION))
                 await self.cluster.ask(node, node.ready.full.consensus.propose(command, timeout_s=2.0))
                 self.faults.stats["compress_set"] += 1
+
+    async def _switch_to_groups(self) -> None:
+        """Turn on placement groups while uploads are running, and try again as long as the faults prevent that."""
+        end = self.cluster.loop.time() + self._fault_phase_s
+        await asyncio.sleep(self._groups_random.uniform(0.1, 0.6) * self._fault_phase_s)
+        while self.cluster.loop.time() < end:
+            node = self._groups_random.choice(self.cluster.full_nodes)
+            with suppress(DfsError, NodeDied):
+                await self.cluster.ask(node, node.ready.full.levels.place_groups())
+                self.faults.stats["groups_set"] += 1
+                return
+            await asyncio.sleep(FAULT_EVERY_S)
 
     async def _watch_bounds(self) -> None:
         while True:

@@ -31,7 +31,7 @@ from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSource
 from dfs_core.store.deletion_hold import CHECK_INTERVAL_S
 from dfs_core.store.deletion_hold_index import HELD_NAME
 from dfs_core.store.restore_point_index import read_receipts
-from tests.simulation.cluster import CAPACITY_BYTES, SimNode, address_of, run_seed
+from tests.simulation.cluster import CAPACITY_BYTES, SimNode, address_of, has_groups, run_seed
 from tests.simulation.contents import edited, new_content
 from tests.simulation.procedures import Owner
 from tests.simulation.recovery_cluster import RecoveryCluster
@@ -96,6 +96,7 @@ class VaultSimulation:
             copies=choice((2, 3, 3)),
             settings={"grace_ms": choice((0, 2_000)), "out_ms": choice((3_000, 600_000)), "compress": 1},
             hold=f"{HOLD_S:g}s",
+            placement_groups=has_groups(seed),
         )
         self._files: Files = {}
         self._states: list[tuple[int, Files]] = [(0, {})]  # the files after each change, and a log index after it

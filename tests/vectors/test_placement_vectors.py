@@ -1,6 +1,7 @@
 """placement.json: who holds a chunk, the same on every machine and in every release."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -23,6 +24,9 @@ def test_nodes_hold_chunks_in_the_recorded_order(case):
     for chunk in case["chunks"]:
         order = ranked(bytes.fromhex(chunk["address"]), layout)
         assert [nodes.index(node) for node in order] == chunk["order"]
+    for group in case["groups"]:
+        order = ranked(bytes.fromhex(group["group"]) + b"\xa5" * 30, replace(layout, placement_groups=True))
+        assert [nodes.index(node) for node in order] == group["order"]
 
 
 def test_the_logarithms_are_the_recorded_integers():

@@ -1,8 +1,8 @@
 """Keep the expected summary of every partition (`model/expected_summary.py`) up to date, and save it.
 
 Every full node does this, so that a new leader need not read the references. The summaries follow the applier's
-journal. Those that are missing, for example after the layout has changed, are built from the catalog on demand and in
-the background. All summaries always belong to the same state of the catalog.
+journal. Those that are missing, for example after a layout without placement groups has changed, are built from the
+catalog on demand and in the background. All summaries always belong to the same state of the catalog.
 
 They are a cache. A wrong one makes the audit read its partition, which then has it rebuilt, and scrub rebuilds all.
 """
@@ -36,6 +36,7 @@ STEP_GROUPS = 4096  # groups that one call decodes
 UNPLACED_FACTOR = 8  # so many more chunks take as long if none has to be placed
 SAVED_FROM = 4096  # chunks; the summaries of fewer are rebuilt in a single step, and so are not saved
 UPDATE_S = 2.0  # the delay before changes are saved; after a crash, their partitions are read again
+STEP_SCORES = 32_768  # groups times nodes that one step in the background places: about 50 ms
 PAUSE_S = 0.05  # between two steps in the background
 
 
@@ -57,8 +58,8 @@ class SummarySource(Protocol):
 class ExpectedSummaries:
     """The expected summaries of one full node, for its current layout.
 
-    `page`, `rebuild` and `save` do blocking I/O, may be called from any thread, and raise StoreError if the catalog
-    cannot be read.
+    `page`, `prepare`, `rebuild` and `save` do blocking I/O, may be called from any thread, and raise StoreError if the
+    catalog cannot be read.
     """
 
     def __init__(self, path: Path, applier: Applier, catalog: CatalogReader, layout: Callable[[], Layout]) -> None:
@@ -73,6 +74,7 @@ class ExpectedSummaries:
         self._packed: dict[int, bytes | None] = {}  # without empty partitions; None if a summary would be too large
         self._missing = set(range(PARTITION_COUNT))
         self._unsaved: set[int] = set()
+        self._unplaced: list[int] = []  # partitions whose placement groups may not have been placed for this layout
 
     # -- queries
 
@@ -82,7 +84,7 @@ class ExpectedSummaries:
         None is available if `layout` is outdated.
         """
         with self._current() as (view, codec):
-            if layout is not codec.layout and SummaryCodec(layout).placement != codec.placement:
+            if layout.placement != codec.layout.placement:
                 partitions = partitions[: self._step_partitions(view)]
                 return SummaryPage(partitions, dict.fromkeys(partitions))
             self._build(view, codec, [each for each in partitions if each in self._missing] if self._missing else [])
@@ -140,6 +142,8 @@ class ExpectedSummaries:
             before, codec = codec, SummaryCodec(layout)
             if codec.packing != before.packing:
                 self._adopt(codec)
+        if codec.is_by_group and (self._codec is None or self._codec.layout.placement != layout.placement):
+            self._unplaced = list(range(PARTITION_COUNT))
         self._codec, self._position, self._copies_setting = codec, view.position, view.copies_setting
         return codec
 
@@ -257,20 +261,32 @@ class ExpectedSummaries:
         while True:
             self._wake.clear()
             try:
-                while await asyncio.to_thread(self._build_missing) and clock.now() - saved_at < 10 * UPDATE_S:
+                while await asyncio.to_thread(self.prepare) and clock.now() - saved_at < 10 * UPDATE_S:
                     await clock.sleep(PAUSE_S)
                 await asyncio.to_thread(self.save)
             except StoreError as error:  # the node rebuilds a damaged catalog by itself
                 _log.debug("cannot update the expected summaries: %s", error)
             saved_at = clock.now()
-            if not self._missing:
+            if not self._missing and not self._unplaced:
                 await self._wake.wait()
             await clock.sleep(UPDATE_S)
 
-    def _build_missing(self) -> bool:
+    def prepare(self) -> bool:
+        """Do one step of the work that a new leader would otherwise have to do. Return whether more is left."""
         with self._current() as (view, codec):
-            self._build(view, codec, sorted(self._missing))
-            return bool(self._missing)
+            if self._missing:
+                self._build(view, codec, sorted(self._missing))
+            else:
+                self._place_groups(codec)
+            return bool(self._missing or self._unplaced)
+
+    def _place_groups(self, codec: SummaryCodec) -> None:
+        """Decode the next few summaries, so that `placement.holders` remembers the holders of their groups."""
+        scores = 0
+        while self._unplaced and scores < STEP_SCORES:
+            if packed := self._packed.get(self._unplaced.pop()):
+                summary = codec.decode(packed)
+                scores += (len(summary.referenced) + len(summary.unreferenced)) * len(codec.layout.storing())
 
     def close(self) -> None:
         """Save the latest changes. Does blocking I/O, and must be called before the catalog is closed."""

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from dfs_core.advice import START, UPGRADE, it, with_advice
 from dfs_core.encoding.commands import PlaceGroups, RaiseLevel
-from dfs_core.errors import Refused
+from dfs_core.errors import NoMajority, OutcomeUnknown, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_PLACEMENT_GROUPS, Layout, members_below
 from dfs_core.name_lists import some_names
@@ -20,6 +20,8 @@ REPORT_WAIT_S = 3.0  # for members that have just started; they report once a se
 
 POLL_S = 0.2
 
+GROUPS_BY_CHUNKS = 1000  # a new cluster turns on placement groups at the latest when it has so many chunks
+
 
 class FeatureLevels:
     """Reads and raises the cluster's feature level, and tracks which level each member supports."""
@@ -28,6 +30,7 @@ class FeatureLevels:
         self._context = context
         self._known_level = 0
         self._raising, self._has_waited = asyncio.Lock(), False
+        self._joined_with: dict[NodeId, int] = {}
 
     async def read(self) -> tuple[Layout, int]:
         """Return the layout and the cluster's feature level from the catalog."""
@@ -102,3 +105,30 @@ class FeatureLevels:
         """Turn on placement groups, unless they are on already. Raises the same errors as `require`."""
         await self.require(LEVEL_PLACEMENT_GROUPS)
         await self._context.consensus.propose(PlaceGroups(self._context.token(16)))
+
+    def note_joining(self, node: NodeId, level: int) -> None:
+        """Remember the level that a joining node supports, since it reports that only after its first start."""
+        self._joined_with[node] = level
+
+    async def place_groups_if_due(self) -> None:
+        """Turn on placement groups in a new cluster, if it is time and every member supports them.
+
+        Groups keep older releases out, so a small cluster waits as long as all its nodes hold the same chunks. A large
+        one in which they differ is left to its owner, because most of its data would move.
+        """
+        context = self._context
+        if not context.cluster.groups_by_default or context.members.layout.placement_groups:
+            return
+        layout = await asyncio.to_thread(context.catalog.layout)
+        if members_below(layout, LEVEL_PLACEMENT_GROUPS, self._joined_with | self.member_levels()):
+            return
+        if await asyncio.to_thread(self._are_groups_due, layout):
+            raising = self.raise_command(layout, LEVEL_PLACEMENT_GROUPS)
+            with suppress(NoMajority, OutcomeUnknown):  # the leader's worker tries again
+                await context.consensus.propose(PlaceGroups(context.token(16)), before=[raising])
+
+    def _are_groups_due(self, layout: Layout) -> bool:
+        catalog = self._context.catalog
+        is_small = catalog.counts().chunks < GROUPS_BY_CHUNKS
+        is_mirrored = len(layout.possible_holders) <= layout.copies and not catalog.folder_copies()
+        return not is_small if is_mirrored else is_small

@@ -241,6 +241,7 @@ class Admission:
                 await self._levels.require(LEVEL_INTERMITTENT_NODES)
             except Refused as error:
                 raise NotAllowed(f"{error}{'' if record.witness else '. Or join without --away'}") from None
+        self._levels.note_joining(NodeId(record.node), level)
         outcome = await self._consensus.propose(
             Admit(self._token(16), spent, record, self._identity.node_id.digest, level)
         )
@@ -250,6 +251,7 @@ class Admission:
             raise refusal
         if has_presence:
             await self._consensus.propose(SetPresence(self._token(16), record.node, record.away_ms, record.witness))
+        await self._levels.place_groups_if_due()
         self._issued.mark_used(spent)
         await self._reload()
 

@@ -1,7 +1,7 @@
 """The leader's worker that raises the cluster's feature level and sets how many copies belong on vaults.
 
-It also drives the recount of chunk references after a folder's number of copies changes
-(`catalog/folder_target_copies.py`).
+It also turns on placement groups in a new cluster, and drives the recount of chunk references after a folder's number
+of copies changes (`catalog/folder_target_copies.py`).
 """
 
 from __future__ import annotations
@@ -60,6 +60,7 @@ class FeatureLevelWorker:
         self.stats.detail = ""
         if not self._consensus.leads:
             return False
+        await self._levels.place_groups_if_due()
         layout, level = await self._levels.read()
         command = self._raise(layout, level) or await self._place(layout, level) or await self._recount(level)
         proposed = command or await self._raise_for_heads(layout, level) or await self._index(layout, level)

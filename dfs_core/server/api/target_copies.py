@@ -75,6 +75,7 @@ class FolderCopiesApi:
             if outcome.reason:
                 raise Refused(outcome.reason, outcome.text)
             self._on_chosen()
+            await self._levels.place_groups_if_due()
         await exchange.respond(Done())
 
     async def _check_space(self, path: str, copies: int, chosen: Mapping[str, int]) -> None:

@@ -9,8 +9,9 @@ import pytest
 from dfs_core.catalog import reference_changes, schema
 from dfs_core.catalog.reference_changes import ReferenceView
 from dfs_core.encoding.commands import Recount, SetCopies
-from dfs_core.limits import GIB
-from dfs_core.model.expected_summary import NOTHING_EXPECTED, audit_summary
+from dfs_core.limits import COPIES_MAX, GIB
+from dfs_core.model import placement
+from dfs_core.model.expected_summary import NOTHING_EXPECTED, UNREFERENCED, SummaryCodec, audit_summary
 from dfs_core.model.health import expected_copies
 from dfs_core.model.ids import PARTITION_COUNT, NodeId, partition_bounds, partition_of, sum_of
 from dfs_core.model.layout import Layout
@@ -26,11 +27,20 @@ from .conftest import Ledger
 
 NODES = [NodeId(bytes([number]) * 32) for number in range(1, 6)]
 FIVE = Layout(1, tuple(Member(node, b"", "full", "", 100 * GIB, "joined", (), 0) for node in NODES))
+HUNDRED = Layout(
+    1,
+    tuple(
+        Member(NodeId(bytes([number]) * 32), b"", role, "", 100 * GIB, "joined", (), 0, away_ms=1000 * (number > 80))
+        for number, role in enumerate(["vault"] * 10 + ["full"] * 90, 1)
+    ),
+    vault_copies=1,
+    placement_groups=True,
+)
 PARTITIONS = range(8)  # all chunks are in these
 
 
 def chunk(partition: int, number: int) -> bytes:
-    return bytes([0, partition << 4]) + Random(f"{partition} {number}").randbytes(30)
+    return bytes([0, partition << 4 | number % 16]) + Random(f"{partition} {number}").randbytes(30)
 
 
 @pytest.fixture(autouse=True)
@@ -60,7 +70,7 @@ def assert_right(summaries: ExpectedSummaries, ledger, layout=FIVE) -> None:
         placed = [*zip(rows.chunks, rows.placed, strict=True), *((row, holders(row[0], layout)) for row in garbage)]
         held = {node: dict(row for row, nodes in placed if node in nodes) for node in online}
         assert summary is not None
-        assert [summary.sum_of(node) for node in NODES] == [rows.sum_of(node) for node in NODES]
+        assert all(summary.sum_of(each.node) == rows.sum_of(each.node) for each in layout.members)
         match = summary.match((node, sum_of(held[node])) for node in online)
         assert match.exact == set(online)
         finding, advice = audit_partition(rows, layout, online, held, all_count=False)
@@ -75,10 +85,12 @@ def store(ledger, drafts, key: str, *chunks: bytes) -> None:
     assert ledger.apply(commit, elapsed_ms=10).reason == ""
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_the_summaries_follow_random_changes_without_reading_a_reference(raised, drafts, monkeypatch, read, seed):
+@pytest.mark.parametrize(("seed", "layout"), [(0, FIVE), (1, FIVE), (2, HUNDRED)])
+def test_the_summaries_follow_random_changes_without_reading_a_reference(
+    raised, drafts, monkeypatch, read, seed, layout
+):
     monkeypatch.setattr(schema, "PENDING_MAX", 5)
-    chances, summaries = Random(seed), started(raised)
+    chances, summaries = Random(seed), started(raised, [layout])
     summaries.rebuild()
     read.clear()
     chunks, keys = [chunk(number % 8, number) for number in range(30)], ["a/1", "a/2", "b/1", "b/2", "c"]
@@ -94,7 +106,7 @@ def test_the_summaries_follow_random_changes_without_reading_a_reference(raised,
     for _ in range(25):
         for _ in range(2):
             raised.results(*(chances.choice(commands)() for _ in range(3)))
-        assert_right(summaries, raised)
+        assert_right(summaries, raised, layout)
     assert not read
 
 
@@ -170,6 +182,34 @@ def test_only_a_layout_that_places_chunks_differently_has_the_references_read(sa
         assert_right(summaries, saved, layouts[-1])
         assert bool(read) == is_read
     assert summaries.page(PARTITIONS, FIVE).summaries == dict.fromkeys(PARTITIONS), "an outdated layout gets none"
+
+
+def test_with_groups_neither_a_new_layout_nor_a_start_has_the_references_read(saved, read):
+    assert_right(summaries := started(saved, layouts := [HUNDRED]), saved, HUNDRED)
+    summaries.rebuild()
+    read.clear()
+    layouts.append(replace(HUNDRED, revision=2, members=HUNDRED.members[5:70]))
+    assert_right(summaries, saved, layouts[-1])
+    assert_right(started(saved, layouts), saved, layouts[-1])
+    assert not read
+
+
+def test_a_prepared_node_places_no_group_when_it_becomes_the_leader(saved, monkeypatch):
+    layout = replace(HUNDRED, members=HUNDRED.members[:50])
+    summaries = started(saved, [layout])
+    while summaries.prepare():
+        pass
+    monkeypatch.delattr(placement, "_scored")
+    assert summaries.page(PARTITIONS, layout).summaries.keys() == set(PARTITIONS)
+
+
+def test_a_partition_has_a_summary_with_all_groups_and_all_numbers_of_copies():
+    numbers = range(UNREFERENCED, COPIES_MAX + 1)
+    changes = [(chunk(0, 16 * copies + group), 1, copies, 1) for copies in numbers for group in range(16)]
+    codec = SummaryCodec(HUNDRED)
+    packed = codec.changed(b"", changes)
+    assert packed is not None
+    assert sum(map(len, codec.decode(packed))) == len(changes)
 
 
 def test_a_rebuild_corrects_wrong_summaries_and_has_their_partitions_audited(saved):

@@ -207,6 +207,13 @@ def test_a_sample_contains_only_referenced_chunks(ledger, drafts):
     assert all(size > 0 for _, size in found)
 
 
+def test_the_sample_of_a_large_catalog_is_spread_over_the_placement_groups(ledger, drafts, monkeypatch):
+    monkeypatch.setattr("dfs_core.catalog.query.GROUP_COUNT", 10)
+    known = [bytes([first, 0]) + drafts.bytes(30) for first in range(0, 256, 64) for _ in range(5)]
+    ledger.apply(drafts.commit("a", [drafts.page(addresses=known)]))
+    assert [address[0] for address, _ in ledger.reader.sample(4)] == [0, 64, 128, 192]
+
+
 def test_references_are_read_in_address_order_without_unreferenced_chunks(ledger, drafts):
     kept, ended = drafts.page(1, 6), drafts.page(1, 2)
     upload = drafts.bytes()
