@@ -24,6 +24,7 @@ from dfs_core.model.raft_types import (
 
 WAIT_FACTOR_MAX = 4  # the longest wait for forwarded entries, as a multiple of `wait_beats`
 IDLE_AFTER_BEATS = 20  # uneventful heartbeats after which the leader sends them less often
+CHAIN_MAX = 8  # members in one chain; each adds a flush and a transfer to the wait of those after it
 ROUNDS_MAX = 2  # concurrent read rounds; with only one, two clients that alternate would wait for each other
 
 
@@ -157,7 +158,7 @@ class LeaderState:
         return self._chain_messages(messages, slower), fetches
 
     def _chain_messages(self, messages: list[Envelope], slower: float) -> list[Envelope]:
-        """Replace identical large messages by one that the members forward to each other, in `chain` order.
+        """Replace identical large messages by one for each chain of members, which forward it in `chain` order.
 
         Small messages take the same route while a large one is in flight, since they must not overtake it.
         """
@@ -176,11 +177,15 @@ class LeaderState:
                 self._last_chain = chain
                 forwarded = {id(each) for each in same if each.to in chain}
                 messages = [each for each in messages if id(each) not in forwarded]
-                for before, node in zip((None, *chain), chain, strict=False):
-                    forwarder = None if before is None else self._followers[before]
-                    self._followers[node].wait(int(slower * self._settings.wait_beats), forwarder)
-                messages.append(Envelope(chain[0], same[0].message, tuple(chain[1:])))
+                for start in range(0, len(chain), CHAIN_MAX):
+                    messages.append(self._start_chain(chain[start : start + CHAIN_MAX], same[0], slower))
         return messages
+
+    def _start_chain(self, chain: Sequence[bytes], envelope: Envelope, slower: float) -> Envelope:
+        for before, node in zip((None, *chain), chain, strict=False):
+            forwarder = None if before is None else self._followers[before]
+            self._followers[node].wait(int(slower * self._settings.wait_beats), forwarder)
+        return Envelope(chain[0], envelope.message, tuple(chain[1:]))
 
     def _messages_with_entries(self, follower: Progress, commit_index: int, fetches: list[Fetch]) -> list[Envelope]:
         messages: list[Envelope] = []

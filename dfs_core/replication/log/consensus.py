@@ -225,7 +225,7 @@ class Consensus:
             random=random,
             settings=settings,
             delay_s=lambda other: peers.slow_s(NodeId(other)),
-            chain=self._forwarder.chain,
+            chain=lambda nodes: self._forwarder.chain(nodes, self.configuration.voters),
             loss_command=loss_command,
         )
         self._wake, self._written, self._apply_wake = asyncio.Event(), asyncio.Event(), asyncio.Event()

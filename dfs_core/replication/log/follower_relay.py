@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import zlib
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -67,12 +67,12 @@ class EntryForwarder:
         self._wake = asyncio.Event()
         self.proposer: NodeId | None = None  # the node that last proposed commands to this leader
 
-    def chain(self, nodes: Sequence[bytes]) -> Sequence[bytes]:
+    def chain(self, nodes: Sequence[bytes], voters: Collection[bytes]) -> Sequence[bytes]:
         """Return the high-latency followers among `nodes` in the order in which they forward entries, nearest first.
 
-        A follower that proposed the entries comes after the other full nodes, because it needs its uplink for more
-        proposals. A witness comes last of all, because it receives the entries encrypted and cannot prepare them for
-        other nodes.
+        The `voters` come first, because the commit waits for them. A follower that proposed the entries comes next: its
+        client waits too, but it needs its uplink for more proposals. The learners follow. A witness comes last of all,
+        because it receives the entries encrypted and cannot prepare them for other nodes.
         """
         peers, seals = self._peers, self._seals
         if seals is None:  # this node is a witness, which is leader only briefly
@@ -80,9 +80,12 @@ class EntryForwarder:
         supported = [node for node in nodes if peers.supports(NodeId(node), PassEntries)]
         distant = [node for node in supported if peers.distance_s(NodeId(node)) >= FAR_S]
         proposer = self.proposer.digest if self.proposer is not None else b""
-        return sorted(
-            distant, key=lambda node: (seals.is_vault(node), node == proposer, peers.distance_s(NodeId(node)))
-        )
+
+        def position(node: bytes) -> tuple[bool, bool, bool, float]:
+            is_awaited = node in voters or node == proposer
+            return seals.is_vault(node), not is_awaited, node == proposer, peers.distance_s(NodeId(node))
+
+        return sorted(distant, key=position)
 
     def send(self, chain: Sequence[bytes], message: AppendEntries) -> None:
         """Queue the leader's `message` for the first follower in `chain`, which forwards it to the rest."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.model.raft_leader import LeaderState, Progress, ReadRounds
+from dfs_core.model.raft_leader import CHAIN_MAX, LeaderState, Progress, ReadRounds
 from dfs_core.model.raft_log import Membership, RaftLog
 from dfs_core.model.raft_types import (
     COMMAND,
@@ -66,6 +66,20 @@ def test_entries_go_in_batches_within_the_window(bench):
     assert bench.sent() == []
     bench.accept(4)
     assert bench.sent() == [[7]]
+
+
+def test_a_large_entry_reaches_many_distant_members_in_short_chains():
+    followers = [node_id(number) for number in range(2, 51)]
+    log = RaftLog(LogStart(), 10**6)
+    membership = Membership([(0, Configuration.of([A, *followers[:4]], followers[4:]))])
+    leading = LeaderState(A, 1, log, membership, RaftSettings(), now=0.0, chain=lambda nodes: followers)
+    leading.collect(0)
+    for node in followers:
+        leading.record_response(node, AppendAnswer(1, True, 0), 0.0)
+    log.append([LogEntry(1, 1, COMMAND, bytes(100_000))])
+    chains = [[each.to, *each.then] for each in leading.collect(0)[0]]
+    assert [node for chain in chains for node in chain] == followers
+    assert [len(chain) for chain in chains] == [CHAIN_MAX] * 6 + [1]
 
 
 def test_a_new_commit_index_is_sent_immediately_and_only_once(bench):

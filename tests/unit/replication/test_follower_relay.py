@@ -18,8 +18,8 @@ from tests.support.virtual_time import advance
 
 from .chunk_world import node_id
 
-NEAR, FAR, FARTHER, OLD, VAULT = (node_id(number) for number in range(1, 6))
-DISTANCES = {NEAR: 0.001, FAR: 0.02, FARTHER: 0.04, OLD: 0.02, VAULT: 0.01}
+NEAR, FAR, FARTHER, OLD, VAULT, LEARNER, FAR_LEARNER = (node_id(number) for number in range(1, 8))
+DISTANCES = {VAULT: 0.01, NEAR: 0.001, FAR_LEARNER: 0.03, FARTHER: 0.04, OLD: 0.02, FAR: 0.02, LEARNER: 0.01}
 
 
 def passing() -> EntryForwarder:
@@ -30,12 +30,16 @@ def passing() -> EntryForwarder:
 
 @pytest.mark.parametrize(
     ("proposer", "chain"),
-    [(None, [FAR, FARTHER, VAULT]), (FAR, [FARTHER, FAR, VAULT])],  # who sent the commands gets them after others
+    [
+        (None, [FAR, FARTHER, LEARNER, FAR_LEARNER, VAULT]),
+        (FAR, [FARTHER, FAR, LEARNER, FAR_LEARNER, VAULT]),
+        (FAR_LEARNER, [FAR, FARTHER, FAR_LEARNER, LEARNER, VAULT]),
+    ],
 )
-def test_distant_followers_forward_entries_unless_their_release_is_too_old_and_a_witness_comes_last(proposer, chain):
+def test_distant_followers_of_new_releases_forward_entries_first_to_the_voters_and_the_proposer(proposer, chain):
     sender = passing()
     sender.proposer = proposer
-    found = sender.chain([VAULT.digest, NEAR.digest, FARTHER.digest, OLD.digest, FAR.digest])
+    found = sender.chain([node.digest for node in DISTANCES], [VAULT.digest, FAR.digest, FARTHER.digest])
     assert found == [node.digest for node in chain]
 
 
