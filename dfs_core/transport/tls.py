@@ -140,6 +140,7 @@ class Contexts:
     def __init__(self, identity: Identity) -> None:
         self._identity = identity
         self._certificates: tuple[bytes, ...] = ()
+        self._making = asyncio.Lock()  # all peers are dialled at once
         self._cache: dict[ContextFactory, tuple[tuple[bytes, ...], ssl.SSLContext]] = {}
 
     def trust(self, certificates: Sequence[bytes]) -> None:
@@ -159,8 +160,9 @@ class Contexts:
         return await self._make(client_context)
 
     async def _make(self, make: ContextFactory) -> ssl.SSLContext:
-        certificates = self._certificates
-        cached = self._cache.get(make)
-        if cached is None or cached[0] != certificates:
-            cached = self._cache[make] = certificates, await asyncio.to_thread(make, self._identity, certificates)
-        return cached[1]
+        async with self._making:
+            certificates = self._certificates
+            cached = self._cache.get(make)
+            if cached is None or cached[0] != certificates:
+                cached = self._cache[make] = certificates, await asyncio.to_thread(make, self._identity, certificates)
+            return cached[1]

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from functools import lru_cache
 from pathlib import Path
 
 import msgspec
@@ -21,7 +22,7 @@ from dfs_core.crypto.signed_node_names import NameRecord
 from dfs_core.encoding.admin_messages import RenameNode
 from dfs_core.encoding.peer_messages import MembersKnown, TakeName
 from dfs_core.errors import InvalidInput, PeerUnreachable, Refused
-from dfs_core.limits import REQUEST_TIMEOUT_S
+from dfs_core.limits import NODE_NAME_BYTES_MAX, REQUEST_TIMEOUT_S
 from dfs_core.model.ids import SHORT_HEX, NodeId
 from dfs_core.model.node_names import (
     check_name,
@@ -43,8 +44,18 @@ NAMES_NAME = "names"  # in state.sqlite: the newest record of each other node
 CHOSEN_NAME = "name"  # in state.sqlite: the name that 'dfs-core rename' gave this node
 
 RECORDS_MAX = 1024  # counts members, and keys that may still become members
+_RECORD_BYTES_MAX = NODE_NAME_BYTES_MAX + 256  # more than any valid record has; limits the memory of the cache
 
 SEQUENCES_PER_INCARNATION = 1 << 20
+
+
+@lru_cache(maxsize=RECORDS_MAX)
+def _verified(data: bytes) -> NameRecord | None:
+    """Return the record in `data`, or None if it is invalid. Every peer sends all records; each is verified once."""
+    try:
+        return NameRecord.decode(data)
+    except InvalidInput:
+        return None
 
 
 class NameRegistry:
@@ -80,11 +91,8 @@ class NameRegistry:
 
         Returns whether a name changed. Never raises.
         """
-        if any(record.encoded == data for record in self._records.values()):  # cheaper than verifying the signature
-            return False
-        try:
-            record = NameRecord.decode(data)
-        except InvalidInput:
+        record = _verified(data) if len(data) <= _RECORD_BYTES_MAX else None
+        if record is None:
             return False
         known = self._records.get(record.node)
         if self._own is not None and record.node == self._own.node:

@@ -8,6 +8,7 @@ import logging
 import socket
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import lru_cache
 
 from dfs_core.crypto.identity import AddressRecord, Identity
 from dfs_core.encoding.peer_messages import MembersKnown, ShareAddresses
@@ -25,6 +26,7 @@ from dfs_core.util.machine_addresses import machine_addresses
 _FAMILIES = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}  # wildcard hosts, which listen on all interfaces
 
 RECORDS_SHARED_MAX = 128
+_RECORD_BYTES_MAX = 256 * (ADDRESSES_MAX + 1)  # more than any valid record has; limits the memory of the cache
 
 SEQUENCES_PER_INCARNATION = 1 << 20
 
@@ -71,6 +73,18 @@ def _join(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+@lru_cache(maxsize=4 * RECORDS_SHARED_MAX)
+def _verified(data: bytes) -> AddressRecord | None:
+    """Return the record in `data`, or None if it is invalid.
+
+    Every peer sends the records of all nodes, and after a restart of all also outdated ones. Each is verified once.
+    """
+    try:
+        return AddressRecord.decode(data)
+    except InvalidInput:
+        return None
+
+
 class AddressBook:
     """The latest signed address record of every node, including this one. Each record is signed by its own node."""
 
@@ -80,6 +94,7 @@ class AddressBook:
         `on_addresses(node, addresses)` is called for each of them, and later for each newer record.
         """
         self._records: dict[NodeId, AddressRecord] = {}
+        self._encoded: dict[NodeId, bytes] = {}
         self._on_addresses = on_addresses
         self._own: AddressRecord | None = None
         self._signed = 0
@@ -94,6 +109,7 @@ class AddressBook:
         self._own = AddressRecord.signed(identity, addresses, boot * SEQUENCES_PER_INCARNATION + self._signed)
         self._signed += 1
         self._records.pop(identity.node_id, None)
+        self._encoded.pop(identity.node_id, None)
 
     @property
     def own(self) -> bytes:
@@ -105,23 +121,23 @@ class AddressBook:
 
         Returns the decoded record, or None if it was ignored.
         """
-        try:
-            record = AddressRecord.decode(data)
-        except InvalidInput:
+        record = _verified(data) if len(data) <= _RECORD_BYTES_MAX else None
+        if record is None:
             return None
-        if self._own is not None and record.node == self._own.node:
+        if self._own is not None and record.public_key == self._own.public_key:
             return None  # this node is the only source of its own records
         known = self._records.get(record.node)
         if known is not None and known.sequence >= record.sequence:
             return None
         self._records[record.node] = record
+        self._encoded[record.node] = data
         self._on_addresses(record.node, record.addresses)
         return record
 
     def to_share(self) -> list[bytes]:
         """Return the encoded records to send to a peer that has just connected."""
-        own = [self._own] if self._own else []
-        return [record.encode() for record in [*own, *self._records.values()][:RECORDS_SHARED_MAX]]
+        own = [self.own] if self._own else []
+        return [*own, *self._encoded.values()][:RECORDS_SHARED_MAX]
 
     def addresses(self, node: NodeId) -> tuple[str, ...]:
         record = self._records.get(node)
