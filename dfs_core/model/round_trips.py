@@ -41,7 +41,7 @@ class RoundTrips:
     @property
     def needs_more(self) -> bool:
         """Whether the peer seems distant after so few round trips that it may only have been busy."""
-        return self.shortest_s >= FAR_S and len(self._last) < HALF_LIFE
+        return len(self._last) < HALF_LIFE and self.shortest_s >= FAR_S
 
     def expect_load(self) -> None:
         """Record that a transfer begins, to this peer or another: all links of a node share its port."""

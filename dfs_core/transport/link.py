@@ -96,7 +96,13 @@ class Link:
         self._timing = timing or Timing()
         self.wire = wire
         self.connection = Connection(
-            hello, dialled=dialled, codecs=CODECS, now=loop.time(), timing=self._timing, judge=self._check_hello
+            hello,
+            dialled=dialled,
+            codecs=CODECS,
+            now=loop.time(),
+            timing=self._timing,
+            judge=self._check_hello,
+            on_ping=self._queue_waiting,
         )
         self.address = address  # "host:port" or the socket's path, for logs
         self.dialled = dialled  # whether this side dialled
@@ -114,6 +120,7 @@ class Link:
         self._may_send = Signal()
         self._waiting: list[msgspec.Struct] = []  # one-way messages that wait to share a packet
         self._waiting_timer: asyncio.TimerHandle | None = None
+        self._waiting_until = 0.0
         self._opened: asyncio.Future[Hello] = loop.create_future()
         self._ended: asyncio.Future[str] = loop.create_future()
 
@@ -207,7 +214,7 @@ class Link:
             ) from None
 
     def notify(self, message: msgspec.Struct, *, within_s: float = 0.0) -> bool:
-        """Send a one-way message. With `within_s`, it waits at most that long to share a packet with the next one.
+        """Send a one-way message. With `within_s`, it waits at most that long to share a packet, also with a ping.
 
         Returns False, without sending, if the link is closed, its send queue is full, or the peer's release does not
         know the message.
@@ -219,11 +226,27 @@ class Link:
         self._waiting.append(message)
         if not within_s:
             self._send_waiting()
-        elif self._waiting_timer is None:
-            self._waiting_timer = asyncio.get_running_loop().call_later(within_s, self._send_waiting)
+        else:
+            self._send_waiting_within(within_s)
         return True
 
+    def _send_waiting_within(self, seconds: float) -> None:
+        loop = asyncio.get_running_loop()
+        due = loop.time() + seconds
+        if self._waiting_timer is not None:
+            if self._waiting_until <= due:
+                return
+            self._waiting_timer.cancel()
+        self._waiting_until = due
+        self._waiting_timer = loop.call_at(due, self._send_waiting)
+
     def _send_waiting(self) -> None:
+        self._queue_waiting()
+        if not self.ended:
+            self.connection.ping_early(asyncio.get_running_loop().time())
+            self.wire.pump()
+
+    def _queue_waiting(self) -> None:
         messages, self._waiting = self._waiting, []
         if self._waiting_timer is not None:
             self._waiting_timer.cancel()
@@ -232,8 +255,6 @@ class Link:
             for message in messages:
                 with suppress(PeerTooOld):  # as in `notify`, such a message is dropped
                     self.connection.send_one_way(message)
-            self.connection.ping_early(asyncio.get_running_loop().time())
-            self.wire.pump()
 
     async def _send_request(self, request: Message, *, last: bool) -> Exchange:
         while not self.connection.requests_free or self.connection.queued_bytes > SEND_QUEUE_BYTES_MAX:

@@ -348,8 +348,11 @@ class Outbox:
 
 
 # In ping intervals. Peers report once per interval, and the margins keep pings out of packets of their own.
-_SILENCE = 1.125  # of silence before a ping
-_RTT_EVERY = 2.125  # between two measurements of the round trip on a busy link, at most
+_SILENCE = 2.0  # of silence before a ping; its PONG arrives before the peer becomes suspect
+_SILENCE_MIN = 1.125  # the same on a link whose round trips are slow or unknown
+_TURN = 0.3  # the side that sent the last ping waits this much longer, so that the sides take turns
+_RTT_FIRST = 2.125  # before the first measurement of the round trip, at most
+_RTT_EVERY = 4.5  # between two measurements of the round trip, at most
 _RTT_EARLY = 1.75  # after this long, the measurement is sent along with the next one-way message
 _RTT_AGAIN = 0.05  # between two measurements on a new link whose distance is in doubt
 _PINGS_REMEMBERED = 16  # unanswered pings; on a congested network, a PONG may arrive several pings later
@@ -478,7 +481,12 @@ class Deadlines:
     def _next_ping(self, ping_s: float) -> float:
         if self.trips.needs_more and not self._unanswered:
             return max(self.received_at, self._pinged_at + _RTT_AGAIN * ping_s)
-        return min(max(self.received_at, self._pinged_at) + _SILENCE * ping_s, self._pinged_at + _RTT_EVERY * ping_s)
+        earliest = max(self.received_at, self._pinged_at) + _SILENCE_MIN * ping_s
+        if self.trips.last_s is None:
+            return min(earliest, self._pinged_at + _RTT_FIRST * ping_s)
+        silent_from = max(self.received_at, self._pinged_at + _TURN * ping_s)
+        latest = silent_from + _SILENCE * ping_s - self.trips.slow_s
+        return min(max(earliest, latest), self._pinged_at + _RTT_EVERY * ping_s)
 
     def _extend_deadlines(self, suspended_s: float) -> None:
         self._suspended_s += suspended_s
@@ -504,12 +512,15 @@ class Connection:
         now: float,
         timing: Timing | None = None,
         judge: Callable[[Hello], str] = lambda hello: "",
+        on_ping: Callable[[], None] = lambda: None,
     ) -> None:
         """Start a connection with this side's `hello`.
 
         A dialler queues its HELLO immediately; a listener waits for the dialler's and adopts its `purpose`. `judge`
-        returns a reason to reject the peer's HELLO, or "" to accept it.
+        returns a reason to reject the peer's HELLO, or "" to accept it. `on_ping` is called when a PING or PONG is
+        about to begin a packet, which other messages may share.
         """
+        self._on_ping = on_ping
         self.state = State.GREETING
         self.hello: Hello | None = None  # the peer's
         self.ours, self._dialled, self._codecs, self._judge = hello, dialled, codecs, judge
@@ -596,6 +607,7 @@ class Connection:
             raise self._protocol_error(reason)
         if token := self.deadlines.ping(now):
             self._outbox.add_urgent(encode_frame(Kind.PING, token))
+            self._on_ping()
 
     def ping_early(self, now: float) -> None:
         """Queue a ping that is due soon, so that it shares a packet with the data that is being sent."""
@@ -755,6 +767,7 @@ class Connection:
             self._on_credit(header, decode_credit(payload))
         elif kind == Kind.PING:
             self._outbox.add_pong(encode_frame(Kind.PONG, bytes(payload)))
+            self._on_ping()
         elif kind == Kind.PONG:
             self.deadlines.on_pong(bytes(payload), self._now)
         elif kind == Kind.RESET:

@@ -26,7 +26,14 @@ from dfs_core.crypto.identity import node_id_of_certificate
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import FetchChunk, FetchChunks, StoreChunk, StoreChunks
 from dfs_core.errors import DfsError, PeerUnreachable, RemoteProtocolError
-from dfs_core.limits import CHUNK_BYTES_MIN, DIAL_BACKOFF_S_MAX, DIAL_BACKOFF_S_MIN, HELLO_TIMEOUT_S, RECONNECT_WAIT_S
+from dfs_core.limits import (
+    CHUNK_BYTES_MIN,
+    DIAL_BACKOFF_S_MAX,
+    DIAL_BACKOFF_S_MIN,
+    HELLO_TIMEOUT_S,
+    RECONNECT_WAIT_S,
+    SUSPECT_AFTER_S,
+)
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.liveness import Liveness, PeerState
 from dfs_core.model.member import Member, split_host_port
@@ -130,6 +137,7 @@ class PeerLink:
 
 
 BANNED = "it is banned on this node for a while ('dfs-core peers ban')"
+_NOT_DIALLED = "not connected yet"
 NO_MEMBER = PeerLink("unknown", -1, -1, 0, 0, "it is not a member", "")
 
 
@@ -143,7 +151,7 @@ class Peer:
         self.member = member
         self.node = member.node
         self.links: list[Link] = []  # the open links; the first is used for new requests
-        self.error = "not connected yet"  # why there is no link
+        self.error = _NOT_DIALLED  # why there is no link
         self.dial_reason: dict[
             str, str
         ] = {}  # maps the `error` of the last failed dial to its text without the address
@@ -192,7 +200,10 @@ class Peer:
 
     def up(self, now: float) -> bool:
         """Return whether the peer has a link and has sent data recently."""
-        return self.link is not None and self.state(now) is PeerState.UP
+        link = self.link
+        if link is None:
+            return False
+        return now - link.heard_at < SUSPECT_AFTER_S or self.state(now) is PeerState.UP  # the first is much cheaper
 
     def returning(self, now: float) -> bool:
         """Return whether the peer is not up but is expected back soon.
@@ -457,7 +468,8 @@ class Mesh:
     def silences(self) -> dict[NodeId, float]:
         """Map each member that is not alive to the seconds since data last arrived from it."""
         now = self._clock.now()
-        return {node: self._peers[node].silent_s(now) for node in sorted(self._peers) if not self._peers[node].up(now)}
+        silent = sorted(node for node, peer in self._peers.items() if not peer.up(now))
+        return {node: self._peers[node].silent_s(now) for node in silent}
 
     # -- requests
 
@@ -704,7 +716,10 @@ class Mesh:
         return DialResult(failure=failure)
 
     async def _bootstrap(self, address: str) -> None:
-        """Keep dialling `address` until a member responds there, or it turns out to be this node."""
+        """Keep dialling `address` until a member responds there, or it turns out to be this node.
+
+        If a member is known to have this address, its own dial loop has the first try, which saves a handshake.
+        """
         backoff, owners, logged_reason = Backoff(self._random), list[NodeId](), ""
 
         def role(node: NodeId) -> str | None:
@@ -712,7 +727,10 @@ class Mesh:
             return None if node == self._here else self._role(node)
 
         while True:
-            if self._members:
+            expected = [peer for peer in self._peers.values() if address in self.addresses(peer.node)]
+            if any(peer.direct and peer.address == address for peer in expected):
+                return
+            if self._members and not any(peer.error == _NOT_DIALLED for peer in expected):
                 try:
                     link = await self._network.dial(address, self._callbacks, expected=None, role=role)
                 except PeerUnreachable as error:

@@ -34,7 +34,8 @@ class NodeContext:
     reports: Mapping[NodeId, NodeReport]  # the latest report from each peer
     storage: StorageWatch = field(default_factory=StorageWatch)  # of this node
     # Notified when the log, the leader, the members, a link or a node's report changes, apart from its drift. That is
-    # every second while a member is silent or has failed, because the reports then say for how long.
+    # every second while a member has failed. While one is silent, it is every second on the leader and on nodes without
+    # a leader, and every ten seconds on the others.
     changes: Changes = field(default_factory=Changes)
     started_at: float = 0.0
 

@@ -2,7 +2,8 @@
 
 If every node reported to all others every second, each node's traffic would grow with the cluster. A routine report
 therefore goes to ten peers at a time, round-robin. A report is urgent if a value that other nodes act on has changed,
-and then goes to all peers immediately.
+and then goes to all peers immediately. In a large cluster, a report without news goes to fewer peers, and waits for the
+next ping on its link.
 
 The heartbeat also polls peers for the member list on nodes that do not get it from the log. These are vaults, and full
 nodes without a leader or without space for the log. A full node may lack a leader only because the leader joined while
@@ -15,15 +16,16 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 
 import msgspec
 
 from dfs_core.encoding.control_messages import Load
 from dfs_core.encoding.job_messages import ClientActivity
-from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport, ShareAddresses, Silence
+from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport, ShareAddresses
 from dfs_core.errors import DfsError
-from dfs_core.limits import COPIES_DEFAULT, DOWN_AFTER_S, MIB, PING_INTERVAL_S, RESERVE_BYTES_MIN
+from dfs_core.limits import COPIES_DEFAULT, MIB, PING_INTERVAL_S, RESERVE_BYTES_MIN, SHARE_PACKET_S
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import NodeId
@@ -32,7 +34,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.node_names import NAMES_NAME, NameRegistry
 from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.members.addresses import AddressBook
-from dfs_core.server.members.report_deltas import ReportSender, has_news
+from dfs_core.server.members.report_deltas import ReportSender, has_news, without_durations
 from dfs_core.store.node_state import NodeState
 
 ASK_MEMBERS_TIMEOUT_S = 5.0
@@ -40,6 +42,10 @@ ASK_MEMBERS_TIMEOUT_S = 5.0
 EXTRA_POLLS = 10  # after a change and one poll of each member, since a node loads its list after it applies the entry
 
 ROUTINE_RECIPIENTS = 10  # the number of peers that receive a routine report
+IDLE_RECIPIENTS = 3  # the same in a larger cluster, while no peer has a use for it
+WAIT_FOR_PING_S = 2.5  # a link without other traffic carries a PING or a PONG about every two seconds
+
+FOLLOWER_CHECK_BEATS = 10  # while a member is silent, the checks of a follower run after this many reports
 
 
 class Heartbeat:
@@ -63,6 +69,7 @@ class Heartbeat:
         self.sender = ReportSender()
         self._last: NodeReport | None = None
         self._last_recipient: NodeId | None = None
+        self._lacking_news = 0  # how many peers have not had their turn since the last news
         self._last_polled: NodeId | None = None
 
     def greet(self, node: NodeId) -> None:
@@ -89,21 +96,25 @@ class Heartbeat:
             for node in sorted(self._peers.alive()):
                 self._send(node, report)
 
-    def _send(self, node: NodeId, report: NodeReport) -> None:
+    def _send(self, node: NodeId, report: NodeReport, within_s: float = SHARE_PACKET_S) -> None:
         if not self._members.layout.has_role(node, "full"):  # a vault must not learn keys, or pose as a neighbour
             report = msgspec.structs.replace(report, reservations=[], kernel="", disks=[], activity=None)
         if (link := self._peers.link(node)) is not None:
-            self.sender.send(link, report)
+            self.sender.send(link, report, within_s)
 
     async def run(self) -> None:
         """Send a report every second until cancelled."""
         changes_seen = polls_left = 0
-        while True:
+        for beat in count():
             report = await self._report()
-            if has_news(report, self._last):
+            alive = sorted(self._peers.alive())
+            is_news = has_news(report, self._last)
+            self._lacking_news = len(alive) if is_news else max(0, self._lacking_news - ROUTINE_RECIPIENTS)
+            if is_news or self._is_silence_due(report, alive, beat):
                 self._changes.notify()
-            for node in self._recipients(report):
-                self._send(node, report)
+            within_s = WAIT_FOR_PING_S if len(alive) > ROUTINE_RECIPIENTS else SHARE_PACKET_S
+            for node in self._recipients(report, alive):
+                self._send(node, report, within_s)
             if changes_seen != self._changes.count:
                 changes_seen = self._changes.count
                 polls_left = len(self._members.layout.members) + EXTRA_POLLS
@@ -112,19 +123,30 @@ class Heartbeat:
                 await self._poll_members()
             await self._next_beat(PING_INTERVAL_S)
 
-    def _recipients(self, report: NodeReport) -> list[NodeId]:
+    def _is_silence_due(self, report: NodeReport, alive: list[NodeId], beat: int) -> bool:
+        """Return whether the checks must run because a member has been silent for longer.
+
+        Deadlines for silent members are kept by the leader, and by nodes that know no leader. The others check rarely.
+        """
+        if report.leader not in (b"", report.node):
+            return bool(report.silences) and beat % FOLLOWER_CHECK_BEATS == 0
+        reports = [report, *filter(None, map(self._peer_reports.get, alive))]
+        return any(each.silences for each in reports)
+
+    def _recipients(self, report: NodeReport, alive: list[NodeId]) -> list[NodeId]:
         """Choose the peers that receive `report`: all if it is urgent, otherwise the next ones in round-robin order."""
-        alive = sorted(self._peers.alive())
         urgent = self._last is None or _relevant(report) != _relevant(self._last)
         has_news = self._last is not None and report.activity != self._last.activity
         self._last = report
         if urgent or len(alive) <= ROUTINE_RECIPIENTS:
             return alive
         served = [node for node in alive if self._last_recipient is not None and node <= self._last_recipient]
-        chosen = [*alive[len(served) :], *served][:ROUTINE_RECIPIENTS]
+        watched = [node for node in alive if _is_watched(self._peer_reports.get(node))]
+        is_idle = not (self._lacking_news or watched or report.silences)
+        chosen = [*alive[len(served) :], *served][: IDLE_RECIPIENTS if is_idle else ROUTINE_RECIPIENTS]
         self._last_recipient = chosen[-1]
         if has_news:  # a dashboard must not wait for its node's turn
-            chosen += [node for node in alive if node not in chosen and _is_watched(self._peer_reports.get(node))]
+            chosen += [node for node in watched if node not in chosen]
         return chosen
 
     async def _poll_members(self) -> None:
@@ -179,7 +201,7 @@ def _relevant(report: NodeReport) -> NodeReport:
         load=Load(),
         activity=ClientActivity(watched=_is_watched(report)),
         disks=[DiskReport(disk.path, disk.state, leaving=disk.leaving) for disk in report.disks],
-        silences=[Silence(each.node, float(each.silent_s >= DOWN_AFTER_S)) for each in report.silences],
+        silences=without_durations(report.silences),
     )
 
 

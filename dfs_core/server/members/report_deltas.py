@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import zlib
 from functools import lru_cache
+from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 import msgspec
 
 from dfs_core.encoding.control_messages import Load
-from dfs_core.encoding.peer_messages import NodeReport, ReportDelta, ReportNode, ResendReport
-from dfs_core.limits import MIB, RESERVE_BYTES_MIN, SHARE_PACKET_S
+from dfs_core.encoding.peer_messages import NodeReport, ReportDelta, ReportNode, ResendReport, Silence
+from dfs_core.limits import DOWN_AFTER_S, MIB, RESERVE_BYTES_MIN, SHARE_PACKET_S
 from dfs_core.model.fullness import is_full
 from dfs_core.transport.link import Link
 
@@ -24,6 +25,12 @@ _MEMORY_LEVEL = 3  # clearing the tables of zlib's default takes longer than com
 
 
 _DECODER = msgspec.msgpack.Decoder(NodeReport)
+_NO_LOAD = Load()
+
+
+def without_durations(silences: list[Silence]) -> list[Silence]:
+    """Return `silences` with 1.0 for each node that is down, and 0.0 for each that is only suspect."""
+    return [Silence(each.node, float(each.silent_s >= DOWN_AFTER_S)) for each in silences]
 
 
 def _without_drift(report: NodeReport) -> NodeReport:
@@ -32,7 +39,10 @@ def _without_drift(report: NodeReport) -> NodeReport:
     log_room = min(report.log_room, RESERVE_BYTES_MIN)
     percent = 100 * report.free // max(report.capacity, 1)  # the thresholds of alerts are whole percents
     free = -1 if full else percent
-    return msgspec.structs.replace(report, started_s=0.0, load=Load(), free=free, disk_free=0, log_room=log_room)
+    silences = without_durations(report.silences)
+    return msgspec.structs.replace(
+        report, started_s=0.0, load=_NO_LOAD, free=free, disk_free=0, log_room=log_room, silences=silences
+    )
 
 
 def has_news(report: NodeReport, previous: NodeReport | None) -> bool:
@@ -46,21 +56,33 @@ def _packed(encoded: bytes, base: bytes) -> bytes:
     return compressor.compress(encoded) + compressor.flush()
 
 
+class _Outgoing(NamedTuple):
+    """A report in the forms that are the same for all links."""
+
+    report: NodeReport
+    encoded: bytes
+    without_drift: NodeReport
+
+
 class ReportSender:
     """Sends this node's reports, and remembers the last one on each link."""
 
     def __init__(self) -> None:
-        self._sent: WeakKeyDictionary[Link, tuple[NodeReport, bytes]] = WeakKeyDictionary()
+        self._sent: WeakKeyDictionary[Link, _Outgoing] = WeakKeyDictionary()
+        self._newest: _Outgoing | None = None
 
-    def send(self, link: Link, report: NodeReport) -> None:
+    def send(self, link: Link, report: NodeReport, within_s: float = SHARE_PACKET_S) -> None:
+        """Send `report`. Unless it has news for the peer, it waits up to `within_s` to share a packet."""
         if not link.supports(ReportDelta):
             link.notify(ReportNode(report))
             return
-        previous, base = self._sent.get(link, (None, b""))
-        encoded = msgspec.msgpack.encode(report)
-        delta = ReportDelta(_packed(encoded, base), whole=not base)
-        if link.notify(delta, within_s=0.0 if has_news(report, previous) else SHARE_PACKET_S):
-            self._sent[link] = report, encoded
+        if self._newest is None or self._newest.report is not report:
+            self._newest = _Outgoing(report, msgspec.msgpack.encode(report), _without_drift(report))
+        newest, previous = self._newest, self._sent.get(link)
+        delta = ReportDelta(_packed(newest.encoded, previous.encoded if previous else b""), whole=previous is None)
+        may_wait = previous is not None and previous.without_drift == newest.without_drift
+        if link.notify(delta, within_s=within_s if may_wait else 0.0):
+            self._sent[link] = newest
 
     def forget(self, link: Link) -> None:
         """Send the next report on `link` whole."""

@@ -18,7 +18,7 @@ from dfs_core.model.member import Member
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.members.addresses import AddressBook
-from dfs_core.server.members.heartbeat import ROUTINE_RECIPIENTS, Heartbeat, PeerRecords, load_members
+from dfs_core.server.members.heartbeat import IDLE_RECIPIENTS, ROUTINE_RECIPIENTS, Heartbeat, PeerRecords, load_members
 from tests.support.clock import ManualClock
 from tests.support.context import context
 from tests.support.virtual_time import advance_until, settle
@@ -125,8 +125,8 @@ async def test_in_large_clusters_reports_go_to_a_few_peers_in_turn():
     crowd = Crowd()
     async with crowd.beating(follows_log=True):
         assert len(crowd.told) == 25, "the first report is an event"
-        rounds = [await crowd.told_by_a_beat() for _ in range(5)]
-    assert [len(told) for told in rounds] == [ROUTINE_RECIPIENTS] * 5
+        rounds = [await crowd.told_by_a_beat() for _ in range(12)]
+    assert [len(told) for told in rounds] == [ROUTINE_RECIPIENTS] * 2 + [IDLE_RECIPIENTS] * 10
     heard = [node for told in rounds for node in told]
     assert {heard.count(node) for node in crowd.up} == {2}
 

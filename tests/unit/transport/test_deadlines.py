@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.limits import LINK_SILENT_S, PING_INTERVAL_S
+from dfs_core.limits import LINK_SILENT_S, PING_INTERVAL_S, SUSPECT_AFTER_S
 from dfs_core.transport.link_state_machine import LOCAL_TIMING, Deadlines, Timing
 
 SILENCE_S = 1.125 * PING_INTERVAL_S  # before a ping: a report that is slightly late needs none
@@ -47,6 +47,18 @@ def test_a_silent_link_is_pinged_every_interval_until_it_ends():
     assert None not in tokens
     assert len(set(tokens)) == len(times)
     assert "no response" in deadlines.missed(LINK_SILENT_S)
+
+
+@pytest.mark.parametrize("round_trip_s", [0.001, 0.2, 0.9])
+def test_a_quiet_peer_can_answer_a_ping_long_before_it_becomes_suspect(round_trip_s):
+    deadlines, now = greeted(), 0.0
+    for _ in range(20):
+        asked_at = deadlines.next()
+        token = deadlines.ping(asked_at)
+        assert asked_at + round_trip_s - now < SUSPECT_AFTER_S - 0.6
+        now = asked_at + round_trip_s
+        heard(deadlines, now)
+        deadlines.on_pong(token, now)
 
 
 def test_a_busy_link_is_pinged_occasionally():
