@@ -36,7 +36,7 @@ def audit_partition(
 
     No copies are expected on an intermittent node that is offline.
     """
-    auditor = _Auditor(layout, counting, held, all_count, without_space)
+    auditor = _Auditor(layout, frozenset(counting), held, all_count, without_space)
     for (address, size), places in zip(expected.chunks, expected.placed, strict=True):
         auditor.audit(auditor.locate(address, size, expected.copies.get(address, 0), places))
     finding, advice = auditor.finding, auditor.advice
@@ -69,17 +69,19 @@ class _Auditor:
     finding: Finding = field(default_factory=Finding)
     advice: RepairAdvice = field(default_factory=RepairAdvice)
     _away: frozenset[NodeId] = field(init=False)
-    _differing: list[tuple[NodeId, Mapping[bytes, int]]] = field(init=False)
+    _listed_by: dict[bytes, list[NodeId]] = field(default_factory=dict)  # the nodes in `held` that have each chunk
 
     def __post_init__(self) -> None:
         self._away = self.layout.intermittent.difference(self.counting)
-        self._differing = sorted(self.held.items())
+        for node in sorted(self.held):
+            for address in self.held[node]:
+                self._listed_by.setdefault(address, []).append(node)
 
     def locate(self, address: bytes, size: int, number: int, places: Sequence[NodeId]) -> _Chunk:
         held = self.held
         placed = [node for node in places if node not in self._away] if self._away else places
         having = [node for node in placed if node in self.counting and (node not in held or address in held[node])]
-        elsewhere = [node for node, chunks in self._differing if address in chunks and node not in placed]
+        elsewhere = [node for node in self._listed_by.get(address, ()) if node not in placed]
         return _Chunk(address, size, number, placed, having, elsewhere, len(having) + len(elsewhere))
 
     def audit(self, chunk: _Chunk) -> None:

@@ -3,9 +3,12 @@
 For each partition, the expected summary says which checksum each node should have (`model/expected_summary.py`), and
 the node's inventory has the actual one. Only if they differ are the references read and the chunk lists compared
 (`model/partition_audit.py`). No list is requested from a node whose checksum still matches an earlier layout. A
-partition is checked when its references, an inventory, the layout or the set of reachable nodes changes, after a leader
-change, and when a node requests its repair work there. An idle cluster therefore costs one small request per node and
-second, and an absence or an election costs one pass over the summaries.
+partition is checked when its references, an inventory, the layout or the set of reachable nodes changes, and after a
+leader change. Changes that the audit has advised are checked together (`advised_changes.py`). An idle cluster therefore
+costs one small request per node and second, and an absence or an election costs one pass over the summaries.
+
+The advice from a comparison is handed out later (`repair_backlog.py`), but only while all that it was derived from is
+unchanged: the references, the nodes' chunks, and the `_Circumstances`. `_compare` must therefore read nothing else.
 
 A partition that a reachable node is still counting is unknown, and has no result until that node reports it.
 
@@ -25,7 +28,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import islice, takewhile
 from typing import NamedTuple
 
@@ -62,6 +65,7 @@ from dfs_core.model.surplus_copies import GracePeriod, why_surplus_waits
 from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.workers.advised_changes import AdvisedChanges
 from dfs_core.replication.workers.repair_backlog import RepairBacklog
 from dfs_core.replication.workers.repair_requests import check_revision
 from dfs_core.replication.workers.worker import WorkerStats
@@ -107,6 +111,38 @@ class _Comparison(NamedTuple):
     total: PartitionSum
     sums: Mapping[NodeId, PartitionSum]
     fewest: int
+
+
+class _Circumstances(NamedTuple):
+    """All that the advice for a partition depends on, besides its references and the nodes' chunks."""
+
+    term: int
+    layout: Layout
+    counting: tuple[NodeId, ...]
+    full: frozenset[NodeId]
+    grace: GracePeriod
+    has_failed_disks: bool
+    has_folder_copies: bool
+
+    def all_count(self, counting: Collection[NodeId]) -> bool:
+        """Return whether all copies are counted. A failed disk may only be read-only, and then still has its own."""
+        return len(counting) == len(self.layout.possible_holders) and not self.has_failed_disks
+
+
+def _compare(
+    expected: ExpectedCopies,
+    counting: Sequence[NodeId],
+    held: Mapping[NodeId, Mapping[bytes, int]],
+    under: _Circumstances,
+    while_offline: Layout,
+) -> tuple[Finding, RepairAdvice]:
+    """Compare one partition chunk by chunk. `while_offline` is derived from the grace period and the layout."""
+    finding, advice = audit_partition(
+        expected, under.layout, counting, held, all_count=under.all_count(counting), without_space=under.full
+    )
+    if under.grace.keepers:
+        keep_surplus(finding, advice, under.grace, while_offline)
+    return finding, advice
 
 
 class _Search(NamedTuple):
@@ -162,7 +198,9 @@ class Audit:
 
     def _reset(self) -> None:
         self._findings: dict[int, Finding] = {}
-        self._reported_at: dict[tuple[int, NodeId], int] = {}  # a node's chunk count when it was found lacking
+        self._advised = AdvisedChanges(self._backlog)
+        self._advised_under: dict[int, _Circumstances] = {}  # by partition, for those with work in the backlog
+        self._touched: set[int] = set()  # partitions whose references have changed, and that are not scheduled yet
         self._due: dict[int, float] = {}
         self._postponed: dict[int, float] = {}  # when each postponed partition was first due
         self._failing_since: dict[NodeId, float] = {}  # the nodes whose last listing failed
@@ -217,7 +255,7 @@ class Audit:
                 self.recheck_all()
             worked = await self._check_due()
             self._adopt_checked_bases()
-        await self._backlog.announce(self._counting, self._term, self._layout.revision, self._examine)
+        await self._backlog.announce(self._counting, self._term, self._layout.revision, self)
         now = self._clock.now()
         self.stats.waiting = sum(due <= now for due in self._due.values())
         self.stats.detail = f"{len(self._unchecked):,} partitions of chunks not audited yet" if self._unchecked else ""
@@ -238,10 +276,13 @@ class Audit:
         """Sleep until it is time to pull the next inventory reports. That needs a change, once all is in order."""
         if not self._term:
             await self._watch.wait()
-        elif self._due or self._unchecked or self._reported_at or self._next_bases or self._unlisted:
+        elif self._due or self._unchecked or self._next_bases or self._unlisted or self._awaits_repair():
             await self._clock.sleep(max(0.05, self._next_pull - self._clock.now()))
         else:
             await self._watch.wait(self._step_by)
+
+    def _awaits_repair(self) -> bool:
+        return self._advised.has_uncompared or any(finding.missing_on for finding in self._findings.values())
 
     def _reachable_holders(self, layout: Layout) -> list[NodeId]:
         reachable = (self._peers.alive() | {self._node}).difference(self._failed_nodes())
@@ -263,8 +304,7 @@ class Audit:
         for partition in [each for each in self._uncounted if all(self._reports.knows(node, each) for node in awaited)]:
             self._uncounted.remove(partition)
             self._schedule(partition, now)
-        for partition in self._summaries.take_touched():
-            self._schedule(partition, now + SETTLE_S)
+        self._schedule_touched(now)
         full_before, self._full = self._full, frozenset(self._without_space())
         for partition, finding in self._findings.items() if self._full != full_before else ():
             if finding.missing_on:  # other nodes may have to stand in now, or may be able to
@@ -280,8 +320,22 @@ class Audit:
         if self._truncated and self._items < ITEMS_MAX and self._copyless < ITEMS_MAX:
             self._schedule(min(self._truncated), now)
         for node in counting:
-            for partition in changed[node]:
-                self._schedule(partition, now if self._is_filled(partition) else now + SETTLE_S)
+            self._schedule_unadvised(node, changed[node], now)
+        for partition in self._advised.due(now):
+            self._schedule(partition, now)
+
+    def _schedule_touched(self, now: float) -> None:
+        for partition in self._touched | self._summaries.take_touched():
+            self._schedule(partition, now + SETTLE_S)
+        self._touched.clear()
+
+    def _schedule_unadvised(self, node: NodeId, changed: Sequence[int], now: float) -> None:
+        """Schedule the partitions that have changed on `node` in another way than the audit has advised."""
+        report = self._reports.of(node)
+        for partition in changed:
+            reported = report.sum_of(partition) if report and report.knows(partition) else None
+            if reported is None or not self._advised.explains(node, partition, reported, now):
+                self._schedule(partition, now + SETTLE_S)
 
     def _add_basis(self, basis: CountBasis, now: float) -> None:
         """Remember the basis of a pull, and have all partitions checked again if more copies may be missing on it."""
@@ -327,13 +381,6 @@ class Audit:
     def _schedule(self, partition: int, due: float) -> None:
         self._due[partition] = min(due, self._due.get(partition, due))
 
-    def _is_filled(self, partition: int) -> bool:
-        """Return whether all missing chunks of `partition` seem to have arrived, judging by the nodes' chunk counts."""
-        finding = self._findings.get(partition)
-        if finding is None or not finding.missing_on:
-            return False
-        return all(self._arrived(partition, node) >= lack.copies for node, lack in finding.missing_on.items())
-
     # -- checking
 
     async def _check_due(self) -> bool:
@@ -347,13 +394,14 @@ class Audit:
 
     async def _check(self, due: Sequence[int]) -> dict[int, RepairAdvice]:
         """Check the first few partitions in `due`. Return the repair work in each one that could be checked."""
+        self._schedule_touched(self._clock.now())  # this check includes these changes
         due, uncounted = self._without_uncounted(due)
         advice = dict.fromkeys(uncounted, RepairAdvice())
+        self._backlog.record(advice)
         if differing := list(takewhile(self._differing.__contains__, due)):
             advice |= await self._check_lists(differing)
         elif due:
             advice |= await self._check_summaries(due)
-        self._backlog.record(advice)
         return advice
 
     def _still_counting(self) -> list[NodeId]:
@@ -382,19 +430,28 @@ class Audit:
         return [partition for partition in due if partition not in aside], uncounted
 
     def _finish(self, partitions: Sequence[int]) -> None:
-        for pending in (self._due, self._postponed, self._differing):
+        for pending in (self._due, self._postponed, self._differing, self._advised_under):
             for partition in pending.keys() & partitions:
                 del pending[partition]
         for waiting in (self._unchecked, self._uncounted):
             waiting.difference_update(partitions)
+        for partition in partitions:
+            self._advised.forget(partition)
 
-    def _all_count(self, counting: Collection[NodeId]) -> bool:
-        """Return whether all copies are counted. A failed disk may only be read-only, and then still has its own."""
-        return len(counting) == len(self._layout.possible_holders) and not self._has_failed_disks
+    def _circumstances(self) -> _Circumstances:
+        return _Circumstances(
+            self._consensus.term,
+            self._layout,
+            self._counting,
+            self._full,
+            self._current_grace(),
+            self._has_failed_disks,
+            self._backlog.has_folder_copies(),
+        )
 
     async def _check_summaries(self, due: Sequence[int]) -> dict[int, RepairAdvice]:
         """Compare the checksums of the first few partitions in `due`, and then the lists of some that differ."""
-        passed, findings, differing = await asyncio.to_thread(self._compare_summaries, due)
+        passed, findings, differing = await asyncio.to_thread(self._compare_summaries, due, self._circumstances())
         done = [partition for partition in passed if partition not in differing]
         self._finish(done)
         self.stats.done += len(done)
@@ -406,10 +463,12 @@ class Audit:
             if partition in findings and findings[partition].under_chunks:
                 self._summarized.add(partition)
         self._differing |= differing
-        return dict.fromkeys(done, RepairAdvice()) | (await self._check_lists([*differing]) if differing else {})
+        advice = dict.fromkeys(done, RepairAdvice())
+        self._backlog.record(advice)
+        return advice | (await self._check_lists([*differing]) if differing else {})
 
     def _compare_summaries(
-        self, due: Sequence[int]
+        self, due: Sequence[int], under: _Circumstances
     ) -> tuple[Sequence[int], dict[int, Finding], dict[int, ExpectedSummary | None]]:
         """Return the first few partitions of `due`, the results of those that match, and the others' summaries."""
         page, nonempty = self._summaries.page(due, self._layout), self._reports.nonempty(self._counting)
@@ -419,7 +478,7 @@ class Audit:
             summary, finding = page.summaries.get(partition, NOTHING_EXPECTED), None
             reported = self._reports.sums_in(partition, self._counting)
             if summary is not None and len((match := summary.match(reported)).exact) == len(reported):
-                all_count = self._all_count(match.exact)
+                all_count = under.all_count(match.exact)
                 finding = audit_summary(summary, match, self._layout, all_count=all_count, without_space=self._full)
             if finding is None:
                 differing[partition] = summary
@@ -429,8 +488,8 @@ class Audit:
 
     async def _check_lists(self, due: Sequence[int]) -> dict[int, RepairAdvice]:
         """Check the first few partitions in `due` chunk by chunk."""
-        layout = self._layout
-        batch, expected = await asyncio.to_thread(self._read_references, due, layout)
+        under = self._circumstances()
+        batch, expected = await asyncio.to_thread(self._read_references, due, under.layout)
         held, later = await self._lists(batch, expected)
         done = [partition for partition in batch if partition not in later] if later else batch
         advice = dict.fromkeys(done, RepairAdvice())
@@ -439,7 +498,7 @@ class Audit:
         self._postponed = {partition: self._due.get(partition, at) for partition, at in later.items()} | self._postponed
         self._due |= later
         self.stats.done += len(done)
-        while_offline = self._grace.while_offline(layout) if self._grace.keepers else layout
+        while_offline = under.grace.while_offline(under.layout) if under.grace.keepers else under.layout
         for partition, summary in summaries.items():
             counting, lists = self._counting_in(partition), held.get(partition, {})
             each = expected.get(partition, NO_EXPECTED_COPIES)
@@ -447,28 +506,54 @@ class Audit:
                 continue
             if summary is not None and any(summary.sum_of(node) != each.sum_of(node) for node in counting):
                 self._summaries.distrust(partition)
-            finding, advice[partition] = audit_partition(
-                each, layout, counting, lists, all_count=self._all_count(counting), without_space=self._full
-            )
+            finding, advice[partition] = _compare(each, counting, lists, under, while_offline)
             sums = {node: sum_of(lists[node]) if node in lists else each.sum_of(node) for node in counting}
             total = sum_of(address for address, _ in each.chunks)
             self._listed[partition] = _Comparison(total, sums, min(finding.by_copies, default=0))
-            if self._grace.keepers:
-                keep_surplus(finding, advice[partition], self._grace, while_offline)
             self._store_finding(partition, finding)
+        self._record(advice, under)
         return advice
+
+    def _record(self, advice: Mapping[int, RepairAdvice], under: _Circumstances) -> None:
+        """Put the advice from a comparison into the backlog, and remember what it was derived from."""
+        self._backlog.record(advice)
+        for partition, each in advice.items():
+            if each.nodes:
+                self._advised_under[partition] = under
+                self._advised.expect(partition, each, self._listed[partition].sums)
+
+    # -- handing out
 
     async def repairs_for(self, node: NodeId, request: AskRepairs) -> RepairsListed:
         """Return the next batch of repair work for `node`.
 
         Raises NotLeader if this node does not lead, and StaleLayout if `node` has another layout than the audit.
         """
+        self._check_authority(request)
+        listed = await self._backlog.hand_out(node, request, self)
+        self._check_authority(request)
+        if listed.addresses:
+            self._advised.note_busy(node, self._clock.now())
+        return listed
+
+    def _check_authority(self, request: AskRepairs) -> None:
         if not self._consensus.leads or self._term != self._consensus.term:
             raise NotLeader(str(self._consensus.leader or ""))
         check_revision(request.revision, self._layout.revision)
-        return await self._backlog.hand_out(node, request, self._examine)
+        check_revision(request.revision, self._members.revision)
 
-    async def _examine(self, partitions: Sequence[int]) -> dict[int, RepairAdvice]:
+    def unchanged(self, partitions: Iterable[int]) -> set[int]:
+        """Return those of `partitions` whose last advice was found from facts that all still hold."""
+        self._touched |= self._summaries.take_touched()  # a check that is running would remove them from `_due`
+        circumstances = self._circumstances()
+        quiet = [each for each in partitions if each not in self._due and each not in self._touched]
+        return {each for each in quiet if self._advised_under.get(each) == circumstances}
+
+    def proven(self, partitions: Iterable[int]) -> set[int]:
+        """Return those of `partitions` that are unchanged, and in which all that the nodes have done is proven."""
+        return set(filter(self._advised.is_exact, self.unchanged(partitions)))
+
+    async def examine(self, partitions: Sequence[int]) -> dict[int, RepairAdvice]:
         """Check the first few of `partitions` now, ahead of the others that are due."""
         async with self._checking:
             cursor = self._cursor
@@ -563,10 +648,10 @@ class Audit:
             if layout is None or layout is self._layout or partition not in expected:
                 continue
             before = expected_copies(expected[partition].chunks, layout, expected[partition].copies)
-            for node in nodes:
-                if not self._differs(node, partition, before):
-                    chunks = zip(before.chunks, before.placed, strict=True)
-                    held[partition][node] = {address: size for (address, size), placed in chunks if node in placed}
+            lists = held[partition] = {node: {} for node in nodes if not self._differs(node, partition, before)}
+            for (address, size), placed in zip(before.chunks, before.placed, strict=True):
+                for node in lists.keys() & placed:
+                    lists[node][address] = size
         return held
 
     def _counting_in(self, partition: int) -> Sequence[NodeId]:
@@ -599,8 +684,6 @@ class Audit:
             self.on_orphans(partition)
         if before is not None:
             self._count_items(before, -1)
-            for node in before.missing_on:
-                self._reported_at.pop((partition, node), None)
         self._truncated.discard(partition)
         self._summarized.discard(partition)
         if finding.is_empty:
@@ -609,9 +692,6 @@ class Audit:
             self._truncated.add(partition)
         self._count_items(finding, 1)
         self._findings[partition] = finding
-        for node in finding.missing_on:
-            report = self._reports.of(node)
-            self._reported_at[partition, node] = report.sum_of(partition).chunks if report else 0
 
     def _count_items(self, finding: Finding, sign: int) -> None:
         copyless = sum(not copies for copies in finding.under_replicated.values())
@@ -674,11 +754,6 @@ class Audit:
             has_folder_copies=self._backlog.has_folder_copies(),
         )
 
-    def _arrived(self, partition: int, node: NodeId) -> int:
-        """Return the number of chunks that `node` has gained in `partition` since it was found to lack some."""
-        report = self._reports.of(node)
-        return report.sum_of(partition).chunks - self._reported_at[partition, node] if report else 0
-
     def counted_nodes(self) -> tuple[NodeId, ...]:
         """Return the nodes whose copies count: the joined or draining ones that have reported their inventory."""
         return self._counting
@@ -692,7 +767,7 @@ class Audit:
             due = sorted(self._summarized, key=lambda partition: (min(self._findings[partition].by_copies), partition))
             cursor = self._cursor
             while due := [each for each in due if each in self._summarized and self._has_room_for(each)]:
-                self._backlog.record(checked := await self._check_lists(due))
+                checked = await self._check_lists(due)
                 due = [partition for partition in due if partition not in checked] if checked else []
             self._cursor = cursor
         return {
