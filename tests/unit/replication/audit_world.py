@@ -21,6 +21,7 @@ from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_of, s
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member, State
 from dfs_core.model.placement import holders
+from dfs_core.model.surplus_copies import GracePeriod
 from dfs_core.replication.chunks.expected_summaries import SummaryPage
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory, InventoryReports
 from dfs_core.replication.log.member_list import MemberList, known_members
@@ -119,6 +120,7 @@ class AuditWorld:
         self.leads, self.term, self.leader = True, 3, ME
         self.down: set[NodeId] = set()
         self.full: set[NodeId] = set()
+        self.grace = GracePeriod()
         self.mute: set[NodeId] = set()  # alive, and silent about buckets
         self.asked: list[Message] = []
         self.audits, self.starts = list[Audit](), 1
@@ -139,6 +141,7 @@ class AuditWorld:
             backlog=self.backlog,
             audited=lambda audit: self.audits.append(audit) or 0.0,
             without_space=lambda: self.full,
+            grace=lambda: self.grace,
         )
 
     def _members(self, states: dict[NodeId, State]) -> list[Member]:
