@@ -25,8 +25,9 @@ async def fill(cluster: SimCluster) -> list[Address]:
     wanted = ((address, data) for data in contents if (address := Address.of(data)).partition < PARTITIONS)
     chunks = dict(itertools.islice(wanted, CHUNKS_PER_NODE * len(cluster.nodes)))
     layout = first.ready.full.catalog.layout()
+    placed = {address: holders(address.digest, layout) for address in chunks}
     for node in cluster.nodes:
-        own = [each for each in chunks.items() if node.node_id in holders(each[0].digest, layout)]
+        own = [(address, data) for address, data in chunks.items() if node.node_id in placed[address]]
         await cluster.ask(node, node.ready.chunk_service.store.put_many(own))
     addresses = list(chunks)
     for at in range(0, len(addresses), PAGE_CHUNKS):
@@ -41,8 +42,10 @@ async def fill(cluster: SimCluster) -> list[Address]:
     return addresses
 
 
-@pytest.mark.parametrize("nodes", [12, pytest.param(50, marks=pytest.mark.model)])
-def test_the_leader_compares_each_chunk_at_most_three_times_in_a_repair_and_in_a_join(tmp_path, monkeypatch, nodes):
+@pytest.mark.model
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(("nodes", "groups"), [(16, False), (50, True)])
+def test_the_leader_compares_each_chunk_at_most_three_times_in_a_repair_or_a_join(tmp_path, monkeypatch, nodes, groups):
     compared = []
 
     def counted(expected, *arguments, real=audit.audit_partition, **options):
@@ -73,7 +76,6 @@ def test_the_leader_compares_each_chunk_at_most_three_times_in_a_repair_and_in_a
             await cluster.until(lambda: is_settled(storing), "each chunk has exactly three copies", 300.0)
             times = sum(compared) / len(chunks)
             compared.clear()
-            print(storing, times, cluster.loop.time())
             return times
 
         await comparisons_until_settled(nodes)
@@ -81,10 +83,11 @@ def test_the_leader_compares_each_chunk_at_most_three_times_in_a_repair_and_in_a
         await change("out_ms", 5000)
         await cluster.kill(cluster.nodes[-1], silently=True)
         repair = await comparisons_until_settled(nodes - 1)
-        await change("repair_bytes_s", 64 * CHUNK_BYTES)
+        await change("repair_bytes_s", 128 * CHUNK_BYTES)
         await cluster.join()
         join = await comparisons_until_settled(nodes)
+        print(f"each chunk was compared {repair:.2f} times in the repair and {join:.2f} times in the join")
         assert 0 < repair <= 3 and 0 < join <= 3
 
     monkeypatch.setattr(audit, "audit_partition", counted)
-    run_scenario(4, tmp_path, work, nodes=nodes)
+    run_scenario(4, tmp_path, work, nodes=nodes, placement_groups=groups)

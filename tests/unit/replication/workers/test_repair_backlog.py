@@ -168,6 +168,14 @@ async def test_a_partition_is_checked_again_when_its_busy_nodes_are_done_or_have
     assert world.audit.totals().by_copies == {1: 6, 2: 21, 3: 1}
 
 
+async def test_a_partition_is_checked_again_when_a_node_stops_halfway(world):
+    await add_neighbors(world, 2, [ME, OTHER])
+    await world.rest(SETTLE_S + 2)
+    await world.put(EMPTY, neighbors(world, 1)[0])
+    await world.rest(STALLED_S + 1)
+    assert world.audit.totals().by_copies == {1: 6, 2: 21, 3: 1}
+
+
 async def test_a_copy_that_is_lost_during_a_repair_counts_as_missing_immediately(world):
     first, second = neighbors(world, 2)
     await add_neighbors(world, 2, [ME])
