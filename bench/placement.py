@@ -1,6 +1,6 @@
 """Measure how evenly chunks are placed, and how many copies move when a node joins or leaves.
 
-    python -m bench.placement [--chunks 10000000] [--no-groups]
+    python -m bench.placement [--chunks 10000000]
 
 For layouts of up to 100 nodes with unequal capacities, it prints the largest deviation of a node from its achievable
 share, and the ratio of moved copies to the minimum possible. The real placement function needs 15 minutes for ten
@@ -22,7 +22,7 @@ from dfs_core.limits import GIB
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
-from dfs_core.model.placement import GROUP_BYTES, _plan, achievable_shares, holders
+from dfs_core.model.placement import GROUP_BYTES, GROUP_COUNT, _plan, achievable_shares, holders
 
 COPIES = 3
 BATCH = 250_000
@@ -48,7 +48,6 @@ class ArrayPlacement:
 
     def __init__(self, made: Layout) -> None:
         candidates = _plan(made).candidates
-        self._unused_bits = np.uint64(64 - 8 * GROUP_BYTES if made.placement_groups else 0)
         self.nodes = [candidate.node for candidate in candidates]
         self._hashed = np.array([candidate.hashed for candidate in candidates], dtype=np.uint64)
         self._rarity = np.array([candidate.rarity / 2**64 for candidate in candidates])
@@ -56,9 +55,8 @@ class ArrayPlacement:
     def holders(self, seeds: np.ndarray) -> np.ndarray:
         """Return one row per address with the indexes of its holders in `nodes`, unordered.
 
-        `seeds` has the first 8 bytes of each address as an integer.
+        `seeds` has the group or the first 8 bytes of each address as an integer.
         """
-        seeds = seeds >> self._unused_bits
         scores = np.empty((len(seeds), len(self.nodes)))
         for place, (hashed, rarity) in enumerate(zip(self._hashed, self._rarity, strict=True)):
             mixed = seeds ^ hashed
@@ -72,7 +70,8 @@ class ArrayPlacement:
         """Assert that the real placement function chooses the same holders for CHECKED random addresses."""
         random = Random(1)
         addresses = [random.randbytes(32) for _ in range(CHECKED)]
-        seeds = np.array([int.from_bytes(address[:8], "big") for address in addresses], dtype=np.uint64)
+        length = GROUP_BYTES if made.placement_groups else 8
+        seeds = np.array([int.from_bytes(address[:length], "big") for address in addresses], dtype=np.uint64)
         for address, row in zip(addresses, self.holders(seeds), strict=True):
             assert {self.nodes[place] for place in row} == set(holders(address, made))
 
@@ -94,7 +93,8 @@ def measure(capacities: Sequence[int], new: int, chunks: int, groups: bool) -> t
     moved = 0
     generator = np.random.default_rng(7)
     for start in range(0, chunks, BATCH):
-        seeds = generator.integers(0, 2**64, size=min(BATCH, chunks - start), dtype=np.uint64)
+        size = min(BATCH, chunks - start)
+        seeds = np.arange(size, dtype=np.uint64) if groups else generator.integers(0, 2**64, size, dtype=np.uint64)
         old, now = to_one[one.holders(seeds)], to_two[two.holders(seeds)]
         held += np.bincount(now.ravel(), minlength=len(held))
         stayed = (now[:, :, None] == old[:, None, :]).any(axis=2).sum()
@@ -110,10 +110,9 @@ def measure(capacities: Sequence[int], new: int, chunks: int, groups: bool) -> t
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--chunks", type=int, default=10_000_000)
-    parser.add_argument("--no-groups", action="store_true", help="place each chunk by itself")
-    arguments = parser.parse_args()
-    chunks, groups = arguments.chunks, not arguments.no_groups
+    parser.add_argument("--chunks", type=int, help="place so many single chunks instead of all placement groups")
+    singles = parser.parse_args().chunks
+    chunks, groups = singles or GROUP_COUNT, not singles
     random = Random(3)
     tables = {
         "3 equal": [1000] * 3,
@@ -124,7 +123,7 @@ def main() -> None:
         "100 equal": [1000] * 100,
         "100, ninety of 1, ten of 10": [100] * 90 + [1000] * 10,
     }
-    print(f"{chunks:,} chunks, {COPIES} copies; one node of mean capacity joins or leaves")
+    print(f"{chunks:,} {'groups' if groups else 'chunks'}, {COPIES} copies; one node of mean capacity joins or leaves")
     print(f"{'nodes':30} {'worst deviation from share':>26} {'moved ÷ minimum: join':>23} {'leave':>8} {'s':>6}")
     for name, capacities in tables.items():
         began = time.perf_counter()

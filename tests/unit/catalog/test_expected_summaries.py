@@ -199,7 +199,7 @@ def test_a_prepared_node_places_no_group_when_it_becomes_the_leader(saved, monke
     summaries = started(saved, [layout])
     while summaries.prepare():
         pass
-    monkeypatch.delattr(placement, "_scored")
+    monkeypatch.delattr(placement, "log2_table")  # every score needs it
     assert summaries.page(PARTITIONS, layout).summaries.keys() == set(PARTITIONS)
 
 
