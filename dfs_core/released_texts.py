@@ -10,6 +10,7 @@ The phrases of released programs are written out here, so that rewording today's
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import NamedTuple
 
 from dfs_core.advice import ARROW, REJOIN_HERE, Explanation, with_advice
@@ -193,6 +194,7 @@ class Refusal(NamedTuple):
         return self.reason.partition(";")[0]
 
 
+@lru_cache(maxsize=256)  # a node checks the error of each of its links, often every second
 def decode_refusal(text: str) -> Refusal:
     """Return the refusal in `text`: the error of a link, or a reason as it is sent or recorded in a data directory."""
     reason = text.partition(REFUSED)[2]

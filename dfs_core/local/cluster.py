@@ -54,6 +54,7 @@ Result = TypeVar("Result")
 SHEET_NAME = "recovery-sheet.txt"
 NODES_DEFAULT = 3
 READY_POLL_S = 0.1  # each poll takes a few milliseconds of CPU time away from nodes that are starting
+CONNECT_S_PER_NODE = 4.0  # all nodes share the cores of this machine
 MEMBERS_TIMEOUT_S = 2.0  # a frozen node, or one without a leader, must not delay `local status` for long
 OUT_AFTER = "15s"  # short, so that a user who kills a node on purpose soon sees the repair
 
@@ -159,7 +160,7 @@ class LocalCluster:
                 await self._grow(others, report, start_first=start_first)
             if base_port is not None:
                 state.change(self.root, lambda known: msgspec.structs.replace(known, base_port=base_port))
-        await self.wait_ready()
+        await self.wait_ready(timeout_s=max(NODE_START_TIMEOUT_S, nodes * CONNECT_S_PER_NODE))
         found = self.nodes()
         for node in found:
             if node.name in started and not node.rejection:
@@ -251,11 +252,12 @@ class LocalCluster:
 
         Raises NodeFailed if that takes longer than `timeout_s`.
         """
+        pause_s = READY_POLL_S * max(1, len(self.nodes()) // NODES_DEFAULT)  # a poll costs more with more nodes
         waiting = await self._why_not_ready()
         try:
             async with asyncio.timeout(timeout_s):
                 while waiting is not None:
-                    await asyncio.sleep(READY_POLL_S)
+                    await asyncio.sleep(pause_s)
                     waiting = await self._why_not_ready()
         except TimeoutError:
             assert waiting is not None

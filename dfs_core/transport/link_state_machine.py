@@ -348,11 +348,12 @@ class Outbox:
 
 
 # In ping intervals. Peers report once per interval, and the margins keep pings out of packets of their own.
-_SILENCE = 2.0  # of silence before a ping; its PONG arrives before the peer becomes suspect
+_SILENCE = 1.875  # of silence before a ping; its PONG arrives before the peer becomes suspect
+_GRID = 0.375  # such a ping waits for a multiple of this, so that the pings of many links share one wake-up
 _SILENCE_MIN = 1.125  # the same on a link whose round trips are slow or unknown
-_TURN = 0.3  # the side that sent the last ping waits this much longer, so that the sides take turns
+_TURN = 0.4  # the side that sent the last ping waits this much longer, so that the sides take turns
 _RTT_FIRST = 2.125  # before the first measurement of the round trip, at most
-_RTT_EVERY = 4.5  # between two measurements of the round trip, at most
+_RTT_EVERY = 4.75  # between two measurements of the round trip, at most
 _RTT_EARLY = 1.75  # after this long, the measurement is sent along with the next one-way message
 _RTT_AGAIN = 0.05  # between two measurements on a new link whose distance is in doubt
 _PINGS_REMEMBERED = 16  # unanswered pings; on a congested network, a PONG may arrive several pings later
@@ -395,7 +396,9 @@ class Deadlines:
     by its duration, plus a moment to read what has arrived.
     """
 
-    def __init__(self, timing: Timing, now: float) -> None:
+    def __init__(self, timing: Timing, now: float, phase: float = 0.0) -> None:
+        """`phase` shifts the times of pings, so that nodes on one machine do not all send theirs at once."""
+        self._phase = phase
         self.received_at = now
         self.trips = RoundTrips()
         self._timing = timing
@@ -486,6 +489,8 @@ class Deadlines:
             return min(earliest, self._pinged_at + _RTT_FIRST * ping_s)
         silent_from = max(self.received_at, self._pinged_at + _TURN * ping_s)
         latest = silent_from + _SILENCE * ping_s - self.trips.slow_s
+        latest += (self._phase * ping_s - latest) % (_GRID * ping_s)
+        latest = round(latest, 6)  # the same float for all links
         return min(max(earliest, latest), self._pinged_at + _RTT_EVERY * ping_s)
 
     def _extend_deadlines(self, suspended_s: float) -> None:
@@ -525,7 +530,7 @@ class Connection:
         self.hello: Hello | None = None  # the peer's
         self.ours, self._dialled, self._codecs, self._judge = hello, dialled, codecs, judge
         self._timing = timing or Timing()
-        self.deadlines = Deadlines(self._timing, now)
+        self.deadlines = Deadlines(self._timing, now, phase=sum(hello.node[:1]) / 256)
         self._terms: LinkTerms | None = None
         self._codec: Codec | None = None
         self._events: list[Event] = []

@@ -39,6 +39,7 @@ from dfs_core.model.liveness import Liveness, PeerState
 from dfs_core.model.member import Member, split_host_port
 from dfs_core.released_texts import REMOVED, decode_refusal, names_privacy_setting
 from dfs_core.transport.data_lanes import Lane, LaneLost, LanePool, LaneServer
+from dfs_core.transport.dial_slots import DialSlots
 from dfs_core.transport.exchange import Buffer, Handler
 from dfs_core.transport.hello import CODECS, Hello, HelloFields
 from dfs_core.transport.link import Link, Notified
@@ -307,6 +308,7 @@ class Mesh:
         self._tasks: set[asyncio.Task[None]] = set()
         self._addresses: dict[NodeId, tuple[str, ...]] = {}
         self._bootstraps: set[str] = set()
+        self._dials = DialSlots()
         self._closed = False
         self._network = network
         self._lane_server: LaneServer | None = None
@@ -348,7 +350,8 @@ class Mesh:
             self._remove_peer(self._peers.pop(node))
         for client in [link for link in self._client_links if link.peer in changed]:
             client.drop("the node is no longer a member of the cluster")
-        for node, member in listed.items():
+        # Each node dials its successors first, so that the nodes do not all begin with the same peer.
+        for node, member in sorted(listed.items(), key=lambda each: (each[0] < self._here, each[0])):
             if node == self._here or member.role == "operator":
                 continue
             if node in self._peers:
@@ -646,26 +649,27 @@ class Mesh:
                 continue
             if not peer.links and (peer.relay_search is None or peer.relay_search.done()):
                 peer.relay_search = self._spawn(self._find_relay(peer), f"detour {peer.node!r}")
-            if await self._dial_any(peer):
-                continue
+            async with self._dials.slot():
+                if peer.direct or await self._dial_any(peer):
+                    continue
             await self._wait_for_nudge(DIRECT_RETRY_S if peer.links else peer.backoff.next_s(), peer.nudge)
 
     async def _find_relay(self, peer: Peer) -> None:
         """While there is no link to `peer`, try to reach it through other members as relays."""
-        backoff, last = Backoff(self._random), NodeId(bytes(NodeId.size))
+        backoff, last = Backoff(self._random), self._here
         await self._clock.sleep(RELAY_AFTER_S)
         while not peer.links and not peer.banned_s(self._clock.now()):
-            candidates = [
-                node for node in sorted(self.alive()) if (link := self.link(node)) is not None and supports_relay(link)
-            ]
-            chosen = [*(node for node in candidates if node > last), *(node for node in candidates if node <= last)][
-                :RELAYS_PER_ROUND
-            ]
-            for relay in chosen:
+            for relay in self._relays_after(last):
                 last = relay
-                if await self._dial_through(relay, peer):
-                    return
+                async with self._dials.slot():
+                    if await self._dial_through(relay, peer):
+                        return
             await self._clock.sleep(RELAY_AFTER_S + backoff.next_s())
+
+    def _relays_after(self, last: NodeId) -> list[NodeId]:
+        """Return the next few members that can relay, in round-robin order."""
+        able = [node for node in self.alive() if (link := self.link(node)) is not None and supports_relay(link)]
+        return sorted(able, key=lambda node: (node <= last, node))[:RELAYS_PER_ROUND]
 
     async def _dial_through(self, relay: NodeId, peer: Peer) -> bool:
         relay_link = self.link(relay)
@@ -728,11 +732,12 @@ class Mesh:
 
         while True:
             expected = [peer for peer in self._peers.values() if address in self.addresses(peer.node)]
-            if any(peer.direct and peer.address == address for peer in expected):
+            if any(peer.direct for peer in expected):
                 return
             if self._members and not any(peer.error == _NOT_DIALLED for peer in expected):
                 try:
-                    link = await self._network.dial(address, self._callbacks, expected=None, role=role)
+                    async with self._dials.slot():
+                        link = await self._network.dial(address, self._callbacks, expected=None, role=role)
                 except PeerUnreachable as error:
                     if self._here in owners:
                         _log.info("ignoring the bootstrap address %s: it is this node itself", address)

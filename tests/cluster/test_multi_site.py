@@ -155,7 +155,7 @@ def test_small_files_leave_the_leader_once_for_all_distant_members(tmp_path, wit
 
 
 def test_without_forwarding_small_files_leave_the_leader_once_for_each_distant_member(tmp_path, monkeypatch):
-    monkeypatch.setattr(EntryForwarder, "chain", lambda self, nodes: ())
+    monkeypatch.setattr(EntryForwarder, "chain", lambda self, nodes, voters: ())
 
     async def scenario(cluster: SimCluster, leader: SimNode) -> None:
         assert await times_sent(cluster, leader) > 1.9

@@ -34,7 +34,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.node_names import NAMES_NAME, NameRegistry
 from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.members.addresses import AddressBook
-from dfs_core.server.members.report_deltas import ReportSender, has_news, without_durations
+from dfs_core.server.members.report_deltas import ReportSender, has_news
 from dfs_core.store.node_state import NodeState
 
 ASK_MEMBERS_TIMEOUT_S = 5.0
@@ -136,7 +136,8 @@ class Heartbeat:
     def _recipients(self, report: NodeReport, alive: list[NodeId]) -> list[NodeId]:
         """Choose the peers that receive `report`: all if it is urgent, otherwise the next ones in round-robin order."""
         urgent = self._last is None or _relevant(report) != _relevant(self._last)
-        has_news = self._last is not None and report.activity != self._last.activity
+        has_new_activity = self._last is not None and report.activity != self._last.activity
+        has_new_silences = self._last is not None and _silent_nodes(report) != _silent_nodes(self._last)
         self._last = report
         if urgent or len(alive) <= ROUTINE_RECIPIENTS:
             return alive
@@ -145,9 +146,11 @@ class Heartbeat:
         is_idle = not (self._lacking_news or watched or report.silences)
         chosen = [*alive[len(served) :], *served][: IDLE_RECIPIENTS if is_idle else ROUTINE_RECIPIENTS]
         self._last_recipient = chosen[-1]
-        if has_news:  # a dashboard must not wait for its node's turn
-            chosen += [node for node in watched if node not in chosen]
-        return chosen
+        if has_new_activity or has_new_silences:  # a dashboard must not wait for its node's turn
+            chosen += watched
+        if has_new_silences:  # only the leader acts on them
+            chosen += [node for node in alive if node.digest == report.leader]
+        return list(dict.fromkeys(chosen))
 
     async def _poll_members(self) -> None:
         """Request a newer member list from one full node, rotating among them because any one may be out of date."""
@@ -167,6 +170,10 @@ class Heartbeat:
             except DfsError:
                 continue
             return
+
+
+def _silent_nodes(report: NodeReport) -> list[bytes]:
+    return [each.node for each in report.silences]
 
 
 def _is_watched(report: NodeReport | None) -> bool:
@@ -201,7 +208,7 @@ def _relevant(report: NodeReport) -> NodeReport:
         load=Load(),
         activity=ClientActivity(watched=_is_watched(report)),
         disks=[DiskReport(disk.path, disk.state, leaving=disk.leaving) for disk in report.disks],
-        silences=without_durations(report.silences),
+        silences=[],
     )
 
 

@@ -28,18 +28,13 @@ _DECODER = msgspec.msgpack.Decoder(NodeReport)
 _NO_LOAD = Load()
 
 
-def without_durations(silences: list[Silence]) -> list[Silence]:
-    """Return `silences` with 1.0 for each node that is down, and 0.0 for each that is only suspect."""
-    return [Silence(each.node, float(each.silent_s >= DOWN_AFTER_S)) for each in silences]
-
-
 def _without_drift(report: NodeReport) -> NodeReport:
     """Return `report` without the values that change on an idle node because of time and other programs."""
     full = is_full(report.free, report.capacity, report.chunk_bytes)
     log_room = min(report.log_room, RESERVE_BYTES_MIN)
     percent = 100 * report.free // max(report.capacity, 1)  # the thresholds of alerts are whole percents
     free = -1 if full else percent
-    silences = without_durations(report.silences)
+    silences = [Silence(each.node, float(each.silent_s >= DOWN_AFTER_S)) for each in report.silences]
     return msgspec.structs.replace(
         report, started_s=0.0, load=_NO_LOAD, free=free, disk_free=0, log_room=log_room, silences=silences
     )

@@ -330,13 +330,10 @@ def _signed_incarnations(state: NodeState) -> dict[NodeId, int]:
     return {record.node: record.sequence // SEQUENCES_PER_INCARNATION for record in records}
 
 
-_NO_REFUSAL = decode_refusal("")
-
-
 def _refusal(mesh: Mesh, node: NodeId) -> Refusal:
     """Return why `node` refuses this node. The result has no reason if it does not."""
-    why = mesh.why_down(node)
-    return refusal if why and (refusal := decode_refusal(why)).by_peer else _NO_REFUSAL
+    refusal = decode_refusal(mesh.why_down(node))
+    return refusal if refusal.by_peer else decode_refusal("")
 
 
 def _refusals(members: MemberList, mesh: Mesh) -> list[str]:

@@ -159,14 +159,15 @@ async def test_in_large_clusters_urgent_reports_go_to_all_peers(news, urgent):
         assert len(await crowd.told_by_a_beat()) == ROUTINE_RECIPIENTS, "a repeated report is no event"
 
 
-async def test_in_large_clusters_a_silent_peer_is_reported_to_all():
+async def test_in_large_clusters_the_leader_learns_of_a_silent_node_out_of_turn():
     crowd = Crowd()
+    leader = max(crowd.up)
+    crowd.news = {"leader": leader.digest}
     async with crowd.beating(follows_log=True):
-        told = []
-        for silent_s in (3.0, 4.0, 9.0, 10.0, 11.0):
-            crowd.news = {"silences": [Silence(TWO.digest, silent_s)]}
-            told.append(len(await crowd.told_by_a_beat()))
-    assert told == [25, 10, 10, 25, 10]
+        crowd.news["silences"] = [Silence(TWO.digest, 3.0)]
+        assert (await crowd.told_by_a_beat())[ROUTINE_RECIPIENTS:] == [leader]
+        crowd.news["silences"] = [Silence(TWO.digest, 4.0)]
+        assert leader not in await crowd.told_by_a_beat()
 
 
 async def test_a_new_peer_gets_all_known_addresses_and_a_report_immediately():

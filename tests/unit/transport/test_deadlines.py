@@ -50,12 +50,12 @@ def test_a_silent_link_is_pinged_every_interval_until_it_ends():
 
 
 @pytest.mark.parametrize("round_trip_s", [0.001, 0.2, 0.9])
-def test_a_quiet_peer_can_answer_a_ping_long_before_it_becomes_suspect(round_trip_s):
+def test_a_quiet_peer_can_answer_a_ping_before_it_becomes_suspect(round_trip_s):
     deadlines, now = greeted(), 0.0
     for _ in range(20):
         asked_at = deadlines.next()
         token = deadlines.ping(asked_at)
-        assert asked_at + round_trip_s - now < SUSPECT_AFTER_S - 0.6
+        assert asked_at + round_trip_s - now < SUSPECT_AFTER_S - 0.3
         now = asked_at + round_trip_s
         heard(deadlines, now)
         deadlines.on_pong(token, now)
