@@ -270,6 +270,24 @@ async def test_parts_that_the_released_program_stored_are_composed_once_all_node
         await new.down()
 
 
+@pytest.mark.needs("history")
+async def test_a_release_without_placement_groups_joins_a_new_cluster_that_holds_files(tmp_path):
+    last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(RELEASES["0.12.0"]))})
+    new = LocalCluster(tmp_path / "local")
+    content = Random(1).randbytes(MIB)
+    try:
+        await new.up(1, base_port=draw_base_port())
+        async with clients_of(new, "n1") as (client,):
+            await client.store("file", content)
+            await last.add()
+            await client.set_copies("folder", 1)  # would turn on groups if all nodes supported them
+        async with clients_of(new, "n2") as (client,):
+            assert (await client.status()).version == "0.12.0"
+            assert await client.retrieve("file") == content
+    finally:
+        await new.down()
+
+
 async def test_next_to_a_node_of_0_8_0_a_rename_is_not_recorded(tmp_path):
     """Starts a node of each version."""
     last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(EIGHTH_COMMIT))})
