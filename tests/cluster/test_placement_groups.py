@@ -41,6 +41,12 @@ async def test_a_new_cluster_gets_groups_with_the_first_folder_that_has_its_own_
     assert world.node.full.catalog.layout().placement_groups
 
 
+async def test_a_new_cluster_gets_groups_when_it_is_set_to_fewer_copies_than_nodes(world):
+    await world.join()
+    await world.client.change_setting("copies", 1)
+    assert world.node.full.catalog.layout().placement_groups
+
+
 async def test_a_new_cluster_gets_groups_before_it_is_large(world, monkeypatch):
     monkeypatch.setattr(feature_level, "GROUPS_BY_CHUNKS", 1)
     await world.client.store("file", b"content" * CHUNK)

@@ -63,6 +63,8 @@ class SettingsApi:
                 return  # raising the level would rule out a downgrade for nothing
             await self._levels.require(level)
         await self._writer.propose(SetSetting(self._writer.command_id(), request.name, request.value))
+        if request.name == "copies":
+            await self._levels.place_groups_if_due()
         await self._reload()
         value = format_setting(request.name, request.value)
         self._events.record("info", f"the cluster setting {request.name} was set to {value}")
