@@ -95,6 +95,7 @@ RESTORE_SECRETS = Advice(
 )
 GET_NEW_INVITATION = Advice("ask for a new invitation: 'dfs-core invite' on a node of the cluster")
 UPGRADE = Advice("upgrade {it}")
+USE_GROUPS = Advice("'dfs-core layout groups' shows how much data the switch would move, and asks before it starts")
 
 # too few copies or votes
 ADD = Advice("add a node: '{add}'", add=INVITE)

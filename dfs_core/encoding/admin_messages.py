@@ -475,6 +475,7 @@ class LayoutFound(Message, frozen=True, tag="layout_found"):
     stale: bool
     room: Room = Room()
     most_copies: int = 0  # like `copies`, or higher if a folder with files has more; 0 from an older node
+    placement_groups: bool = False
 
 
 class GetLayout(Message, frozen=True, tag="get_layout"):
@@ -537,6 +538,7 @@ class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
     removal_refused: str = ""
     folder_copies: int = 0  # the highest number of a folder with files, as far as there were enough nodes for it
     removal_refusal_kind: str = ""  # the `reason` of the error in `removal_refused`; empty from an older node
+    lacking_bytes: dict[str, int] = {}  # by node id, for the switch to placement groups: space that the new copies lack
 
 
 class PreviewLayout(ClientRequest, frozen=True, tag="preview_layout"):
@@ -544,7 +546,9 @@ class PreviewLayout(ClientRequest, frozen=True, tag="preview_layout"):
 
     changes: list[MemberChange]
     copies: int = 0
+    placement_groups: bool = False  # also switch to placement groups
     reply = LayoutPreviewed
+    field_protocols = {"placement_groups": 16}
     right = "read"
 
 
@@ -557,7 +561,9 @@ class ChangeLayout(ClientRequest, frozen=True, tag="change_layout"):
 
     changes: list[MemberChange]
     revision: int = 0
+    placement_groups: bool = False  # also switch to placement groups, which cannot be undone
     reply = Done
+    field_protocols = {"placement_groups": 16}
 
 
 # -- connections

@@ -55,6 +55,12 @@ class Preview:
     shares: tuple[NodeShare, ...]
     sampled_moves: Mapping[NodeId, Mapping[bytes, int]]
 
+    def received_bytes(self) -> dict[NodeId, int]:
+        """Return each node's part of `moved_bytes`. Nodes that receive nothing are omitted."""
+        sampled = {node: sum(sizes.values()) for node, sizes in self.sampled_moves.items()}
+        scale = self.moved_bytes / max(sum(sampled.values()), 1)
+        return {node: round(size * scale) for node, size in sampled.items()}
+
     def without(self, held: Mapping[NodeId, Iterable[bytes]]) -> Preview:
         """Return the preview without the `sampled_moves` that are needless, since the node has a surplus copy."""
         every = [size for sizes in self.sampled_moves.values() for size in sizes.values()]

@@ -14,6 +14,7 @@ from dfs_core.advice import FREE_COPIES, START, it, with_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders
+from dfs_core.name_lists import some_names
 
 # For the report of a leader that counts surplus copies, but does not explain them.
 OLDER_LEADER_TEXT = with_advice(
@@ -76,7 +77,7 @@ def why_surplus_waits(
 
 
 def _names(nodes: Iterable[NodeId]) -> str:
-    return ", ".join(node.short for node in sorted(nodes))
+    return some_names(node.short for node in sorted(nodes))
 
 
 def _is(nodes: Collection[NodeId]) -> str:

@@ -12,7 +12,8 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import Room
 from dfs_core.limits import MIB
 from dfs_core.model.capacity import NodeSpace, as_if_empty, estimate_capacity, offered_bytes, storable_bytes
-from dfs_core.model.fullness import largest_chunk_bytes
+from dfs_core.model.copy_shortage import shortages
+from dfs_core.model.fullness import full_below, largest_chunk_bytes
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
@@ -42,6 +43,13 @@ def free_spaces(layout: Layout, reports: Reports, current: Layout | None = None)
 def spaces_if_empty(layout: Layout, reports: Reports, current: Layout) -> dict[NodeId, NodeSpace]:
     """Return the space that each node would have if it stored no chunks. The arguments are as for `free_spaces`."""
     return as_if_empty(free_spaces(layout, reports, current), {node: report.bytes for node, report in reports.items()})
+
+
+def lacking_bytes(layout: Layout, reports: Reports, needed: Mapping[NodeId, int]) -> dict[NodeId, int]:
+    """Return the space that nodes lack for receiving their `needed` bytes from repair. Nodes with room are omitted."""
+    # Repair sends a full node no large chunks, so a node must not become full before it has its last one.
+    kept_free = {node: full_below(each.capacity, each.chunk_bytes) for node, each in reports.items()}
+    return shortages(needed, free_spaces(layout, reports), kept_free)
 
 
 def cluster_capacity(layout: Layout, reports: Reports) -> Room:

@@ -42,7 +42,7 @@ from dfs_core.local import disk_checks, process, state
 from dfs_core.local.service import ServiceState
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.model.health import STATES
-from dfs_core.model.ids import Address
+from dfs_core.model.ids import Address, ClusterId
 from dfs_core.paths import record_node
 from dfs_core.rejection_mark import REJOINING_NAME, mark_rejected, why_rejected
 from dfs_core.replication.log import consensus, rollback_detection
@@ -378,6 +378,21 @@ async def test_a_node_continues_alone_if_the_other_one_is_lost(own_world):
     files = printed[0].split("'")[1].replace("SHEET", str(sheet)).replace("NODE", str(address))
     assert "n2/catalog.sqlite" in await run_command(own_world, files)
     await rejoin_and_start(own_world, old, invite, rejoin)
+
+
+@covers(advice.USE_GROUPS)
+async def test_an_older_cluster_is_advised_to_use_placement_groups_from_twelve_nodes_on(own_world, monkeypatch):
+    monkeypatch.setattr(ClusterId, "groups_by_default", False)
+    for role in ["full"] * 2 + ["vault"] * 8:
+        await own_world.join(role)
+    await own_world.put("a", data=FILES["file 1"])
+    assert "layout groups" not in (await own_world.run("doctor"))[1]
+    await own_world.join("vault")
+    (command,) = await until_advice(own_world, advice.USE_GROUPS, "doctor")
+    await until_output(own_world, "HEALTHY")
+    async with loses_no_copies(own_world):
+        await run_command(own_world, command)
+    assert "layout groups" not in (await own_world.run("doctor"))[1]
 
 
 @covers(advice.SHARE_ZONE)

@@ -406,6 +406,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "stored_bytes": "size of one copy of everything that is stored",
         "stale": "true if no leader is reachable, so the result may be out of date",
         "room": "the same as `room` of `status`",
+        "placement_groups": "whether chunks are placed in groups; see `layout groups`",
     },
     LayoutNode: {
         "node": "id of the node",
@@ -446,6 +447,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "the highest number of copies that is set for any folder with files, but at most the number of nodes; 0"
             " if there is no such folder"
         ),
+        "lacking_bytes": "for `layout groups`, by node id: the space that it lacks for new copies beside the old ones",
         "removal_refusal_kind": "a keyword for `removal_refused`, such as `majority` or `last_copies`",
         "removal_refused": "if `remove` would refuse to remove the node without `--force`, the reason; otherwise empty",
     },

@@ -130,7 +130,7 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`access list --json`: one object per access key", AccessEntry, {}),
     ("`layout --json`: one object", LayoutFound, {}),
     ("`nodes` of `layout --json`", LayoutNode, {}),
-    ("`layout set --json`: one object", LayoutPreviewed, {}),
+    ("`layout set --json`, `layout groups --json`: one object", LayoutPreviewed, {}),
     ("`health --json`: one object", HealthFound, {}),
     ("`report` of `health --json`", HealthReport, {}),
     ("`health --items --json`, `lost --json`: one object per version", HealthItem, {}),

@@ -41,7 +41,13 @@ from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, ou
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, printable, say
-from dfs_core.client.texts.change_preview_text import changed_shares, drain_needs, drain_targets, effects_of
+from dfs_core.client.texts.change_preview_text import (
+    changed_shares,
+    drain_needs,
+    drain_targets,
+    effects_of,
+    effects_of_groups,
+)
 from dfs_core.client.texts.practice_cluster import is_practice_cluster, needs_recovery_sheet
 from dfs_core.client.texts.space_text import data_size_text
 from dfs_core.client.texts.unfinished_move_text import describe_move
@@ -448,6 +454,27 @@ def set_node(
     return with_client(where, change)
 
 
+@layout.command()
+@yes_option
+@json_option
+@with_node
+async def groups(client: Client, yes: bool, as_json: bool) -> None:
+    """Switch to placement groups, after a preview of the data that will move.
+
+    With placement groups, the leader checks and repairs a large cluster much faster. Clusters that were created with
+    0.13.0 or later turn them on by themselves. Older ones should switch when they have twelve nodes.
+
+    All nodes must run 0.13.0 or later. The switch cannot be undone, and rules out a downgrade. Chunks move in the
+    background, and a copy is deleted only after its replacement has been made.
+
+    With --json, the preview is printed and nothing is changed unless --yes is given.
+    """
+    if not as_json and (await with_wait_notice(client, client.layout())).placement_groups:
+        out("this cluster uses placement groups already")
+    elif await confirm_change(client, [], yes=yes, as_json=as_json, placement_groups=True) and not as_json:
+        out(with_sudo("switched to placement groups; 'dfs-core health' shows the progress of the move"))
+
+
 @click.command()
 @click.argument("node", type=NODE)
 @click.option("--undo", is_flag=True, help="Cancel draining; the node stores chunks again.")
@@ -554,14 +581,18 @@ class DrainRate:
         return "; no chunk has moved for a while: 'dfs-core health' shows why"
 
 
-async def confirm_change(client: Client, changes: Sequence[MemberChange], *, yes: bool, as_json: bool) -> bool:
+async def confirm_change(
+    client: Client, changes: Sequence[MemberChange], *, yes: bool, as_json: bool, placement_groups: bool = False
+) -> bool:
     """Preview a layout change, ask the user to confirm it, and apply it. Return whether it was applied.
 
     Raises InvalidInput if the cluster refuses the change.
     """
-    found = await with_wait_notice(client, client.preview_layout(changes))
+    found = await with_wait_notice(client, client.preview_layout(changes, placement_groups=placement_groups))
     if as_json:
         out_json(found)
+    elif placement_groups:
+        out_fields([(name, with_sudo(text)) for name, text, _ in effects_of_groups(found, await names_of(client))])
     else:
         show_preview(found, await names_of(client))
     if found.refused:
@@ -571,7 +602,7 @@ async def confirm_change(client: Client, changes: Sequence[MemberChange], *, yes
     if not yes and not confirmed("Change the layout?"):
         out("not confirmed: nothing was changed")
         return False
-    await with_wait_notice(client, client.change_layout(changes, found.revision))
+    await with_wait_notice(client, client.change_layout(changes, found.revision, placement_groups=placement_groups))
     return True
 
 

@@ -53,6 +53,7 @@ from dfs_core.advice import (
     TURN_ON_COMPRESSION,
     UPGRADE,
     USE_DYNAMIC_DNS,
+    USE_GROUPS,
     USE_NEWER_PYTHON,
     explained,
     it,
@@ -91,6 +92,7 @@ _NOT_RUNNING = "the node is not running"
 # Tolerated clock skew. S3 requests only fail beyond 15 minutes, but the timestamps of versions become confusing much
 # earlier.
 CLOCK_SKEW_MAX_MS = 5_000
+GROUPS_FROM_NODES = 12  # without placement groups, the summaries of partitions become too large from here on
 SLOW_FSYNC_S = 0.1
 LOW_SPACE_FRACTION = 0.05  # warn below this fraction of the disk's size
 
@@ -137,20 +139,20 @@ def _show(finding: Finding) -> None:
 
 
 def _findings(where: NodeSelector) -> list[Finding]:
-    async def query(client: Client) -> tuple[NodeStatus, list[MemberExamined] | None, dict[str, int]]:
+    async def query(client: Client) -> tuple[NodeStatus, list[MemberExamined] | None, dict[str, int], list[Finding]]:
         status, members, settings = await client.status(), None, {}
         with suppress(DfsError):  # older nodes do not support this request
             members = await client.examine()
         with suppress(DfsError):  # a vault does not know the settings
             settings = {setting.name: setting.value for setting in (await client.settings()).settings}
-        return status, members, settings
+        return status, members, settings, await _check_placement(client, status)
 
     try:
-        status, members, settings = with_client(where, query)
+        status, members, settings, placement = with_client(where, query)
     except NodeNotRunning as error:
         return [Finding("node", "wrong", _NOT_RUNNING, str(error)), *_check_stopped_node(where)]
     findings = [*_check_node(status), *_check_members(status, members), *_check_compression(settings)]
-    findings += _check_drives(status)
+    findings += [*placement, *_check_drives(status)]
     if where.is_remote:
         return [_about_remote_node(finding, status.name) for finding in findings]
     findings += _check_machine(Path(status.data_dir), status)
@@ -270,6 +272,16 @@ def _check_compression(settings: Mapping[str, int]) -> Iterator[Finding]:
         yield Finding("compression", "note", text, TURN_ON_COMPRESSION())
     elif "compress" in settings:
         yield Finding("compression", "ok", "on, for versions that are stored while all nodes run 0.10.0 or later")
+
+
+async def _check_placement(client: Client, status: NodeStatus) -> list[Finding]:
+    """Return a note if the cluster is large enough to need placement groups, and does not use them."""
+    nodes = sum(peer.member_state != "removed" for peer in status.peers)
+    with suppress(DfsError):  # a vault does not answer this request
+        if nodes >= GROUPS_FROM_NODES and not (await client.layout()).placement_groups:
+            text = f"with {nodes} nodes and no placement groups, health and repair are late after a failure"
+            return [Finding("placement", "note", text, USE_GROUPS())]
+    return []
 
 
 def _check_snapshots(status: NodeStatus) -> Iterator[Finding]:

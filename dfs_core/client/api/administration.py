@@ -213,13 +213,15 @@ class AdministrationCalls(Calls):
         copies: int = 0,
         *,
         on_progress: Callable[[str], None] | None = None,
+        placement_groups: bool = False,
     ) -> LayoutPreviewed:
         """Return how much data the layout changes would move or put at risk, without applying them.
 
         If `copies` is not 0, the preview assumes that target number of copies. While the search for the files that a
-        removal would lose takes long, `on_progress` is called with a line of text every few seconds.
+        removal would lose takes long, `on_progress` is called with a line of text every few seconds. With
+        `placement_groups`, the preview includes the switch to placement groups.
         """
-        request = messages.PreviewLayout(as_list(changes, messages.MemberChange), copies)
+        request = messages.PreviewLayout(as_list(changes, messages.MemberChange), copies, placement_groups)
         while True:
             preview = await self._call(request, messages.LayoutPreviewed)
             if preview.removal_refusal_kind != messages.SEARCHING:
@@ -227,12 +229,17 @@ class AdministrationCalls(Calls):
             if on_progress is not None:
                 on_progress(preview.lost_unknown)
 
-    async def change_layout(self, changes: MemberChange | Iterable[MemberChange], revision: int = 0) -> None:
+    async def change_layout(
+        self, changes: MemberChange | Iterable[MemberChange], revision: int = 0, *, placement_groups: bool = False
+    ) -> None:
         """Apply changes to the layout.
 
         If `revision` is given (from a preview), raises StaleLayout if the layout has changed since that preview.
+
+        `placement_groups` switches the cluster to placement groups, which may move most chunks and cannot be undone.
+        This raises Refused while a node runs an older release.
         """
-        request = messages.ChangeLayout(as_list(changes, messages.MemberChange), revision)
+        request = messages.ChangeLayout(as_list(changes, messages.MemberChange), revision, placement_groups)
         await self._call(request, Done)
 
     # -- access keys

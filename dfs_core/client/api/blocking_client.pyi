@@ -338,8 +338,11 @@ class SyncClient:
         copies: int = 0,
         *,
         on_progress: Callable[[str], None] | None = None,
+        placement_groups: bool = False,
     ) -> LayoutPreviewed: ...
-    def change_layout(self, changes: MemberChange | Iterable[MemberChange], revision: int = 0) -> None: ...
+    def change_layout(
+        self, changes: MemberChange | Iterable[MemberChange], revision: int = 0, *, placement_groups: bool = False
+    ) -> None: ...
     def create_access(
         self,
         name: str,

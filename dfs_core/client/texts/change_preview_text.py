@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from dfs_core.advice import FREE_SPACE, with_advice
 from dfs_core.model.access_rules import ADD, OBJECTS, POLICY, WRITE_ONLY, BucketScope, KeyPolicy, has_expired
 from dfs_core.name_lists import some_names
 from dfs_core.util.format import counted, escaped, format_size
@@ -93,6 +94,22 @@ def changed_shares(
         for share in found.nodes
         if share.before != share.after
     )
+
+
+def effects_of_groups(found: LayoutPreviewed, named: Callable[[str], str]) -> list[Effect]:
+    """Describe the previewed switch to placement groups. `named` maps a node id to its name."""
+    effects = effects_of(found)
+    if lacking := sorted(found.lacking_bytes.items(), key=lambda item: -item[1]):
+        nodes = some_names(f"{format_size(size)} on {named(node)}" for node, size in lacking)
+        problem = (
+            f"the new copies do not fit beside the old ones: they lack {nodes}. Full nodes slow the move down or stop"
+            " it, and uploads may fail"
+        )
+        effects.append(Effect("warning", with_advice(problem, FREE_SPACE()), "warn"))
+    return [
+        *effects,
+        Effect("warning", "this cannot be undone, and 0.12.0 and older can then no longer run this cluster", "warn"),
+    ]
 
 
 def verification_summary(found: KeyVerified) -> tuple[str, Severity]:

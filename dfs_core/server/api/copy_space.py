@@ -13,14 +13,13 @@ from dfs_core.advice import explained
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NO_ROOM, NotEnoughCopies
-from dfs_core.model.copy_shortage import Held, NeededCopies, missing_bytes, required_holders, shortages
-from dfs_core.model.fullness import full_below
+from dfs_core.model.copy_shortage import Held, NeededCopies, missing_bytes, required_holders
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.name_lists import some_names
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
-from dfs_core.server.cluster_space import free_spaces
+from dfs_core.server.cluster_space import lacking_bytes
 from dfs_core.util.format import format_size
 
 SAMPLE_CHUNKS = 8192
@@ -80,10 +79,7 @@ class CopySpace:
         return await self._chunks.held_by(sorted({each.address for each in chunks}), nodes, 0, settle=True)
 
     def _shortages(self, needed: Mapping[NodeId, int]) -> dict[NodeId, int]:
-        reports = self._reports()
-        # Repair sends a full node no large chunks, so a node must not become full before it has its last one.
-        kept_free = {node: full_below(each.capacity, each.chunk_bytes) for node, each in reports.items()}
-        return shortages(needed, free_spaces(self._chunks.layout(), reports), kept_free)
+        return lacking_bytes(self._chunks.layout(), self._reports(), needed)
 
     def _refusal(self, subject: str, copies: int, added_bytes: int, lacking: Mapping[NodeId, int]) -> NotEnoughCopies:
         nodes = some_names(f"{format_size(size)} more on {node.short}" for node, size in sorted(lacking.items()))

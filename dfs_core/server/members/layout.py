@@ -1,10 +1,11 @@
-"""Handle client requests to show, preview and change the layout: each node's zone, capacity and state."""
+"""Handle client requests to show, preview and change the layout: each node's settings, and placement groups."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from itertools import compress
 
 from dfs_core.encoding.admin_messages import (
@@ -25,14 +26,14 @@ from dfs_core.encoding.peer_messages import AskChunks, ChunksHeld
 from dfs_core.errors import DfsError, InvalidInput, NotLeader, Refused, StaleLayout
 from dfs_core.limits import ASK_CHUNKS_MAX, AWAY_S_MAX
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, Layout
+from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PLACEMENT_GROUPS, Layout
 from dfs_core.model.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, edited_layout, preview
 from dfs_core.model.member import Member, check_state
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
-from dfs_core.server.cluster_space import cluster_capacity, spaces_if_empty
+from dfs_core.server.cluster_space import cluster_capacity, lacking_bytes, spaces_if_empty
 from dfs_core.server.members.membership import RemovalCheck
 from dfs_core.transport.exchange import Exchange
 
@@ -86,7 +87,9 @@ class LayoutApi:
         copies, usable = layout.target_copies(), now.usable_before
         most = max(copies, await self._folder_copies(layout))
         await exchange.respond(
-            LayoutFound(layout.revision, copies, nodes, usable, stored_bytes, stale, space, most_copies=most)
+            LayoutFound(
+                layout.revision, copies, nodes, usable, stored_bytes, stale, space, most, layout.placement_groups
+            )
         )
 
     async def _folder_copies(self, layout: Layout) -> int:
@@ -136,6 +139,9 @@ class LayoutApi:
         before = await asyncio.to_thread(self._catalog.layout)
         edits = _edits(request.changes)
         after = edited_layout(before, edits, request.copies or None)
+        switches = request.placement_groups and not before.placement_groups
+        if switches:
+            after = replace(after, placement_groups=True)
         found, _, exact = await self._estimate(before, after)
         held = await asyncio.gather(*(self._held_on(node, [*sizes]) for node, sizes in found.sampled_moves.items()))
         found = found.without(dict(zip(found.sampled_moves, held, strict=True)))
@@ -168,7 +174,7 @@ class LayoutApi:
                 lost_chunks=lost_chunks,
                 nodes=[NodeBytes(str(share.node), share.before_bytes, share.after_bytes) for share in found.shares],
                 exact=exact,
-                refused=rejection_reason(after),
+                refused=rejection_reason(after) or (await self._why_no_groups() if switches else ""),
                 storing_after=len(after.storing()),
                 lost_files=[item for each in lost for item in each.items][:LOST_FILES_MAX],
                 more_lost=any(each.key for each in lost) or sum(len(each.items) for each in lost) > LOST_FILES_MAX,
@@ -176,8 +182,21 @@ class LayoutApi:
                 removal_refused=refusal,
                 removal_refusal_kind=kind,
                 folder_copies=await self._folder_copies(before),
+                lacking_bytes=self._lacking_for(before, found) if switches else {},
             )
         )
+
+    async def _why_no_groups(self) -> str:
+        """Return which nodes keep the cluster from switching to placement groups, with advice, or ""."""
+        layout, level = await self._levels.read()
+        if level >= LEVEL_PLACEMENT_GROUPS:
+            return ""
+        return self._info.names.in_text(self._levels.why_blocked(layout, LEVEL_PLACEMENT_GROUPS))
+
+    def _lacking_for(self, layout: Layout, found: Preview) -> dict[str, int]:
+        """Return the space that each node lacks for its new copies, if it deletes no old ones in the meantime."""
+        lacking = lacking_bytes(layout, self._info.all_reports(), found.received_bytes())
+        return {str(node): size for node, size in lacking.items()}
 
     async def _held_on(self, node: NodeId, addresses: Sequence[bytes]) -> list[bytes]:
         """Return those of `addresses` that `node` holds, as far as it responds."""
@@ -245,6 +264,9 @@ class LayoutApi:
             raise Refused("layout", why)
         if any(edit.away_ms or edit.witness for edit in edits.values()):
             await self._levels.require(LEVEL_INTERMITTENT_NODES)
+        if request.placement_groups and not before.placement_groups:
+            await self._levels.place_groups()
+            self._events.record("info", "layout changed: chunks are placed in groups")
         for node, edit in edits.items():
             member = before.member(node)
             assert member is not None
