@@ -22,7 +22,7 @@ CORE := $(addprefix tests/, \
 	cluster/test_repair.py contract fuzz released vectors \
 	$(addprefix process/, gateways/test_s3.py test_readme.py test_repair.py test_survival.py test_terminal_dashboard.py test_trust.py) \
 	$(addprefix tui/, peers transfers/test_drop_handler.py transfers/test_store_and_retrieve.py test_screens.py) \
-	$(addprefix unit/, catalog crypto drive encoding gateway model replication store transport) \
+	$(addprefix unit/, autolock catalog crypto drive encoding gateway model replication store transport) \
 	$(addprefix unit/, cli/test_transcripts.py client/test_three_way_sync.py client/test_watch.py) \
 	$(addprefix unit/server/, test_file_transfers.py test_key_operations.py test_node.py))
 ONLY_PYTHON := -m 'not integration and not model'

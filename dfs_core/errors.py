@@ -42,6 +42,7 @@
     ├── Cancelled               cancelled     nothing to fix: the user cancelled
     ├── Expelled                expelled      the operator: join again
     ├── NodeNotRunning          not_running   the user: start the node
+    ├── NodeLocked              locked        the user: unlock the node
     └── NodeFailed              node_failed   the user: see the node's log
 
 Callers should check types and fields, never message texts. Every error has the fields `problem` and `advice`. `code`
@@ -551,6 +552,17 @@ class NodeNotRunning(DfsError):
     def __init__(self, socket: str, advice: str = "start one with 'dfs-core node' or 'dfs-core local up'") -> None:
         super().__init__(Explanation(f"no node is running {f'at {socket}' if socket else 'here'}", advice, "; "))
         self.socket = socket
+
+
+class NodeLocked(DfsError):
+    """The node has autolock, and its machine does not have the key yet. Nothing is damaged: unlock the node."""
+
+    code = "locked"
+    fields = ("data_dir",)
+
+    def __init__(self, data_dir: str) -> None:
+        super().__init__(Explanation(f"the node in {data_dir} is locked", "unlock it first", ": "))
+        self.data_dir = data_dir
 
 
 class NodeFailed(DfsError):

@@ -18,6 +18,8 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
+from dfs_core.autolock.disk_key import key_for
+from dfs_core.autolock.encrypted_file import content_size
 from dfs_core.catalog import schema
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.apply_cluster import keep_snapshot
@@ -27,6 +29,7 @@ from dfs_core.catalog.log import LogStore, open_log_for_writing
 from dfs_core.catalog.query import count_deleted_versions, counter
 from dfs_core.catalog.schema import References, Rows, check_rows, open_catalog, open_catalog_for_writing
 from dfs_core.catalog.untrusted_snapshot import add_checksums
+from dfs_core.db import portable
 from dfs_core.db.connection import (
     Connection,
     copy_content,
@@ -70,6 +73,8 @@ def catalog_state(path: Path) -> CatalogState:
 
 def write_snapshot(catalog: Path, target: Path) -> SnapshotInfo:
     """Durably write a snapshot of `catalog`, which may be in use, to `target`.
+
+    To send the snapshot, give `target` a name from `portable_path`.
 
     An existing `target` is replaced. A crash may leave a partial file, so use a temporary name. Raises StoreFull if the
     disk is full and StoreError on other failures; `target` is then removed.
@@ -128,7 +133,8 @@ def install_snapshot(source: Path, catalog: Path) -> SnapshotInfo:
 def _read_info(connection: Connection, path: Path) -> SnapshotInfo:
     with translate_errors(path):
         index, term, digest = connection.execute("SELECT log_index, term, digest FROM applied").fetchone()
-    return SnapshotInfo(index, term, digest, path.stat().st_size)
+    size_bytes = content_size(path) if path.suffix == portable.SUFFIX and key_for(path) else path.stat().st_size
+    return SnapshotInfo(index, term, digest, size_bytes)
 
 
 # -- Restarting a lost cluster

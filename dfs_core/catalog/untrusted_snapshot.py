@@ -15,11 +15,13 @@ from typing import NamedTuple
 
 import apsw
 
+from dfs_core.autolock.disk_key import key_for
 from dfs_core.catalog import content_token_index, head_migration, size_index
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.schema import ADDED_TABLES, FOLDER_INDEX, GIVEN_UP_BEFORE, IS_FOLDER, SCHEMA, open_catalog
 from dfs_core.db import page_checksums
-from dfs_core.db.connection import Connection, translate_errors
+from dfs_core.db.connection import Connection, attach, copy_content, translate_errors
+from dfs_core.db.portable import portable_path
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import IntegrityError
 from dfs_core.model.ids import UPLOADS
@@ -43,6 +45,23 @@ class Difference(NamedTuple):
     removed: int
 
 
+def adopt_snapshot(path: Path) -> None:
+    """Turn the snapshot that was received as `portable_path(path)` into the catalog file `path`. Does blocking I/O.
+
+    Raises IntegrityError if it has a schema that dfs does not create, and StoreError if it is unusable.
+    """
+    received = portable_path(path)
+    with translate_os_errors(path):
+        if not key_for(path):
+            received.replace(path)
+            return
+        try:
+            _check_statements(received)  # copying will execute them
+            copy_content(received, path)
+        finally:
+            received.unlink()
+
+
 def check_untrusted(path: Path) -> None:
     """Validate an untrusted catalog file, and prepare it for `CatalogReader`. Does blocking I/O.
 
@@ -64,7 +83,7 @@ def add_checksums(path: Path) -> None:
     the file has a schema that dfs does not create, and StoreError if it is unusable.
     """
     with translate_errors(path), translate_os_errors(path):
-        if not page_checksums.MISSING and not page_checksums.has_valid_first_page(path):
+        if not page_checksums.MISSING and not key_for(path) and not page_checksums.has_valid_first_page(path):
             _check_statements(path)  # rewriting the file will execute them
             page_checksums.rewrite(path)
 
@@ -105,7 +124,7 @@ def totals(path: Path) -> Totals:
 def difference(before: Path, after: Path) -> Difference:
     """Count the files that were added, changed and removed between two catalogs. Scans both; does blocking I/O."""
     with _opened(after) as connection:
-        connection.execute("ATTACH ? AS earlier", (f"{before.absolute().as_uri()}?mode=ro",))
+        attach(connection, before, "earlier")
         common, same = connection.execute(
             "SELECT count(*), total(now.number = earlier.number) FROM main.current AS now"
             f" JOIN earlier.current AS earlier USING (key) WHERE {_IS_FILE}"
@@ -126,7 +145,7 @@ def lost_keys(abandoned: Path, current: Path, first_lost: int | None) -> set[str
     A file that was stored again with the same content is not lost.
     """
     with _opened(abandoned) as connection:
-        connection.execute("ATTACH ? AS later", (f"{current.absolute().as_uri()}?mode=ro",))
+        attach(connection, current, "later")
         if first_lost is None:
             query = "SELECT coalesce(max(value), 0) + 1 FROM later.counter WHERE name = 'version'"
             (first_lost,) = connection.execute(query).fetchone()

@@ -24,6 +24,7 @@ from typing import Any, Protocol, Self, TypeVar
 
 import apsw
 
+from dfs_core.autolock.disk_key import key_for
 from dfs_core.db import page_checksums
 from dfs_core.db.wal_check import Wal, written_since_boot
 from dfs_core.disk import fsync, presence
@@ -196,8 +197,9 @@ def open_writable(
             if durable:
                 _check_wal(connection, path)
             _check_length(connection, path)
-            if not blank:
+            if not blank and not key_for(path):
                 connection = _with_checksums(connection, path)
+            connection.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)  # or SQLite 3.54 compiles joins again for each value
             connection.execute(f"PRAGMA page_size = {page_bytes}")
             if blank and shrinkable:
                 connection.execute("PRAGMA auto_vacuum = INCREMENTAL")
@@ -230,7 +232,7 @@ def _check_apsw() -> None:
         wanted = ".".join(map(str, APSW_OLDEST))
         raise StoreError(
             f"the Python package apsw {version} in {Path(apsw.__file__).parent} is too old: dfs needs "
-            f"{wanted} or newer: {how_to_install(f'apsw>={wanted}')}"
+            f"{wanted} or newer: {how_to_install(f'apsw-sqlite3mc>={wanted}')}"
         )
 
 
@@ -364,6 +366,12 @@ def open_readonly(path: Path, *, marker: int, schema_version: int, newest_versio
     return connection
 
 
+def attach(connection: Connection, path: Path, name: str) -> None:
+    """Let the connection's queries read the database at `path` as the schema `name`."""
+    assert isinstance(connection, apsw.Connection)
+    page_checksums.attach(connection, path, name)
+
+
 def check_pages(connection: Connection, path: Path) -> None:
     """Read and check all pages of an open database.
 
@@ -404,6 +412,15 @@ def copy_content(source: Path, target: Path) -> None:
     with translate_errors(source), translate_os_errors(target):
         page_checksums.copy(source, target)
         fsync.fsync_path(target)
+
+
+def check_intact(path: Path, *, durable: bool) -> None:
+    """Raise FileDamaged if a database that is not in use has lost commits or pages, which a copy would lack."""
+    with translate_errors(path), translate_os_errors(path), closing(_connect(path, "rw")) as connection:
+        _header(connection)  # recovers the write-ahead log
+        if durable:
+            _check_wal(connection, path)
+        _check_length(connection, path)
 
 
 def _connect(path: Path, mode: str) -> apsw.Connection:

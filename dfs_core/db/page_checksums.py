@@ -5,6 +5,8 @@ marks as reserved. Reading a page with a wrong checksum fails with SQLITE_IOERR_
 such a file, but they leave stale checksums in the pages that they change.
 
 If the extension cannot be loaded, databases are used without checksums, and `MISSING` holds the reason.
+
+In a data directory with autolock, the pages are encrypted instead, which detects the same damage (`page_encryption`).
 """
 
 from __future__ import annotations
@@ -17,6 +19,8 @@ from pathlib import Path
 
 import apsw
 
+from dfs_core.autolock.disk_key import key_for
+from dfs_core.db import page_encryption, portable
 from dfs_core.db.wal_check import wal_checksum
 from dfs_core.disk import fsync
 
@@ -41,7 +45,8 @@ def _load() -> tuple[str, str, str]:
 
     The error text is empty on success. On failure, both names are the default VFS.
     """
-    default = apsw.vfs_names()[0]
+    default = "unix"  # not the encrypting VFS, which is the default of this build
+    apsw.set_default_vfs(default)  # cksumvfs wraps the default
     connection = apsw.Connection(":memory:")
     try:
         connection.enable_load_extension(True)
@@ -65,17 +70,40 @@ def connect(path: Path, *, mode: str, checked: bool = True) -> apsw.Connection:
     If `checked` is false, checksums are neither verified nor written. Raises apsw.Error if the file cannot be opened.
     """
     flags = apsw.SQLITE_OPEN_READWRITE if mode == "rw" else apsw.SQLITE_OPEN_READONLY
+    disk_key = key_for(path)
     connection = apsw.Connection(
-        _uri(path, mode, checked), flags | apsw.SQLITE_OPEN_URI, statementcachesize=_STATEMENTS
+        _uri(path, mode, checked, disk_key), flags | apsw.SQLITE_OPEN_URI, statementcachesize=_STATEMENTS
     )
-    if mode == "rw" and not MISSING and path.stat().st_size == 0:
+    if disk_key and path.suffix != portable.SUFFIX:
+        page_encryption.set_key(connection, disk_key)
+    elif not disk_key and mode == "rw" and not MISSING and path.stat().st_size == 0:
         connection.reserve_bytes("main", _RESERVED_BYTES)
+    connection.execute(f"PRAGMA temp_store = {'MEMORY' if disk_key else 'FILE'}")  # such files are never encrypted
+    connection.execute("PRAGMA secure_delete = OFF").fetchall()  # it costs writes, and `UnusedSpace.rewrite` does more
     return connection
 
 
-def _uri(path: Path, mode: str, checked: bool) -> str:
-    checked = checked and path.absolute() not in unchecked
-    return f"{path.absolute().as_uri()}?mode={mode}&vfs={_CHECKED if checked else _UNCHECKED}"
+def attach(connection: apsw.Connection, path: Path, name: str, *, checked: bool = True) -> None:
+    """Attach the database at `path` read-only, whether or not it is encrypted like the connection's own."""
+    disk_key = key_for(path)
+    key_text = ""  # without one, the key of the main database would apply
+    if disk_key:
+        connection.execute("PRAGMA temp_store = MEMORY")
+    if disk_key and path.suffix != portable.SUFFIX:
+        page_encryption.choose_cipher(connection)
+        key_text = page_encryption.key_text(disk_key)
+    connection.execute(f"ATTACH ? AS {name} KEY ?", (_uri(path, "ro", checked, disk_key), key_text))
+
+
+def _uri(path: Path, mode: str, checked: bool, disk_key: bytes | None) -> str:
+    if disk_key and path.suffix == portable.SUFFIX:
+        return f"{path.absolute().as_uri()}?{portable.uri_parameters(mode)}"
+    if disk_key:
+        page_encryption.require_support()
+        vfs = page_encryption.VFS
+    else:
+        vfs = _CHECKED if checked and path.absolute() not in unchecked else _UNCHECKED
+    return f"{path.absolute().as_uri()}?mode={mode}&vfs={vfs}"
 
 
 class ChecksumFlagLost(Exception):
@@ -89,6 +117,8 @@ def has_checksums(path: Path) -> bool:
     locks on it. Raises ChecksumFlagLost if the pages have checksums but the header does not declare them, and OSError
     if the file cannot be read.
     """
+    if key_for(path):
+        return False
     page = _first_page(path)
     if len(page) < _HEADER_BYTES or page[_RESERVED_AT] == _RESERVED_BYTES:
         return len(page) >= _HEADER_BYTES
@@ -134,8 +164,8 @@ def copy(source: Path, target: Path, *, checked: bool = True, on_progress: Calla
     try:
         if on_progress:
             connection.set_progress_handler(lambda: bool(on_progress()), _PROGRESS_STEPS)
-        run("ATTACH ? AS source", (_uri(source, "ro", checked),))
         run("PRAGMA main.journal_mode = OFF")
+        attach(connection, source, "source", checked=checked)
         run("PRAGMA main.synchronous = OFF")
         run(f"PRAGMA main.page_size = {run('PRAGMA source.page_size').get}")
         run("PRAGMA main.auto_vacuum = INCREMENTAL")  # a database that is replaced by this copy inherits the mode

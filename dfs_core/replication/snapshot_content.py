@@ -33,11 +33,13 @@ from typing import BinaryIO
 import msgspec
 from blake3 import blake3
 
+from dfs_core.autolock.encrypted_file import open_private
 from dfs_core.catalog.apply import Applier
-from dfs_core.catalog.untrusted_snapshot import check_untrusted, delete_catalog
+from dfs_core.catalog.untrusted_snapshot import adopt_snapshot, check_untrusted, delete_catalog
 from dfs_core.crypto.recovery import open_root
 from dfs_core.crypto.seal import open_chunk
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.db.portable import portable_path
 from dfs_core.errors import CatalogHalted, DfsError, IntegrityError, InvalidInput
 from dfs_core.model.ids import Address, ClusterId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Page, decode_page
@@ -124,8 +126,12 @@ async def unpack_snapshot(root: Root, fetch: Fetch, path: Path, *, cluster: Clus
     """
     base = root.base if root.format == FORMAT_SEGMENT else None
     await asyncio.to_thread(delete_catalog, path)
-    with await asyncio.to_thread(path.open, "wb") as file:
-        await _fetch_file(base or root, fetch, file, cluster)
+    try:
+        with await asyncio.to_thread(open_private, portable_path(path), "wb") as file:
+            await _fetch_file(base or root, fetch, file, cluster)
+        await asyncio.to_thread(adopt_snapshot, path)
+    finally:
+        await asyncio.to_thread(portable_path(path).unlink, missing_ok=True)
     if base is None:
         return
     await asyncio.to_thread(check_untrusted, path)  # writing to it would run any trigger that an attacker has added

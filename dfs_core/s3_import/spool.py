@@ -17,10 +17,11 @@ from dfs_core.s3_import.key_diff import KeyDiff
 
 class Spool:
     def __init__(self) -> None:
-        self._database = apsw.Connection("")  # SQLite creates a private file, and unlinks it at once
-        self._database.execute(
-            "PRAGMA journal_mode = OFF; CREATE TABLE seen (key TEXT PRIMARY KEY) WITHOUT ROWID;"
-            " CREATE TABLE diff (data BLOB); CREATE TABLE ledger (fingerprint BLOB PRIMARY KEY) WITHOUT ROWID; BEGIN"
+        self._database = apsw.Connection(":memory:")
+        self._database.execute(  # for temporary tables, SQLite creates a private file, and unlinks it at once
+            "PRAGMA temp_store = FILE; PRAGMA temp.journal_mode = OFF;"
+            " CREATE TEMP TABLE seen (key TEXT PRIMARY KEY) WITHOUT ROWID; CREATE TEMP TABLE diff (data BLOB);"
+            " CREATE TEMP TABLE ledger (fingerprint BLOB PRIMARY KEY) WITHOUT ROWID; BEGIN"
         ).fetchall()
 
     def close(self) -> None:

@@ -6,6 +6,7 @@
     rejected      the reason                      the cluster has rejected the node (`rejection_mark.py`)
     node.lock     process id                      locked (flock) while a process uses the directory
     disks.json    JSON                            the disks with chunks, if any was added (`disk_list.py`)
+    autolock                                      the wrapped key of an encrypted directory (`dfs_core.autolock`)
     identity/  secrets/                           0600, written once
     chunks/  quarantine/  tmp/                    the chunk store; tmp/ is emptied at each start
 
@@ -28,6 +29,7 @@ import shutil
 import stat
 import threading
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 from types import TracebackType
@@ -37,6 +39,10 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.advice import REJOIN_AS_NEW_NODE, explained
+from dfs_core.autolock import conversion_commit
+from dfs_core.autolock.disk_key import available_key, key_of, using_key
+from dfs_core.autolock.encrypted_file import from_stored, to_stored
+from dfs_core.autolock.slots import SLOTS_COPY, SLOTS_NAME, KeySlots, read_slots, slots_lost
 from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import check_file_type, open_file, restore_owner_access, truncate_trailing_hole
 from dfs_core.disk.io_error_classification import is_damage, read_or_empty, skip_damaged_file, translate_os_errors
@@ -69,7 +75,7 @@ _DATABASES = (
 IGNORED_NAMES = {"lost+found", ".DS_Store"}
 _LEFTOVERS = {OPERATOR_NAME}  # files that an interrupted creation may have left
 _STAMPS = {"node.stamp", "node.stamp.new"}  # a running node recreates them if its directory is emptied
-_OWN = {LOCK_NAME, UNFINISHED_NAME, *SUBDIRECTORIES, *_DATABASES}
+_OWN = {LOCK_NAME, UNFINISHED_NAME, SLOTS_NAME, *SUBDIRECTORIES, *_DATABASES}
 _NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
 _FILE = re.compile(  # names that must be regular files, and that are recreated if missing
     r"unfinished|control\.path|reserve|chunks\.count|(log|witness)\.end|state\.(copy|new)|node\.toml(\.copy)?"
@@ -100,6 +106,8 @@ class DataDir:
         self._path, self._lock_file, self._marker, self._disk, self._before = path, lock, marker, disk, before
         self._open = True
         self._changing = threading.Lock()  # one writer at a time
+        self._key_in_use = contextlib.ExitStack()
+        self._slots: KeySlots | None = None
 
     # -- opening and closing
 
@@ -130,19 +138,23 @@ class DataDir:
                     (path / name).unlink(missing_ok=True)
                 disk.fsync_directory(str(path))
                 _delete_files_in(path / "tmp")
+                data_dir = cls(path, lock, None, disk, None if resumed else before)
+                data_dir._load_key(even_if_locked=True)
             except BaseException:
                 os.close(lock)
                 raise
-        return cls(path, lock, None, disk, None if resumed else before)
+        return data_dir
 
     @classmethod
-    def open(cls, path: Path, *, disk: Disk | None = None, even_if_rejected: bool = False) -> DataDir:
+    def open(
+        cls, path: Path, *, disk: Disk | None = None, even_if_rejected: bool = False, even_if_locked: bool = False
+    ) -> DataDir:
         """Open and lock a data directory, and empty tmp/. A damaged marker is replaced by its copy.
 
         Raises StoreError if there is no marker, if both the marker and its copy are damaged, if the marker is from a
         newer dfs, or if the directory is locked by another process or otherwise unusable. The message says what to do.
         A directory without a marker is never changed. Raises Expelled if the cluster has rejected the node, unless
-        `even_if_rejected` is set.
+        `even_if_rejected` is set. Raises NodeLocked if autolock's key is missing, unless `even_if_locked` is set.
         """
         disk, path = disk or Disk(), path.absolute()
         with translate_os_errors(path):
@@ -151,6 +163,7 @@ class DataDir:
             try:
                 if not even_if_rejected and is_marked(path):
                     raise Expelled(why_rejected(path))
+                marker = _settle_conversion(path, marker, disk)
                 for name in SUBDIRECTORIES:
                     restore_owner_access(path / name)
                 for name in _RECREATED:
@@ -171,6 +184,7 @@ class DataDir:
                 elif not _has_copy(path):
                     with contextlib.suppress(StoreError, OSError):  # no space: the next start tries again
                         data_dir._write_atomically(path / _MARKER_COPY, marker.encode())
+                data_dir._load_key(even_if_locked=even_if_locked)
             except BaseException:
                 os.close(lock)
                 raise
@@ -180,6 +194,8 @@ class DataDir:
         """Finish `create` by writing the marker."""
         if self._marker is not None:
             raise ValueError("internal error: the data directory already has a marker file")
+        if self._slots is not None:
+            marker = marker.with_autolock(True)
         self._write_locked(self._path / MARKER_NAME, marker.encode())
         with translate_os_errors(self._path):
             (self._path / UNFINISHED_NAME).unlink(missing_ok=True)  # if a crash undoes this, `open` repeats it
@@ -187,6 +203,7 @@ class DataDir:
 
     def replace_marker(self, marker: Marker) -> None:
         """Durably replace the marker and its copy, because the directory now belongs to another node."""
+        marker = marker.with_autolock(self._slots is not None)
         for name in (_MARKER_COPY, MARKER_NAME):
             self._write_locked(self._path / name, marker.encode())
         self._marker = marker
@@ -203,7 +220,8 @@ class DataDir:
             number = FORMAT_DISKS_AND_HOLD if are_added else FORMAT_DELETION_HOLD
         else:
             number = FORMAT_DISKS if are_added else FORMAT_PACKED
-        if (marker := replace(self.marker, capacity=capacity, format=number)) != self.marker:
+        marker = replace(self.marker, capacity=capacity, format=number).with_autolock(self.marker.has_autolock)
+        if marker != self.marker:
             self._rewrite_marker(marker)
 
     def _rewrite_marker(self, marker: Marker) -> None:
@@ -221,7 +239,13 @@ class DataDir:
         with contextlib.suppress(OSError):
             for name in SUBDIRECTORIES:
                 shutil.rmtree(self._path / name)
-            for name in (*_DATABASES, *_LEFTOVERS, UNFINISHED_NAME, *(() if self._before.locked else (LOCK_NAME,))):
+            for name in (
+                *_DATABASES,
+                *_LEFTOVERS,
+                SLOTS_NAME,
+                UNFINISHED_NAME,
+                *(() if self._before.locked else (LOCK_NAME,)),
+            ):
                 (self._path / name).unlink(missing_ok=True)
             self._path.chmod(stat.S_IMODE(self._before.mode))
             for directory in reversed(self._before.missing):
@@ -233,6 +257,7 @@ class DataDir:
         """Release the lock. Idempotent."""
         if self._open:
             self._open = False
+            self._key_in_use.close()
             os.close(self._lock_file)  # not deleted: otherwise two processes could hold locks on different files
 
     def __enter__(self) -> Self:
@@ -242,6 +267,50 @@ class DataDir:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+
+    # -- autolock
+
+    @property
+    def slots(self) -> KeySlots | None:
+        """The slots with the directory's disk key, or None without autolock."""
+        return self._slots
+
+    def _load_key(self, *, even_if_locked: bool = False) -> None:
+        """Read the slots, and keep their key in use until `close`, even if their files are lost meanwhile."""
+        self._key_in_use.close()
+        self._slots = read_slots(self._path)
+        if self._slots is None and self._marker is not None and self._marker.has_autolock:
+            raise slots_lost(self._path)
+        if self._slots is not None and (not even_if_locked or available_key(self._path, self._slots)):
+            self._key_in_use.enter_context(using_key(self._path, key_of(self._path)))
+            with contextlib.suppress(StoreError):  # no space: the next start tries again
+                self.update_slots(lambda slots: slots)
+
+    def start_encrypted(self, slots: KeySlots) -> None:
+        """Give autolock to a directory that is being created and has no secret yet. The key must be unlocked."""
+        self._slots = slots
+        self.update_slots(lambda slots: slots)
+        self._load_key()
+
+    def update_slots(self, change: Callable[[KeySlots], KeySlots]) -> None:
+        """Durably replace the slots by `change(slots)`. This also mends a file of them that is damaged or missing."""
+        with self._changing:
+            assert self._slots is not None
+            slots = change(self._slots)
+            for path in (self._path / SLOTS_COPY, self._path / SLOTS_NAME):
+                with translate_os_errors(path):
+                    if not presence.exists(path) or read_or_empty(path) != slots.encode():
+                        self._write_atomically(path, slots.encode())
+            self._slots = slots
+
+    def commit_conversion(self, *, has_autolock: bool) -> None:
+        """Replace the directory's files by the converted ones that are staged. `open` finishes this after a crash."""
+        with translate_os_errors(self._path):
+            marker = self.marker.with_autolock(has_autolock)
+            conversion_commit.prepare(self._path, marker.encode(), self._disk)
+            _set_format(self._path, marker, FORMAT_CONVERTING, self._disk)
+            self._marker = _settle_conversion(self._path, replace(marker, format=FORMAT_CONVERTING), self._disk)
+        self._load_key()
 
     # -- content
 
@@ -280,7 +349,7 @@ class DataDir:
         path = self._secret_path(kind, name)
         with self._changing, translate_os_errors(path):
             if not presence.exists(path):
-                self._write_atomically(path, content)
+                self._write_atomically(path, to_stored(path, content))
                 return
         if self.read_secret(kind, name) != content:
             if self._marker is not None:
@@ -343,6 +412,23 @@ def _write_atomically(data_dir: Path, path: Path, content: bytes, disk: Disk) ->
         _quarantine(data_dir, path)
     disk.rename(temporary, str(path))
     disk.fsync_directory(str(path.parent))
+
+
+def _settle_conversion(data_dir: Path, marker: Marker, disk: Disk) -> Marker:
+    """Finish turning autolock on or off if that was committed, and otherwise discard it. Return the valid marker."""
+    if marker.format == FORMAT_CONVERTING:
+        staged = data_dir / conversion_commit.STAGING_NAME / conversion_commit.MARKER_NAME
+        marker = Marker.decode(read_or_empty(staged), staged)
+        conversion_commit.swap_files(data_dir, disk)
+        if not marker.has_autolock:
+            for name in (SLOTS_NAME, SLOTS_COPY):
+                conversion_commit.erase(data_dir / name, disk)
+        (data_dir / "tmp").mkdir(mode=0o700, exist_ok=True)
+        _set_format(data_dir, marker, marker.format, disk)
+    elif _format_of_copy(data_dir) == FORMAT_CONVERTING:  # the commit reached only the copy
+        _set_format(data_dir, marker, marker.format, disk)
+    conversion_commit.discard(data_dir, disk)
+    return marker
 
 
 def raise_format(data_dir: Path, number: int, disk: Disk) -> None:
@@ -415,7 +501,7 @@ def read_private(path: Path) -> bytes:
                 f"{path} is accessible to other users: protect the whole data directory with"
                 f" 'chmod -R go-rwx {shell_word(str(path.parent.parent))}', and check who may have read it"
             )
-        return content
+        return from_stored(path, content)
 
 
 def marker_of(path: Path) -> Marker:
@@ -561,6 +647,13 @@ def _quarantine(data_dir: Path, path: Path) -> None:
         path.rename(target / f"{path.name}.{time.time_ns():x}")
 
 
+def _format_of_copy(path: Path) -> int:
+    try:
+        return _format(read_or_empty(path / _MARKER_COPY))
+    except OSError:
+        return 0
+
+
 def _has_copy(path: Path) -> bool:
     """Return whether the marker has a valid copy. A copy from a newer release counts as valid, so it is kept."""
     try:
@@ -595,7 +688,11 @@ def _delete_files_in(directory: Path) -> None:
 # end the hold.
 #
 # Formats 4 and 5 are 2 and 3 with chunks on added disks, which an older release would report as lost.
-FORMAT = 5
+#
+# Formats 6 and 7 are 2 and 4 with autolock, whose files an older release would take for damaged. Format 8 means that
+# files are being replaced to turn autolock on or off (`autolock/conversion_commit.py`).
+FORMAT = 8
+FORMAT_AUTOLOCK, FORMAT_DISKS_AND_AUTOLOCK, FORMAT_CONVERTING = 6, 7, 8
 FORMAT_PLAIN, FORMAT_PACKED, FORMAT_DELETION_HOLD, FORMAT_DISKS, FORMAT_DISKS_AND_HOLD = 1, 2, 3, 4, 5
 _PREFIX = b"dfsF"
 _CHECK_BYTES = 16
@@ -628,7 +725,18 @@ class Marker:
 
     @property
     def has_added_disks(self) -> bool:
-        return self.format in (FORMAT_DISKS, FORMAT_DISKS_AND_HOLD)
+        return self.format in (FORMAT_DISKS, FORMAT_DISKS_AND_HOLD, FORMAT_DISKS_AND_AUTOLOCK)
+
+    @property
+    def has_autolock(self) -> bool:
+        return self.format in (FORMAT_AUTOLOCK, FORMAT_DISKS_AND_AUTOLOCK)
+
+    def with_autolock(self, is_on: bool) -> Marker:
+        if is_on == self.has_autolock:
+            return self
+        if self.has_added_disks:
+            return replace(self, format=FORMAT_DISKS_AND_AUTOLOCK if is_on else FORMAT_DISKS)
+        return replace(self, format=FORMAT_AUTOLOCK if is_on else FORMAT_PACKED)
 
     def encode(self) -> bytes:
         """Return the bytes of the marker file."""

@@ -23,6 +23,7 @@ from pathlib import Path
 import msgspec
 from blake3 import blake3
 
+from dfs_core.autolock.encrypted_file import from_stored, to_stored
 from dfs_core.db import page_checksums
 from dfs_core.db.connection import record_damage, translate_errors
 from dfs_core.disk import fsync
@@ -55,7 +56,7 @@ class _Backup(msgspec.Struct):
 
 def _read_backup(path: Path) -> _Backup | None:
     try:
-        data = read_small(path, _BACKUP_BYTES_MAX)
+        data = from_stored(path, read_small(path, _BACKUP_BYTES_MAX))
         backup = msgspec.msgpack.decode(data[_CHECK_BYTES:], type=_Backup)
     except (OSError, msgspec.DecodeError):
         return None
@@ -178,7 +179,7 @@ class NodeState:
 
     def _write_backup(self) -> None:
         data = msgspec.msgpack.encode(self._backup)
-        data = blake3(data).digest(_CHECK_BYTES) + data
+        data = to_stored(self._backup_path, blake3(data).digest(_CHECK_BYTES) + data)
         try:
             self._replace_backup(data)
         except StoreFull:

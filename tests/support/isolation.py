@@ -5,9 +5,10 @@ import shutil
 import sys
 import tempfile
 import time
+from contextlib import suppress
 from pathlib import Path
 
-from tests.support.memory_folder import scratch_directory
+from tests.support.memory_folder import MEMORY, scratch_directory
 
 # How to find programs and download packages, and the settings of the test run itself.
 _KEPT = ("PATH", "CI", "LD_LIBRARY_PATH", "PYTHONPATH", "PYTHONPYCACHEPREFIX", "DFS_DEB", "DFS_SYSTEMD_CACHE")
@@ -23,11 +24,14 @@ def isolate() -> Path:
         if not name.startswith(_KEPT_PREFIXES) and not name.endswith(_KEPT_SUFFIXES):
             del os.environ[name]
     (place / "home").mkdir()
+    with suppress(OSError):  # see `needs("tmpfs")`
+        (MEMORY / place.name).mkdir(exist_ok=True)
     os.environ.update(
         HOME=str(place / "home"),
         TMPDIR=str(place),
         XDG_STATE_HOME=str(place),  # short: the control sockets of nodes with long paths go there
         DFS_SYSTEM_ROOT=str(place / "system"),  # hides the system node of this machine
+        DFS_KEY_MEMORY=str(MEMORY / place.name),
         DFS_MDNS="off",
         AWS_EC2_METADATA_DISABLED="true",
         HYPOTHESIS_STORAGE_DIRECTORY=str(Path(sys.prefix, "hypothesis")),  # its table of characters takes 3 s to build
@@ -48,3 +52,4 @@ def remove(place: Path) -> None:
             if not below.is_symlink() and not os.access(below, os.R_OK | os.W_OK | os.X_OK):
                 below.chmod(0o700)
     shutil.rmtree(place, ignore_errors=True)
+    shutil.rmtree(MEMORY / place.name, ignore_errors=True)

@@ -53,6 +53,7 @@ PROGRAMS = {  # what a test may need: how to get it
     "msmtp": "apt install msmtp",
     "setpriv": "apt install util-linux",
     "mount": "permission to mount file systems",
+    "tmpfs": "a writable /dev/shm",
     "linux": "they use inotify, /proc, systemd or GNU programs",
 }
 _COMMON_WORDS = {"history", "root"}  # a fixture or parameter with such a name means something else
@@ -64,6 +65,8 @@ _FIRST_RELEASE = "c49915cb2f4a93cd9a064b662b6861593df71c37"
 @cache
 def found(program: str) -> str:
     """Return the path of a program, or an empty string if it is missing or cannot be used here."""
+    if program == "tmpfs":
+        return program if os.access("/dev/shm", os.W_OK) else ""
     if program == "linux":
         return program if sys.platform == "linux" else ""
     if program == "root":

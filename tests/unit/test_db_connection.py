@@ -187,7 +187,7 @@ def test_on_macos_commits_flush_the_cache_of_the_drive(path):
 
 def test_an_apsw_older_than_the_project_requires_is_named_before_a_file_is_created(path, monkeypatch):
     project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
-    (oldest,) = [each.removeprefix("apsw>=") for each in project["dependencies"] if each.startswith("apsw")]
+    (oldest,) = [each.partition(">=")[2] for each in project["dependencies"] if each.startswith("apsw")]
     monkeypatch.setattr(apsw, "apsw_version", lambda: "3.51.3.0")
     with pytest.raises(StoreError, match=f"apsw 3.51.3.0 in .* is too old: dfs needs {oldest} or newer"):
         make(path)

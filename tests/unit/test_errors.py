@@ -33,6 +33,7 @@ WITH_FIELDS = [
     errors.Unconfirmed("/a", "is empty", 5),
     errors.CatalogHalted(41, "unknown command"),
     errors.NodeNotRunning("/a/socket"),
+    errors.NodeLocked("/a/node"),
     errors.NodeFailed("node2", "ended with code 3"),
 ]
 EXAMPLES = {type(error): error for error in WITH_FIELDS}

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import os
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -20,12 +21,15 @@ from pathlib import Path
 
 from blake3 import blake3
 
+from dfs_core.autolock.encrypted_file import BlockDamaged, open_private
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.given_up import keep_if_other_history
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.snapshot import check_snapshot, snapshot_place, write_snapshot
+from dfs_core.catalog.untrusted_snapshot import adopt_snapshot
 from dfs_core.clock import Clock
 from dfs_core.db.connection import fsync_directory
+from dfs_core.db.portable import portable_path
 from dfs_core.disk import presence
 from dfs_core.disk.fsync import fsync_file
 from dfs_core.disk.io_error_classification import translate_os_errors
@@ -94,7 +98,7 @@ class SnapshotSource:
                 old.path.unlink(missing_ok=True)
 
     def _make(self) -> _SnapshotFile:
-        new = self._tmp_dir / "snapshot.new"
+        new = portable_path(self._tmp_dir / "snapshot")
         info = write_snapshot(self._catalog, new)
         name = _hash(new)
         path = self._tmp_dir / f"snapshot-{name.hex()[:16]}"
@@ -125,7 +129,7 @@ class SnapshotSource:
 
 def _read(path: Path, offset: int) -> bytes:
     try:
-        with path.open("rb") as file:
+        with open_private(path, "rb") as file:
             file.seek(offset)
             return file.read(SNAPSHOT_PAGE_BYTES)
     except OSError as error:
@@ -134,7 +138,7 @@ def _read(path: Path, offset: int) -> bytes:
 
 def _hash(path: Path) -> bytes:
     hasher = blake3()
-    with path.open("rb") as file:
+    with open_private(path, "rb") as file:
         while block := file.read(MIB):
             hasher.update(block)
     return hasher.digest()
@@ -342,17 +346,20 @@ def _resume(part: Path) -> tuple[bytes, int]:
     The partial file begins with the hash.
     """
     try:
-        with part.open("rb") as file:
+        with open_private(part, "rb") as file:
             name = file.read(NAME_BYTES)
-        return (name, part.stat().st_size - NAME_BYTES) if len(name) == NAME_BYTES else (b"", 0)
-    except FileNotFoundError:
+            size = file.seek(0, os.SEEK_END)
+            file.seek(max(0, size - 1))
+            file.read()  # a power cut may have torn the last encrypted block, which the next page would extend
+        return (name, size - NAME_BYTES) if len(name) == NAME_BYTES else (b"", 0)
+    except (FileNotFoundError, BlockDamaged):
         return b"", 0
     except OSError as error:
         raise StoreError(f"cannot read the partly downloaded catalog snapshot {part}: {error.strerror}") from error
 
 
 def _append(part: Path, name: bytes, offset: int, data: bytes | bytearray) -> None:
-    with translate_os_errors(part), part.open("r+b" if offset else "wb") as file:
+    with translate_os_errors(part), open_private(part, "r+b" if offset else "wb") as file:
         if not offset:
             file.write(name)
         file.seek(NAME_BYTES + offset)
@@ -368,7 +375,8 @@ def _complete(part: Path, incoming: Path, name: bytes) -> SnapshotPlace:
     whole = part.with_suffix(".whole")
     try:
         with translate_os_errors(whole):
-            _copy_checked(part, whole, name)
+            _copy_checked(part, portable_path(whole), name)
+            adopt_snapshot(whole)
             check_snapshot(whole)
             whole.replace(incoming)
     except StoreFull:
@@ -378,6 +386,7 @@ def _complete(part: Path, incoming: Path, name: bytes) -> SnapshotPlace:
         raise
     finally:
         whole.unlink(missing_ok=True)
+        portable_path(whole).unlink(missing_ok=True)
     part.unlink(missing_ok=True)
     fsync_directory(incoming.parent)
     return snapshot_place(incoming)
@@ -385,7 +394,7 @@ def _complete(part: Path, incoming: Path, name: bytes) -> SnapshotPlace:
 
 def _copy_checked(part: Path, whole: Path, name: bytes) -> None:
     hasher = blake3()
-    with part.open("rb") as source, whole.open("wb") as target:
+    with open_private(part, "rb") as source, open_private(whole, "wb") as target:
         source.seek(NAME_BYTES)
         while block := source.read(MIB):
             hasher.update(block)

@@ -10,19 +10,20 @@ import asyncio
 import shutil
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from io import BufferedReader
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 import msgspec
 
 from dfs_core.advice import MAKE_SPACE, explained
+from dfs_core.autolock.encrypted_file import BinaryFile, open_private
 from dfs_core.catalog.query import ClusterInfo, KeptSnapshot
 from dfs_core.catalog.snapshot import CatalogState, catalog_state, write_snapshot
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import ROOT_BYTES_MAX, ROOT_OVERHEAD_BYTES, SnapshotPointer, seal_root
 from dfs_core.crypto.seal import open_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.db import portable
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.commands import DropSnapshot, KeepSnapshot, ManifestPage
 from dfs_core.errors import StoreError, StoreFull
@@ -76,7 +77,7 @@ def group_size(chunks: int) -> int:
 
 SNAPSHOT_KEY = "\0catalog snapshot"  # the key that its manifest pages are sealed under; no file can have this key
 
-_TEMP_NAME = "snapshot.tmp"
+_TEMP_NAME = f"stored-snapshot{portable.SUFFIX}"
 
 
 class _ParityChunk(NamedTuple):
@@ -91,7 +92,7 @@ class _ParityChunk(NamedTuple):
 class _FileSource:
     """Adapts a local file to the `ByteSource` interface that an upload reads from."""
 
-    def __init__(self, file: BufferedReader) -> None:
+    def __init__(self, file: BinaryFile) -> None:
         self._file = file
 
     async def read_into(self, buffer: memoryview) -> int:
@@ -145,7 +146,7 @@ class SnapshotMaker:
                 segment = await self._segments.write(state, temp_path, self._secrets(), epoch, needed)
                 if segment is None:
                     state = await asyncio.to_thread(_write_copy, catalog, state.size_bytes, temp_path)
-                with await asyncio.to_thread(temp_path.open, "rb") as file:
+                with await asyncio.to_thread(open_private, temp_path, "rb") as file:
                     number = await self._store(state, segment, epoch, request.version_id, file, used)
             finally:
                 self._writer.chunks.pins.unpin(self)
@@ -159,7 +160,7 @@ class SnapshotMaker:
         segment: Segment | None,
         epoch: int,
         snapshot_id: VersionId,
-        file: BufferedReader,
+        file: BinaryFile,
         used: int,
     ) -> int:
         """Store `file`, which has the whole catalog or `segment`, and register the snapshot. Return its number."""

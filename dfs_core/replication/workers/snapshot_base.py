@@ -14,6 +14,7 @@ from typing import BinaryIO, NamedTuple
 
 import msgspec
 
+from dfs_core.autolock.encrypted_file import open_private
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import KeptSnapshot
 from dfs_core.catalog.snapshot import CatalogState
@@ -103,7 +104,7 @@ class SegmentMaker:
                 return None
             root, note = found
             base, earlier = root.base or root, [*root.segments]
-            with await asyncio.to_thread(target.open, "wb") as file:
+            with await asyncio.to_thread(open_private, target, "wb") as file:
                 if root.base and (size := root.stored_bytes()) < SEGMENT_BYTES_MIN:
                     content = StoredContent(root, self._writer.chunks.fetcher.fetch, self._context.cluster)
                     await asyncio.to_thread(file.write, await content.read(0, size))

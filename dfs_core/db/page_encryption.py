@@ -1,0 +1,79 @@
+"""Encrypt and authenticate every page of a database and of its write-ahead log, with SQLite3 Multiple Ciphers.
+
+The scheme is its `chacha20`: ChaCha20 and Poly1305 under one-time keys. The last 32 bytes of a page are a random nonce
+and the tag, which does the work of a page checksum. The first 24 bytes of the file are not encrypted: an unused salt
+and the page size. The checksums in a write-ahead log cover the encrypted pages, so `wal_check` needs no key.
+
+Decision 0120 says why this library was chosen.
+"""
+
+from __future__ import annotations
+
+import struct
+from pathlib import Path
+
+import apsw
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.ciphers import Cipher
+from cryptography.hazmat.primitives.ciphers.algorithms import ChaCha20
+from cryptography.hazmat.primitives.poly1305 import Poly1305
+
+from dfs_core.autolock.slots import derive
+from dfs_core.errors import StoreError
+from dfs_core.util.installation import how_to_install
+
+VFS = "multipleciphers-unix"
+SQLITE_HEADER = b"SQLite format 3\0"
+_CLEAR_BYTES = 24  # at the start of page 1
+_NONCE_BYTES = _TAG_BYTES = 16
+
+
+def require_support() -> None:
+    """Raise StoreError unless SQLite can encrypt. One that cannot would silently ignore the key."""
+    if VFS not in apsw.vfs_names():
+        raise StoreError(
+            f"autolock needs the Python package apsw-sqlite3mc, but the package apsw has replaced its files in"
+            f" {Path(apsw.__file__).parent}. Uninstall both, then {how_to_install('apsw-sqlite3mc')}"
+        )
+
+
+def _page_key(disk_key: bytes) -> bytes:
+    return derive(disk_key, "databases")
+
+
+def key_text(disk_key: bytes) -> str:
+    """Return the key as `PRAGMA key` and `ATTACH` take it. A raw key is not stretched at each connection."""
+    return f"raw:{_page_key(disk_key).hex()}"
+
+
+def choose_cipher(connection: apsw.Connection) -> None:
+    """Select the cipher for the databases that the connection opens. The library's default may change."""
+    connection.execute("SELECT sqlite3mc_config('default:cipher', 'chacha20')").fetchall()
+
+
+def set_key(connection: apsw.Connection, disk_key: bytes) -> None:
+    """Make a new connection encrypt and decrypt its database."""
+    connection.pragma("cipher", "chacha20")
+    connection.pragma("key", key_text(disk_key))
+
+
+def decrypt_page(disk_key: bytes, number: int, page: bytes) -> tuple[bytes, bool]:
+    """Return the plaintext of page `number`, and whether the page is intact. SQLite would refuse a damaged one."""
+    end = len(page) - _NONCE_BYTES - _TAG_BYTES
+    nonce, tag = page[end:-_TAG_BYTES], page[-_TAG_BYTES:]
+    counter = int.from_bytes(nonce[12:], "little") ^ number
+    one_time = _chacha20(_page_key(disk_key), nonce[:12], counter, bytes(64))
+    clear = _CLEAR_BYTES if number == 1 else 0
+    plain = page[:clear] + _chacha20(one_time[32:], nonce[:12], counter + 1, page[clear:end]) + page[end:]
+    if number == 1:
+        plain = SQLITE_HEADER + plain[len(SQLITE_HEADER) :]
+    try:
+        Poly1305.verify_tag(one_time[:32], page[:-_TAG_BYTES], tag)
+    except InvalidSignature:
+        return plain, False
+    return plain, True
+
+
+def _chacha20(key: bytes, nonce: bytes, counter: int, data: bytes) -> bytes:
+    start = struct.pack("<I", counter % 2**32) + nonce
+    return Cipher(ChaCha20(key, start), None).encryptor().update(data)

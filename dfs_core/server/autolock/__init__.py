@@ -1,0 +1,1 @@
+"""Turning autolock on and off, and unlocking a node with the help of the others."""

@@ -1,0 +1,180 @@
+"""Turning autolock on and off keeps a node's content, hides it, and survives a kill at every step."""
+
+import os
+import shutil
+import sqlite3
+from contextlib import closing
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from dfs_core.autolock import disk_key, key_memory
+from dfs_core.autolock.conversion_commit import files_below
+from dfs_core.autolock.encrypted_file import open_private
+from dfs_core.autolock.slots import KeySlots, PassphraseSlot, SheetSlot, id_of, read_slots
+from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.given_up import keep_copy
+from dfs_core.catalog.log import LogStore
+from dfs_core.catalog.snapshot import check_snapshot, write_snapshot
+from dfs_core.catalog.untrusted_snapshot import adopt_snapshot
+from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.db.portable import portable_path
+from dfs_core.errors import NodeLocked, StoreError
+from dfs_core.server.autolock.conversion import turn_off, turn_on
+from dfs_core.server.cluster_init import init
+from dfs_core.store.data_dir import DataDir
+from dfs_core.store.durable_io import Disk
+from dfs_core.store.node_state import NodeState
+
+MARK = b"a marked secret"
+
+
+class Stopped:
+    """A stopped node with a secret in each kind of file."""
+
+    def __init__(self, path):
+        self.path, self.key = path, os.urandom(32)
+        self.secrets = RecoverySheet.parse(init(path, capacity=1 << 30).recovery_sheet).secrets
+        epoch = self.secrets.current
+        self.slots = KeySlots(id_of(self.key), (SheetSlot.new(self.key, epoch, self.secrets.epochs[epoch]),))
+        with closing(LogStore(path / "log.sqlite")) as log, closing(Applier(path / "catalog.sqlite")) as applier:
+            applier.apply(log.read(1, log.load(applied=0).last_index, 1 << 20))
+        with closing(NodeState(path / "state.sqlite")) as state:
+            state.put("name", MARK)
+            state.next_boot()
+        keep_copy(path / "catalog.sqlite")
+        (path / "quarantine/catalog.sqlite.1f").write_bytes(MARK)
+        self.marks = (MARK, b"PRIVATE KEY", b"CREATE TABLE", self.secrets.epochs[epoch])
+
+    def turn_on(self, disk=None):
+        with DataDir.open(self.path, disk=disk) as directory:
+            turn_on(directory, self.key, self.slots)
+
+    def turn_off(self, disk=None):
+        with DataDir.open(self.path, disk=disk) as directory:
+            turn_off(directory)
+
+    def marks_in(self, path):
+        return {mark for file in files_below(path) for mark in self.marks if mark in file.read_bytes()}
+
+
+def content(path):
+    with DataDir.open(path) as directory, closing(NodeState(path / "state.sqlite")) as state:
+        with closing(LogStore(path / "log.sqlite")) as log:
+            entries = log.read(1, log.load(applied=0).last_index, 1 << 20)
+        with open_private(path / "quarantine/catalog.sqlite.1f", "rb") as file:
+            quarantined = file.read()
+        digests = [check_snapshot(path / name).digest for name in ("catalog.sqlite", "catalog.given-up-1.sqlite")]
+        secrets = directory.read_secret("identity", "node.pem"), directory.read_secret("secrets", "cluster")
+        return entries, quarantined, digests, secrets, state.get("name")
+
+
+@pytest.fixture
+def node(tmp_path):
+    return Stopped(tmp_path / "node")
+
+
+class Killed(Disk):
+    """Keeps a copy of the directory as a kill before each operation would leave it."""
+
+    def __init__(self, path):
+        self.path, self.copies, self._numbers = path, [], count()
+
+    def _copy(self):
+        self.copies.append(shutil.copytree(self.path, f"{self.path}-{id(self)}-{next(self._numbers)}"))
+
+    def rename(self, source, target):
+        self._copy()
+        super().rename(source, target)
+
+    def unlink(self, path):
+        self._copy()
+        super().unlink(path)
+
+
+def test_a_kill_at_any_step_leaves_the_whole_content_either_hidden_or_clear(node):
+    before = content(node.path)
+    assert node.marks_in(node.path) == set(node.marks)
+    for convert in (node.turn_on, node.turn_off):
+        disk = Killed(node.path)
+        convert(disk)
+        disk_key.unlock_for_process(node.key)
+        states = set()
+        for path in (*map(Path, disk.copies), node.path):
+            assert content(path) == before
+            with DataDir.open(path) as directory:
+                states.add(is_on := directory.marker.has_autolock)
+            assert node.marks_in(path) == (set() if is_on else set(node.marks))
+            assert (read_slots(path) is not None) == is_on
+        assert states == {True, False}
+        assert is_on == (convert == node.turn_on)
+
+
+def test_a_damaged_catalog_stops_the_conversion_before_anything_changes(node):
+    with (node.path / "catalog.sqlite").open("r+b") as file:
+        file.truncate(file.seek(0, os.SEEK_END) // 2)
+    with pytest.raises(StoreError, match=r"catalog\.sqlite is damaged"):
+        node.turn_on()
+    assert not (node.path / "converting").exists()
+    assert b"PRIVATE KEY" in (node.path / "identity/node.pem").read_bytes()
+    assert read_slots(node.path) is None
+
+
+def test_a_missing_key_is_not_taken_for_damage(node):
+    before = content(node.path)
+    node.turn_on()
+    disk_key.forget(node.path, node.slots.key_id)
+    files = {path: path.read_bytes() for path in files_below(node.path)}
+    for use in (
+        DataDir.open,
+        lambda path: Applier(path / "catalog.sqlite"),
+        lambda path: LogStore(path / "log.sqlite"),
+    ):
+        with pytest.raises(NodeLocked):
+            use(node.path)
+    assert {path: path.read_bytes() for path in files_below(node.path)} == files
+    (node.path / "autolock").write_bytes(b"damaged")
+    disk_key.unlock_for_process(read_slots(node.path).open_with_secrets(node.secrets.epochs))
+    assert content(node.path) == before
+    (node.path / "identity/autolock").unlink()  # opening has mended the other one
+    assert content(node.path) == before
+    for name in ("autolock", "identity/autolock"):
+        (node.path / name).unlink()
+    with pytest.raises(StoreError, match="is encrypted, but"):
+        DataDir.open(node.path)
+
+
+@pytest.mark.needs("tmpfs")
+def test_the_key_in_memory_does_not_open_a_copy_of_the_directory(node, tmp_path, monkeypatch):
+    assert key_memory.save(node.path, node.key)
+    assert key_memory.load(node.path, node.slots.key_id) == node.key
+    assert key_memory.load(shutil.copytree(node.path, tmp_path / "copy"), node.slots.key_id) is None
+    monkeypatch.setenv(key_memory.MEMORY_VARIABLE, "/proc")
+    assert not key_memory.save(node.path, node.key)
+
+
+def test_a_passphrase_opens_in_any_unicode_form():
+    slots = KeySlots(b"", passphrases=(PassphraseSlot.new(bytes(32), "caf\u00e9"),))
+    assert slots.open_with_passphrase("cafe\u0301\n") == bytes(32)
+    assert slots.open_with_passphrase("cafe") is None
+
+
+def test_a_snapshot_travels_as_an_ordinary_database_and_is_never_on_the_disk_as_one(node, tmp_path):
+    node.turn_on()
+    sent = portable_path(node.path / "tmp/sent")
+    info = write_snapshot(node.path / "catalog.sqlite", sent)
+    with open_private(sent, "rb") as file:
+        data = file.read()
+    assert len(data) == info.size_bytes
+    (tmp_path / "clear").write_bytes(data)
+    with closing(sqlite3.connect(tmp_path / "clear")) as database:
+        assert database.execute("SELECT digest FROM applied").fetchall() == [(info.digest,)]
+    assert check_snapshot(tmp_path / "clear").digest == info.digest
+    received = node.path / "tmp/received"
+    with open_private(portable_path(received), "wb") as file:
+        file.write((tmp_path / "clear").read_bytes())  # with page checksums by now
+    assert not node.marks_in(node.path)
+    adopt_snapshot(received)
+    assert check_snapshot(received).digest == info.digest
+    assert not node.marks_in(node.path)
