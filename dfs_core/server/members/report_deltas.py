@@ -51,7 +51,7 @@ def _packed(encoded: bytes, base: bytes) -> bytes:
     return compressor.compress(encoded) + compressor.flush()
 
 
-class _Outgoing(NamedTuple):
+class _ReportForms(NamedTuple):
     """A report in the forms that are the same for all links."""
 
     report: NodeReport
@@ -63,8 +63,8 @@ class ReportSender:
     """Sends this node's reports, and remembers the last one on each link."""
 
     def __init__(self) -> None:
-        self._sent: WeakKeyDictionary[Link, _Outgoing] = WeakKeyDictionary()
-        self._newest: _Outgoing | None = None
+        self._sent: WeakKeyDictionary[Link, _ReportForms] = WeakKeyDictionary()
+        self._newest: _ReportForms | None = None
 
     def send(self, link: Link, report: NodeReport, within_s: float = SHARE_PACKET_S) -> None:
         """Send `report`. Unless it has news for the peer, it waits up to `within_s` to share a packet."""
@@ -72,7 +72,7 @@ class ReportSender:
             link.notify(ReportNode(report))
             return
         if self._newest is None or self._newest.report is not report:
-            self._newest = _Outgoing(report, msgspec.msgpack.encode(report), _without_drift(report))
+            self._newest = _ReportForms(report, msgspec.msgpack.encode(report), _without_drift(report))
         newest, previous = self._newest, self._sent.get(link)
         delta = ReportDelta(_packed(newest.encoded, previous.encoded if previous else b""), whole=previous is None)
         may_wait = previous is not None and previous.without_drift == newest.without_drift
