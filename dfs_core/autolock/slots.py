@@ -67,11 +67,12 @@ class PassphraseSlot(msgspec.Struct, frozen=True, tag="passphrase"):
 
     salt: bytes
     wrapped: bytes
+    is_key_file: bool = False  # a node has at most one slot of each kind
 
     @classmethod
-    def new(cls, disk_key: bytes, passphrase: str) -> Self:
+    def new(cls, disk_key: bytes, passphrase: str, *, is_key_file: bool = False) -> Self:
         salt = secrets.token_bytes(_SALT_BYTES)
-        return cls(salt, aes_key_wrap(_stretch(passphrase, salt), disk_key))
+        return cls(salt, aes_key_wrap(_stretch(passphrase, salt), disk_key), is_key_file)
 
     def open(self, passphrase: str) -> bytes | None:
         """Return the disk key, or None if the passphrase is wrong."""

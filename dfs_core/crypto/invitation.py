@@ -10,6 +10,9 @@ An invitation contains the inviter's NodeId. The joining node connects only to t
 middle does not learn the secret. An invitation is redeemed by a log entry with the hash of its secret, which the log
 accepts only once. The joining node signs (secret hash, inviter, own certificate, role), which binds its key to this
 invitation. The inviter checks the expiry.
+
+A secret that ends with "lock" tells a joining full node to start with autolock. The flag is part of the secret because
+released joiners refuse any other addition; 96 random bits remain.
 """
 
 from __future__ import annotations
@@ -36,6 +39,7 @@ from dfs_core.model.member import ROLES, Role, check_addresses, check_role
 PREFIX = "dfs1-"
 INVITATION_SECRET_BYTES = 16
 LINE_CHARACTERS_MAX = 4096
+AUTOLOCK_SUFFIX = b"lock"
 _VERSION = 1
 _CHECK_BYTES = 4
 _FIXED_BYTES = 2 + NodeId.size + INVITATION_SECRET_BYTES + 1
@@ -72,6 +76,11 @@ class Invitation:
     def secret_hash(self) -> bytes:
         """The 32-byte hash of the secret, which the log and the inviter store instead of the secret itself."""
         return secret_hash(self.secret)
+
+    @property
+    def asks_for_autolock(self) -> bool:
+        """Whether the inviting node has autolock, so that the joining full node should have it too."""
+        return self.role == "full" and self.secret.endswith(AUTOLOCK_SUFFIX)
 
     def to_line(self) -> str:
         """Encode the invitation as one line for `dfs-core join`. The line must be kept secret until it is used."""

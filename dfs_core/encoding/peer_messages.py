@@ -462,6 +462,7 @@ class Admitted(Message, frozen=True, tag="admitted"):
     generation_id: bytes = b""
     vault_copies: int = 0  # as in MembersKnown
     placement_groups: bool = False
+    confirmed_epoch: int = 0  # of the newest recovery sheet that is in a safe place; it must open a node with autolock
 
 
 class TakeName(Message, frozen=True, tag="take_name"):

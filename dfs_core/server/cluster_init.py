@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from dfs_core.autolock.passphrases import Passphrases
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.settings import refusal
 from dfs_core.crypto.identity import SEED_BYTES, Identity
@@ -34,6 +35,7 @@ from dfs_core.model.member import check_zone
 from dfs_core.model.node_names import check_name
 from dfs_core.model.raft_types import COMMAND, Configuration, HardState, LogEntry
 from dfs_core.paths import expand_path
+from dfs_core.server.autolock.creation import begin_locked, give_sheet_slot
 from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, SECRETS_NAME, NodeConfig, merged_config
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.store.data_dir import DataDir, Marker
@@ -136,6 +138,9 @@ def init(
     name: str | None = None,
     placement_groups: bool = True,
     token: Callable[[int], bytes] = random_bytes.token_bytes,
+    autolock: bool = False,
+    passphrase: str = "",
+    key_file: Path | str | None = None,
 ) -> InitResult:
     """Create a new cluster, and the data directory of its only node. The directory is durable on return.
 
@@ -143,7 +148,8 @@ def init(
     keep the chunks instead of in `data_dir` (see `NodeConfig.chunks`); it requires `capacity`. `settings` are the
     cluster settings that differ from the defaults. `name` is the node's name and defaults to the host name. If
     `placement_groups` is false, the cluster does not turn them on by itself, like one that an older release created.
-    `token` generates the random bytes for all secrets and ids.
+    `token` generates the random bytes for all secrets and ids. With `autolock`, a `passphrase` or a `key_file`, the
+    directory is encrypted from the start, and stays unlocked until the machine is switched off.
 
     Raises StoreError if the directory is in use (existing files are never overwritten), InvalidInput if a setting is
     unknown or has an invalid value, and StoreFull if the disk has too little free space.
@@ -156,6 +162,8 @@ def init(
     config = NodeConfig.load(data_dir, {**node_settings, "chunks": chunks})
     if config.chunks:
         node_settings["chunks"] = config.chunks
+    passphrases = Passphrases.checked(data_dir, passphrase, key_file)
+    node_settings |= passphrases.settings
     cluster_settings = dict(_checked_settings(settings or {}))
     capacity = capacity_to_offer(data_dir, capacity, chunks=config.chunks)
     identity = Identity.from_seed(token(SEED_BYTES))
@@ -166,7 +174,9 @@ def init(
     if cluster_settings.pop("compress", 1):
         cluster = cluster.with_compression()
     with DataDir.create(data_dir) as directory, claim_object_storage(directory, config.chunks, identity.node_id):
+        begin_locked(directory, autolock, passphrases)
         directory.write_secret("identity", IDENTITY_NAME, identity.to_pem())
+        give_sheet_slot(directory, secrets, secrets.current)
         directory.write_secret("secrets", SECRETS_NAME, secrets.encode())
         if node_settings:
             directory.replace_document(CONFIG_NAME, merged_config(data_dir, node_settings).encode())

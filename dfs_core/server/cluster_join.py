@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from dfs_core.autolock.passphrases import Passphrases
 from dfs_core.catalog.log import LogStore
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.invitation import Invitation, redeem_proof
@@ -27,6 +28,7 @@ from dfs_core.errors import (
     NotAllowed,
     PeerUnreachable,
     RemoteProtocolError,
+    StoreError,
 )
 from dfs_core.limits import AWAY_S_MAX
 from dfs_core.model.ids import ClusterId, NodeId
@@ -35,6 +37,7 @@ from dfs_core.model.member import check_listen, check_zone, split_host_port
 from dfs_core.model.node_names import check_name, own_name
 from dfs_core.paths import expand_path
 from dfs_core.replication.log.member_list import member_of
+from dfs_core.server.autolock.creation import ONLY_FULL_NODES, begin_locked, give_sheet_slot
 from dfs_core.server.cluster_init import capacity_to_offer, claim_object_storage, load_or_create_identity
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, merged_config
 from dfs_core.server.members.addresses import check_listening, own_addresses, uses_mdns
@@ -46,6 +49,10 @@ from dfs_core.transport.link import connect_tls
 from dfs_core.transport.tls import joiner_context
 
 REDEEM_TIMEOUT_S = 30.0
+_LOST_IDENTITY = (
+    "The interrupted join had its key only in memory, and may have used up the invitation. If 'dfs-core peers' lists"
+    " that attempt as a node, remove it with 'dfs-core remove'; it has no data."
+)
 
 
 FIND_TIMEOUT_S = 5.0  # to find the inviter on the local network, if the invitation's addresses do not work
@@ -82,13 +89,17 @@ def join(
     chunks: str | None = None,
     name: str | None = None,
     away_s: float = 0.0,
+    autolock: bool | None = None,
+    passphrase: str = "",
+    key_file: Path | str | None = None,
 ) -> JoinResult:
     """Join a cluster with the invitation `line`, and create the new member's data directory at `data_dir`.
 
     `capacity` is in bytes and defaults to 90% of the free disk space. `chunks` is a URL in object storage at which to
     keep the chunks instead of in `data_dir` (see `NodeConfig.chunks`); it requires `capacity`. `name` is the name of
     the node or operator and defaults to the host name. `away_s` is how long the node may be offline before the cluster
-    treats that as a failure.
+    treats that as a failure. With `autolock`, a `passphrase` or a `key_file`, a full node is encrypted from the start.
+    By default it is if the inviting node has autolock.
 
     The directory is durable on return. After an interruption, repeating the call finishes the join. If the inviting
     node was unreachable or refused the request, nothing is left behind.
@@ -108,7 +119,18 @@ def join(
     config = NodeConfig.load(data_dir, {**settings, "chunks": chunks})
     if config.chunks:
         settings["chunks"] = config.chunks
+    passphrases = Passphrases.checked(data_dir, passphrase, key_file)
+    settings |= passphrases.settings
+    if passphrases and autolock is False:
+        raise InvalidInput("a passphrase and a key file need autolock: leave out --no-autolock")
+    if (autolock or passphrases) and invitation.role != "full":
+        raise InvalidInput(ONLY_FULL_NODES)
     with DataDir.create(data_dir) as directory:
+        if directory.slots is not None and (invitation.role != "full" or autolock is False):
+            raise StoreError(
+                f"an interrupted command has begun a full node with autolock in {data_dir}: repeat that command, or"
+                " remove the directory and start over"
+            )
         try:
             if invitation.role != "operator":  # an operator stores nothing and does not listen
                 check_listening(config.listen)
@@ -118,13 +140,17 @@ def join(
         except BaseException:
             directory.abort_create()
             raise
+        is_locked = invitation.asks_for_autolock if autolock is None else autolock
+        has_lost_identity = begin_locked(directory, is_locked, passphrases)
         identity = load_or_create_identity(directory)
         request = join_request(invitation, identity, config, zone, capacity or 0, int(away_s * 1000))
         with claim_object_storage(directory, "" if invitation.role == "operator" else config.chunks, identity.node_id):
             attempt = JoinAttempt()
             try:
                 reached, admitted = asyncio.run(redeem(invitation, request, config, attempt))
-            except BaseException:
+            except BaseException as error:
+                if has_lost_identity and isinstance(error, NotAllowed):
+                    error.add_note(_LOST_IDENTITY)
                 if not attempt.may_be_admitted:  # otherwise the cluster may already know this key as a member
                     directory.abort_create()
                 raise
@@ -199,7 +225,9 @@ def write_member_files(
     """
     cluster, members = _checked(admitted, identity.node_id, invitation)
     if admitted.role == "full":
-        directory.write_secret("secrets", SECRETS_NAME, ClusterSecrets.decode(admitted.secrets).encode())
+        secrets = ClusterSecrets.decode(admitted.secrets)
+        give_sheet_slot(directory, secrets, admitted.confirmed_epoch)
+        directory.write_secret("secrets", SECRETS_NAME, secrets.encode())
         LogStore(directory.path / "log.sqlite").close()
     if admitted.role == "operator":
         reached = settings.get("bootstrap")

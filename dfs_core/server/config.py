@@ -111,6 +111,7 @@ class NodeConfig:
     drive_certificate: str = setting("", "like s3_certificate, for the drive")
     drive_names: tuple[str, ...] = setting((), "like s3_names, for the drive")
     drive_thumbnails: Switch = setting("on", "'off' keeps the drive from decoding uploaded pictures for its gallery")
+    key_file: str = setting("", "file with which a node with autolock unlocks itself; set by --key-file")
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "data_dir", expand_path(self.data_dir))

@@ -326,6 +326,7 @@ def build_full_parts(
             addresses=partial(current_addresses, info),
             reload=apply_listener.reload,
             levels=levels,
+            has_autolock=local.data_dir.slots is not None,
         ),
         removal=RemovalCheck(context, info.names, audit.only_on),
         returns=returns,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from dfs_core.autolock.slots import read_slots
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import ChunkCorrupt, InvalidInput, StoreError
 from dfs_core.model.ids import Address
@@ -13,13 +14,23 @@ from dfs_core.store.durable_io import Disk
 from dfs_core.store.local_backend import BlockingChunkStore
 
 
+def refuse_autolock(path: Path) -> None:
+    """Raise InvalidInput if the data directory has autolock, whether it is locked or not."""
+    if read_slots(path) is not None:
+        raise InvalidInput(
+            f"cannot downgrade {path}: an older release cannot read a node with autolock. First run"
+            " 'dfs-core autolock off'"
+        )
+
+
 def downgrade(path: Path) -> int:
     """Make a stopped node's data directory usable by older releases. Return the number of chunks that were in packs.
 
     Damaged chunks are quarantined. An interrupted call can be repeated. Raises StoreError if the directory is in use,
-    unreadable or too full, and InvalidInput if it has added disks or belongs to a vault with a deletion hold.
+    unreadable or too full, and InvalidInput if it has autolock, added disks or a deletion hold.
     """
     disk = Disk()
+    refuse_autolock(path)
     with DataDir.open(path) as data_dir:
         if data_dir.marker.has_deletion_hold:
             raise InvalidInput(

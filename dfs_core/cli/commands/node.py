@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 
 from dfs_core.advice import MOVE_NODE
+from dfs_core.cli.autolock_input import UnlockOptions, report_new_node, unlock_options
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option, warn_if_empty
 from dfs_core.cli.terminal import confirmed, out, say
@@ -69,6 +70,9 @@ away_option = click.option(
     default=0.0,
     help="Mark this machine as intermittent, like a laptop: it may be offline for this long, like 3d.",
 )
+autolock_option = click.option(
+    "--autolock", is_flag=True, help="Encrypt the node's keys and catalog, so that a stolen disk reveals nothing."
+)
 start_option = click.option("--start", is_flag=True, help="Also run the node, as 'dfs-core node' does.")
 system_option = click.option(
     "--system",
@@ -90,6 +94,8 @@ system_option = click.option(
 @click.option(
     "--out-after", type=DURATION, help=("How long a node may be down before its copies are rebuilt. Default: 10m.")
 )
+@autolock_option
+@unlock_options
 @start_option
 @system_option
 @json_option
@@ -101,6 +107,8 @@ def init(
     capacity: int | None,
     chunks: str | None,
     out_after: float | None,
+    autolock: bool,
+    unlocking: UnlockOptions,
     start: bool,
     system: bool,
     as_json: bool,
@@ -116,14 +124,25 @@ def init(
     place = place_for_node(data_dir, system=system, chunks=chunks)
     directory = place.directory
     settings = {} if out_after is None else {"out_ms": int(out_after * 1000)}
+    passphrase = unlocking.passphrase()
     with place.creating():
         unusable = _listen_error(directory, listen)
         if unusable is not None and (start or place.is_system):
             raise unusable
         capacity = _checked_capacity(directory, capacity, chunks)
         created = init_cluster(
-            directory, listen=listen, zone=zone, capacity=capacity, chunks=chunks, settings=settings, name=name
+            directory,
+            listen=listen,
+            zone=zone,
+            capacity=capacity,
+            chunks=chunks,
+            settings=settings,
+            name=name,
+            autolock=autolock,
+            passphrase=passphrase,
+            key_file=unlocking.key_file,
         )
+    report_new_node(directory, unlocking.key_file)
     if as_json:
         _out_json_fields(created, "node_id", "cluster_id", "data_dir", "recovery_sheet")
         return place.start_service() if place.is_system else run_here(data_dir) if start else 0
@@ -157,6 +176,12 @@ def init(
 @capacity_option
 @chunks_option
 @away_option
+@click.option(
+    "--autolock/--no-autolock",
+    default=None,
+    help="Encrypt the node's keys and catalog, so that a stolen disk reveals nothing. Default: as the inviting node.",
+)
+@unlock_options
 @start_option
 @system_option
 @json_option
@@ -169,6 +194,8 @@ def join(
     capacity: int | None,
     chunks: str | None,
     away: float,
+    autolock: bool | None,
+    unlocking: UnlockOptions,
     start: bool,
     system: bool,
     as_json: bool,
@@ -194,12 +221,24 @@ def join(
         place = NodePlace((data_dir or operator_dir()).absolute())
     else:
         place = place_for_node(data_dir, system=system, chunks=chunks)
+    passphrase = unlocking.passphrase()
     with place.creating():
         if not operator:
             capacity = _checked_capacity(place.directory, capacity, chunks)
         joined = join_cluster(
-            line, place.directory, listen=listen, zone=zone, capacity=capacity, chunks=chunks, name=name, away_s=away
+            line,
+            place.directory,
+            listen=listen,
+            zone=zone,
+            capacity=capacity,
+            chunks=chunks,
+            name=name,
+            away_s=away,
+            autolock=autolock,
+            passphrase=passphrase,
+            key_file=unlocking.key_file,
         )
+    report_new_node(place.directory, unlocking.key_file)
     if away and not joined.away_s:
         say(
             "--away had no effect, because a node runs an older release: upgrade all nodes, then use"
@@ -281,9 +320,10 @@ def downgrade_command(data_dir: Path | None) -> int:
     release and start the node.
     """
     from dfs_core.model.layout import LEVEL_S3
-    from dfs_core.store.downgrade import downgrade
+    from dfs_core.store.downgrade import downgrade, refuse_autolock
 
     directory = enter_data_dir(data_dir)
+    refuse_autolock(directory)
     level = _feature_level_of(directory)
     if level > LEVEL_S3:
         raise InvalidInput(

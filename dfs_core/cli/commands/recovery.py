@@ -18,8 +18,16 @@ from typing import TYPE_CHECKING
 
 import click
 
+from dfs_core.cli.autolock_input import UnlockOptions, report_new_node, unlock_options
 from dfs_core.cli.commands.force_quorum import REPEAT_REVOCATIONS, force_majority, lift
-from dfs_core.cli.commands.node import capacity_option, data_dir_option, how_to_start, listen_option, zone_option
+from dfs_core.cli.commands.node import (
+    autolock_option,
+    capacity_option,
+    data_dir_option,
+    how_to_start,
+    listen_option,
+    zone_option,
+)
 from dfs_core.cli.commands.recovery_chunks import import_chunks, rejoin
 from dfs_core.cli.commands.recovery_files import (
     earlier_version_text,
@@ -219,6 +227,8 @@ async def snapshot(client: Client, listing: bool, as_json: bool) -> None:
 @listen_option
 @zone_option
 @capacity_option
+@autolock_option
+@unlock_options
 @json_option
 def restore(
     words: tuple[str, ...],
@@ -230,6 +240,8 @@ def restore(
     listen: str | None,
     zone: str,
     capacity: int | None,
+    autolock: bool,
+    unlocking: UnlockOptions,
     as_json: bool,
 ) -> int:
     """Restore a lost cluster on this machine.
@@ -253,6 +265,7 @@ def restore(
     from dfs_core.server.recovery.restore import restore as restore_cluster
 
     sheet = read_sheet(words)  # first, since the owner of the data directory may not be able to read it
+    passphrase = unlocking.passphrase()
     if awaits_system_node(data_dir):
         place = place_for_node(data_dir, system=True, chunks=None)
     else:
@@ -279,7 +292,11 @@ def restore(
             at_ms=last_ms(at) if at else None,
             ignores_full_nodes=ignore_full_nodes,
             progress=PeriodicProgress("earlier snapshot", "examined"),
+            autolock=autolock,
+            passphrase=passphrase,
+            key_file=unlocking.key_file,
         )
+    report_new_node(directory, unlocking.key_file)
     return _report_restore(result, place, data_dir, as_json)
 
 

@@ -11,7 +11,13 @@ from typing import NamedTuple, Self
 from dfs_core.advice import GET_NEW_INVITATION, explained
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import Identity, node_id_of_certificate
-from dfs_core.crypto.invitation import INVITATION_SECRET_BYTES, Invitation, secret_hash, verify_redeem_proof
+from dfs_core.crypto.invitation import (
+    AUTOLOCK_SUFFIX,
+    INVITATION_SECRET_BYTES,
+    Invitation,
+    secret_hash,
+    verify_redeem_proof,
+)
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import Admit, SetMember, SetPresence
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord, Redeem
@@ -143,13 +149,14 @@ class Admission:
         addresses: Callable[[], tuple[str, ...]],
         reload: Callable[[], Awaitable[None]],
         levels: FeatureLevels,
+        has_autolock: bool = False,
     ) -> None:
         """Create the component that invites, admits and removes members.
 
         `reload` refreshes this node's member list. It is awaited after each admission or removal, so that the list is
         up to date when the call returns.
         """
-        self._levels = levels
+        self._levels, self._has_autolock = levels, has_autolock
         self._cluster, self._consensus, self._catalog = context.cluster, context.consensus, context.catalog
         self._token, self._identity, self._secrets = context.token, identity, secrets
         self._issued, self._addresses, self._reload = issued, addresses, reload
@@ -171,11 +178,12 @@ class Admission:
             raise InvalidInput(
                 f"an invitation must be valid for 1 second to {INVITATION_EXPIRES_S_MAX / 86400:.0f} days"
             )
+        flag = AUTOLOCK_SUFFIX if self._has_autolock and role == "full" else b""
         invitation = Invitation(
             addresses=self._addresses() if addresses else (),
             inviter=self._identity.node_id,
             role=_node_role(role),
-            secret=self._token(INVITATION_SECRET_BYTES),
+            secret=self._token(INVITATION_SECRET_BYTES - len(flag)) + flag,
         )
         issued = _InvitationTerms(role, "" if can == "manage" else check_permission(can) if can else "", asked_by)
         self._issued.issue_invitation(invitation.secret_hash, issued.encode(), expires_s)
@@ -272,6 +280,7 @@ class Admission:
             vault_copies=known.vault_copies,
             placement_groups=known.placement_groups,
             secrets=self._secrets().encode() if record.role == "full" else b"",
+            confirmed_epoch=max((each.number for each in self._catalog.secret_epochs() if each.confirmed), default=0),
         )
 
     async def remove(self, node: NodeId) -> None:

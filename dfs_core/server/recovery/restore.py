@@ -32,6 +32,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 from blake3 import blake3
 
+from dfs_core.autolock.passphrases import Passphrases
 from dfs_core.catalog.missing_versions import drop_missing_versions
 from dfs_core.catalog.query import VERSION_MAX, CatalogReader
 from dfs_core.catalog.snapshot import (
@@ -81,6 +82,7 @@ from dfs_core.replication.files.under_replicated import under_replicated_version
 from dfs_core.replication.log.member_list import record_of
 from dfs_core.replication.snapshot_content import Root, open_snapshot_root, unpack_snapshot
 from dfs_core.replication.workers.catalog_snapshots import pages_from_root
+from dfs_core.server.autolock.creation import begin_locked, give_sheet_slot
 from dfs_core.server.cluster_init import capacity_to_offer, load_or_create_identity
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config
 from dfs_core.server.members.addresses import check_listening, own_addresses
@@ -327,6 +329,9 @@ def restore(
     at_ms: int | None = None,
     ignores_full_nodes: bool = False,
     progress: Callable[[int, int], None] = lambda done, states: None,
+    autolock: bool = False,
+    passphrase: str = "",
+    key_file: Path | str | None = None,
 ) -> RestoreResult | ClusterAlive:
     """Create a full node in `data_dir` that continues the cluster from a catalog snapshot. It is durable on return.
 
@@ -336,7 +341,8 @@ def restore(
     `addresses` lists HOST:PORT of surviving nodes, and data directories or bucket URLs of vaults. `progress(done,
     states)` is called during the search for earlier snapshots. `agree` receives a summary and returns whether to
     continue. If a full node responds, nothing is created and the result is ClusterAlive, unless `ignores_full_nodes` is
-    set. Start the node afterwards with `dfs-core node`.
+    set. Start the node afterwards with `dfs-core node`. With `autolock`, a `passphrase` or a `key_file`, the node is
+    encrypted from the start.
 
     Raises PeerUnreachable if no node responds, InvalidInput if the user declines, NotFound if no snapshot is usable,
     and StoreError if the data directory is in use.
@@ -346,7 +352,10 @@ def restore(
     check_zone(zone)
     own = {"listen": listen} if listen else {}
     config, capacity = NodeConfig.load(data_dir, own), capacity_to_offer(data_dir, capacity)
+    passphrases = Passphrases.checked(data_dir, passphrase, key_file)
+    own |= passphrases.settings
     with DataDir.create(data_dir) as directory:
+        begin_locked(directory, autolock, passphrases, sheet.secrets)
         try:
             check_listening(config.listen)
             answer = asyncio.run(
@@ -381,6 +390,7 @@ def create_restored_node(
 ) -> NodeId:
     """Complete the data directory after `restore_catalog`, and return the node's id. `settings` go into node.toml."""
     identity = load_or_create_identity(directory, token)
+    give_sheet_slot(directory, sheet.secrets, sheet.secrets.current)
     directory.write_secret("secrets", SECRETS_NAME, sheet.secrets.encode())
     _, port = check_listen(config.listen)
     me = MemberRecord(

@@ -1,0 +1,117 @@
+"""The options and prompts with which a user chooses the passphrase and the key file of a node with autolock."""
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import click
+
+from dfs_core.cli.options import PATH
+from dfs_core.cli.terminal import say
+from dfs_core.errors import FileUnusable, InvalidInput
+
+_FILE_BYTES_MAX = 4096
+
+
+@dataclass(frozen=True, slots=True)
+class UnlockOptions:
+    """The values of --passphrase, --passphrase-file and --key-file."""
+
+    asks: bool
+    passphrase_file: Path | None
+    key_file: Path | None
+
+    @property
+    def has_passphrase(self) -> bool:
+        return self.asks or self.passphrase_file is not None
+
+    def passphrase(self) -> str:
+        """Return the passphrase from the file or from the terminal, or "" if none is wanted."""
+        if self.passphrase_file is not None:
+            return _read_passphrase(self.passphrase_file)
+        return _ask_for_passphrase() if self.asks else ""
+
+
+def unlock_options(command: Callable[..., int]) -> Callable[..., int]:
+    """Add --passphrase, --passphrase-file and --key-file, and pass them to the command as `unlocking`."""
+
+    @click.option(
+        "--passphrase", "asks", is_flag=True, help="Let a passphrase unlock the node, too. A random one is proposed."
+    )
+    @click.option("--passphrase-file", metavar="FILE", type=PATH, help="Read that passphrase from FILE, once.")
+    @click.option(
+        "--key-file",
+        metavar="FILE",
+        type=PATH,
+        help="Let the node unlock itself whenever it can read FILE, such as a file on a USB stick.",
+    )
+    @functools.wraps(command)
+    def with_options(asks: bool, passphrase_file: Path | None, key_file: Path | None, **others: Any) -> int:
+        if asks and passphrase_file is None and not sys.stdin.isatty():
+            raise InvalidInput("--passphrase needs a terminal: in a script, use --passphrase-file FILE")
+        return command(unlocking=UnlockOptions(asks, passphrase_file, key_file and key_file.absolute()), **others)
+
+    return with_options
+
+
+def _read_passphrase(path: Path) -> str:
+    from dfs_core.autolock.passphrases import check_passphrase
+    from dfs_core.util.typed_text import decode
+
+    try:
+        with path.open("rb") as file:
+            content = file.read(_FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise FileUnusable(str(path), f"cannot be read: {error.strerror}") from error
+    if len(content) > _FILE_BYTES_MAX:
+        raise FileUnusable(str(path), "it is too large for a passphrase; did you mean --key-file?")
+    return check_passphrase(decode(content).strip())
+
+
+def _ask_for_passphrase() -> str:
+    from dfs_core.autolock.passphrases import check_passphrase, random_passphrase
+
+    proposed = random_passphrase()
+    say(f"a random passphrase for you: {proposed}")
+    while True:
+        try:
+            chosen = check_passphrase(_hidden("Press Enter to take it, or type your own") or proposed)
+        except InvalidInput as error:
+            say(str(error))
+            continue
+        if _hidden("Write it down, and type it again") == chosen:
+            return chosen
+        say("the two passphrases differ")
+
+
+def _hidden(question: str) -> str:
+    answer: str = click.prompt(question, default="", show_default=False, hide_input=True, err=True)
+    return answer.strip()
+
+
+def warn_about_key_file(key_file: Path | None, data_dir: Path) -> None:
+    """Warn if a thief who takes the data directory's disk also gets the key file."""
+    if key_file is not None and key_file.stat().st_dev == data_dir.stat().st_dev:
+        say("warning: the key file is on the same file system as the node, so a thief would get both")
+
+
+def report_new_node(data_dir: Path, key_file: Path | None) -> None:
+    """Say what a node that was just created needs after a reboot, if it has autolock."""
+    from dfs_core.autolock import key_memory
+    from dfs_core.autolock.slots import read_slots
+
+    slots = read_slots(data_dir)
+    if slots is None:
+        return
+    has_passphrase = any(not slot.is_key_file for slot in slots.passphrases)
+    ways = "its passphrase or the recovery sheet" if has_passphrase else "the recovery sheet"
+    helpers = "its key file or another node" if key_file else "another node, once the two have been connected,"
+    say(f"autolock is on: after a reboot, {helpers} unlocks this node; otherwise 'dfs-core unlock' needs {ways}")
+    if key_file is None and key_memory.load(data_dir, slots.key_id) is None:
+        say("this machine cannot keep the key in memory, so each start of the node counts as a reboot, even the first")
+    warn_about_key_file(key_file, data_dir)
