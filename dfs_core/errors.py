@@ -42,7 +42,7 @@
     ├── Cancelled               cancelled     nothing to fix: the user cancelled
     ├── Expelled                expelled      the operator: join again
     ├── NodeNotRunning          not_running   the user: start the node
-    ├── NodeLocked              locked        the user: unlock the node
+    │   └── NodeLocked          locked        the user: unlock the node
     └── NodeFailed              node_failed   the user: see the node's log
 
 Callers should check types and fields, never message texts. Every error has the fields `problem` and `advice`. `code`
@@ -292,7 +292,7 @@ class NotAllowed(DfsError):
     code = "not_allowed"
     later_fields = ("is_removed",)
 
-    is_removed = False  # a node cannot join, because its id was removed from the cluster
+    is_removed = False  # a node cannot join or be unlocked, because the cluster no longer knows it
     is_system_node = False  # this user may not use the node of this machine; no operator certificate would help
 
 
@@ -547,22 +547,32 @@ class NodeNotRunning(DfsError):
     """No node is listening on the control socket. Start the node."""
 
     code = "not_running"
-    fields = ("socket",)
+    fields: ClassVar[tuple[str, ...]] = ("socket",)
 
     def __init__(self, socket: str, advice: str = "start one with 'dfs-core node' or 'dfs-core local up'") -> None:
         super().__init__(Explanation(f"no node is running {f'at {socket}' if socket else 'here'}", advice, "; "))
         self.socket = socket
 
 
-class NodeLocked(DfsError):
-    """The node has autolock, and its machine does not have the key yet. Nothing is damaged: unlock the node."""
+class NodeLocked(NodeNotRunning):
+    """The node has autolock, and its machine does not have the key yet. Nothing is damaged: unlock the node.
+
+    If the node is waiting, `reasons` says for each keeper, by name, why it has not unlocked the node.
+    """
 
     code = "locked"
-    fields = ("data_dir",)
+    fields = ("data_dir", "reasons")
 
-    def __init__(self, data_dir: str) -> None:
-        super().__init__(Explanation(f"the node in {data_dir} is locked", "unlock it first", ": "))
-        self.data_dir = data_dir
+    socket = ""
+
+    def __init__(self, data_dir: str, reasons: Mapping[str, str] | None = None) -> None:
+        self.data_dir, self.reasons = data_dir, dict(reasons or {})
+        by_reason: dict[str, list[str]] = {}
+        for keeper, reason in sorted(self.reasons.items()):
+            by_reason.setdefault(reason, []).append(keeper)
+        why = "".join(f"; {some_names(keepers)}: {reason}" for reason, keepers in by_reason.items())
+        advice = "Run 'dfs-core unlock' with its passphrase or the recovery sheet"
+        DfsError.__init__(self, Explanation(f"the node in {data_dir} is locked{why}", advice, ". "))
 
 
 class NodeFailed(DfsError):

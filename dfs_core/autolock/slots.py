@@ -95,6 +95,8 @@ class KeeperSlot(msgspec.Struct, frozen=True, tag="keeper"):
     addresses: tuple[str, ...]
     ticket: bytes
     wrapped: bytes
+    name: str = ""  # of the keeper, for the messages of a locked node
+    is_rehearsed: bool = False  # the keeper has handed out this key once
 
     @classmethod
     def new(cls, disk_key: bytes, keeper: bytes, addresses: Iterable[str], ticket: bytes, kept_key: bytes) -> Self:

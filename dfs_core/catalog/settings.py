@@ -20,7 +20,8 @@ from dfs_core.limits import (
     MIB,
 )
 from dfs_core.model.ids import ClusterId
-from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_COMPRESSION
+from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_COMPRESSION, LEVEL_UNLOCK_SETTINGS
+from dfs_core.model.setting_values import UNLOCK_FROM, UNLOCK_WITHIN, WORDS, is_duration
 
 _MINUTE_MS = 60_000
 _DAY_MS = 86_400_000
@@ -94,10 +95,21 @@ SETTINGS: Mapping[str, Setting] = {
     "upload_silence_ms": Setting(
         _DAY_MS, _MINUTE_MS, _YEARS_MS, "how long an interrupted upload is kept before it is abandoned"
     ),
+    UNLOCK_WITHIN: Setting(
+        _DAY_MS,
+        1_000,
+        _YEARS_MS,
+        "how long a node with autolock may be away and still be unlocked by another, in that node's running time",
+        level=LEVEL_UNLOCK_SETTINGS,
+    ),
+    UNLOCK_FROM: Setting(
+        0,
+        0,
+        1,
+        "from where a node with autolock may ask others to unlock it: same-network or anywhere",
+        level=LEVEL_UNLOCK_SETTINGS,
+    ),
 }
-
-
-SWITCHES = frozenset({"compress"})  # settings that users see as "on" and "off"
 
 
 def default_settings(cluster: bytes) -> dict[str, int]:
@@ -141,10 +153,10 @@ def user_minimums(setting: Setting) -> tuple[int, ...]:
 
 def format_setting(name: str, value: int) -> str:
     """Format a setting's value, such as "4,194,304 (4 MiB)". The larger unit is added only for an exact multiple."""
-    if name in SWITCHES and value in (0, 1):
-        return "on" if value else "off"
+    if name in WORDS and value in (0, 1):
+        return WORDS[name][value]
     units: tuple[tuple[int, str], ...] = ()
-    if name.endswith("_ms"):
+    if is_duration(name):
         units = ((_DAY_MS, "d"), (_MINUTE_MS, "min"), (1000, "s"))
     if name.endswith(("_bytes", "_bytes_s")):
         units = ((GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB"))
@@ -155,14 +167,14 @@ def format_setting(name: str, value: int) -> str:
 
 
 def _range(name: str) -> str:
-    if name in SWITCHES:
-        return "on or off"
+    if name in WORDS:
+        return " or ".join(reversed(WORDS[name]))
     least = " or ".join(format_setting(name, value) for value in user_minimums(SETTINGS[name]))
     return f"{least} to {format_setting(name, SETTINGS[name].most)}"
 
 
 def _refused_value(name: str, value: int) -> str:
     """Format a value that is out of range, with a hint if it looks like a duration whose unit was forgotten."""
-    if name.endswith("_ms") and value % 1000 and value < SETTINGS[name].most:
+    if is_duration(name) and value % 1000 and value < SETTINGS[name].most:
         return f"{value:,} milliseconds; for another unit, write it like 90s or 12h"
     return format_setting(name, value)

@@ -96,6 +96,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "service": CommandEntry("commands.service", "service_command", "Run this machine's node as a service."),
         "disk": CommandEntry("commands.disks", "disk", "List, add or remove the disks of this machine's node."),
         "autolock": CommandEntry("commands.autolock", "autolock", "Protect a full node against theft."),
+        "unlock": CommandEntry("commands.unlock", "unlock", "Unlock a node that has autolock."),
         "downgrade": CommandEntry(
             "commands.node", "downgrade_command", "Convert a node's data back for dfs 0.2.0 or 0.1.0."
         ),

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 OK, PARTIAL, USAGE = 0, 1, 2
 
-QUEUED = 17
+QUEUED, LOCKED = 17, 18
 
 STALE = with_advice("this result may be stale: no leader has confirmed it", SEE_HEALTH())
 
@@ -81,6 +81,7 @@ EXIT_CODES: dict[str, int] = {
     "config": 12,
     "not_running": 13,
     "node_failed": 13,
+    "locked": LOCKED,
     "expelled": 15,
     "protocol": 14,
     "hello_refused": 14,
@@ -107,12 +108,13 @@ MEANINGS: dict[int, str] = {
     15: "this node was removed, or its data directory was copied or restored: see `dfs-core recovery rejoin`",
     16: "`sync` needs confirmation (`--yes`): nearly everything would be removed, or a disk is not mounted",
     QUEUED: "the upload was queued and is not stored yet; `dfs-core queue` shows its status",
+    LOCKED: "the node has autolock and is locked: see `dfs-core unlock`",
     INTERRUPTED: "interrupted by Ctrl-C, or the transfer was cancelled",
     BROKEN_PIPE: "the output pipe was closed by its reader",
 }
 
 
-RETRYABLE_CODES = frozenset((6, 7, 8, 9, 13))  # temporary failures: the same command may succeed later
+RETRYABLE_CODES = frozenset((6, 7, 8, 9, 13, LOCKED))  # temporary failures: the same command may succeed later
 
 
 def exit_code_of(error: DfsError) -> int:

@@ -154,6 +154,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         KeyNotFound as KeyNotFound,
         NoMajority as NoMajority,
         NodeBusy as NodeBusy,
+        NodeLocked as NodeLocked,
         NodeNotRunning as NodeNotRunning,
         NotAdmitted as NotAdmitted,
         NotAllowed as NotAllowed,
@@ -216,9 +217,9 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.encoding.trash_messages": "DeletedEntry DeletedPage PlannedRemoval RemovalPage",
     "dfs_core.errors": (
         "Cancelled ChunkCorrupt ChunkNotFound ChunksCondemned ConfigError DfsError FileChanged FileThere FileUnusable "
-        "IntegrityError InvalidInput KeyNotFound NoMajority NodeBusy NodeNotRunning NotAdmitted NotAllowed "
-        "NotEnoughCopies NotFound OutcomeUnknown PeerError PeerTimeout PeerUnreachable ProtocolError Refused "
-        "StoreError StoreFull VersionChanged VersionNotFound"
+        "IntegrityError InvalidInput KeyNotFound NoMajority NodeBusy NodeLocked NodeNotRunning NotAdmitted "
+        "NotAllowed NotEnoughCopies NotFound OutcomeUnknown PeerError PeerTimeout PeerUnreachable ProtocolError "
+        "Refused StoreError StoreFull VersionChanged VersionNotFound"
     ),
     "dfs_core.transport.control_socket": "find_control_socket",
     "dfs_core.transport.link": "Link",

@@ -167,6 +167,7 @@ LEVEL_INDEXES = 10  # derived tables, which older releases refuse in a snapshot;
 LEVEL_PLANNED_PURGES = 10  # `PurgePlanned`; below this level, only the node that proposes a purge checks its plan
 LEVEL_HEAD_ROWID = 11  # the table `head` gets a rowid; raised, if possible, by a catalog with many versions
 LEVEL_PLACEMENT_GROUPS = 12  # `PlaceGroups`; raised on first use
+LEVEL_UNLOCK_SETTINGS = 12  # the settings `unlock_within` and `unlock_from`; raised on first use
 FEATURE_LEVEL = LEVEL_PLACEMENT_GROUPS
 
 

@@ -94,6 +94,7 @@ async def build_dispatcher(
         parts.compaction,
         *([DriveSettingApi(local.data_dir, gateway)] if full else []),
         parts.disks,
+        parts.keeper,
         *parts.chunk_service.handlers,
         *(_file_handlers(parts, full) + _cluster_handlers(parts, full, meter) if full else ()),
     ):

@@ -147,6 +147,9 @@ class Node:
             group.create_task(parts.storage_monitor.run(), name="storage")
             group.create_task(parts.disks.run(), name="disks")
             group.create_task(parts.announcer.run(), name="addresses")
+            group.create_task(parts.keeper.run(), name="keeper")
+            if parts.slot_renewal is not None:
+                group.create_task(parts.slot_renewal.run(), name="slots")
             if self._mapping is not None:
                 group.create_task(self._mapping.run(), name="router")
             group.create_task(chunk_service.worker_pool.run(), name="workers")

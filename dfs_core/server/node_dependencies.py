@@ -46,4 +46,5 @@ class Environment:
     local_clients: bool = True  # whether to listen on the control socket in the data directory
     local_requests: Callable[[Handler], Handler] = lambda handler: handler  # wraps the control socket's handler
     host_name: Callable[[], str] = socket.gethostname
-    kernel_id: Callable[[], str] = kernel_id
+    # with the variable, the nodes of a test act as if they were on different machines
+    kernel_id: Callable[[], str] = lambda: os.environ.get("DFS_TEST_MACHINE") or kernel_id()

@@ -31,6 +31,9 @@ from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.status import LinksApi, StatusSource
+from dfs_core.server.autolock.keeper import Keeper, machine_digest
+from dfs_core.server.autolock.kept_keys import load_kept_keys
+from dfs_core.server.autolock.slot_renewal import SlotRenewal
 from dfs_core.server.db_repair import CatalogMissing, CatalogRenewal
 from dfs_core.server.disks_api import DisksApi
 from dfs_core.server.full_node_parts import FullParts, build_full_parts
@@ -82,6 +85,8 @@ class NodeParts:
     peer_events: PeerEvents
     peer_api: PeerApi
     links: LinksApi
+    keeper: Keeper
+    slot_renewal: SlotRenewal | None  # None without autolock, and while the node has no catalog
     # Exactly one of these three is set.
     full: FullParts | None
     renewal: CatalogRenewal | None  # on a full node that waits for a catalog; until then it acts like a vault
@@ -194,6 +199,12 @@ async def build_node_parts(
         role = witness_role = WitnessRole(context, local, environment, after_mesh)
         await witness_role.start()
 
+    machine, slot_renewal = machine_digest(environment.kernel_id()), None
+    kept_keys = await asyncio.to_thread(load_kept_keys, local.data_dir)
+    keeper = Keeper(context, local.data_dir, kept_keys, info.names, machine)
+    if replica is not None and local.data_dir.slots is not None:
+        slot_renewal = SlotRenewal(replica.context, local.data_dir, replica.keyring.get, info.names, machine)
+
     links = LinksApi(context)
     alarms = [part.alarms for part in (rollback_check, chunk_service, hold, role, links) if part is not None]
     status = _build_status(context, local, transfers, chunk_service, rollback_check, role, alarms)
@@ -258,6 +269,8 @@ async def build_node_parts(
         peer_events=peer_events,
         peer_api=peer_api,
         links=links,
+        keeper=keeper,
+        slot_renewal=slot_renewal,
         full=full,
         renewal=renewal,
         witness_role=witness_role,

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from dfs_core import __version__
-from dfs_core.errors import DfsError, Expelled, StoreFull
+from dfs_core.errors import DfsError, Expelled, NodeLocked, StoreFull
 from dfs_core.limits import FULL_WAIT_S
 from dfs_core.rejection_mark import rejection_message
 from dfs_core.replication import event_bus
@@ -127,7 +127,7 @@ async def _serve(config: NodeConfig, node: Node, gateway: GatewayProcess, stop_r
 
 
 async def _start_node(config: NodeConfig, gateway: GatewayProcess, stop_requested: asyncio.Event) -> Node | None:
-    """Start a node and return it. If the disk is full, wait until there is space.
+    """Start a node and return it. If the node is locked or its disk is full, wait until that has changed.
 
     Returns None if `stop_requested` is set before the node could start.
     """
@@ -141,6 +141,10 @@ async def _start_node(config: NodeConfig, gateway: GatewayProcess, stop_requeste
     while not stop_requested.is_set():
         try:
             return await using_reserve(DiskReserve(config.data_dir), start)
+        except NodeLocked:
+            from dfs_core.server.autolock.locked_node import wait_until_unlocked  # most nodes have no autolock
+
+            await wait_until_unlocked(config, stop_requested)
         except StoreFull as error:
             if not warned:
                 _log.warning("the node will start as soon as there is free disk space: %s", error)

@@ -28,7 +28,9 @@ def own_record(data_dir: Path) -> RecordedNode | None:
     return record if record is not None and uid_of(record.user) == os.getuid() else None
 
 
-async def listen_for_members(record: RecordedNode, handler: Handler, files: PassedFiles) -> ControlListener | None:
+async def listen_for_members(
+    record: RecordedNode, handler: Handler, files: PassedFiles | None
+) -> ControlListener | None:
     """Listen on the shared socket. Returns None if that fails, for example if the node runs outside its service."""
     listener = ControlListener(partial(_handle, handler), passed_files=files, admits=partial(may_use, record))
     try:

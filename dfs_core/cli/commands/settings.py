@@ -15,6 +15,7 @@ from dfs_core.client.texts.change_preview_text import few_nodes, survival
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
 from dfs_core.model.quantities import parse_duration, parse_size
+from dfs_core.model.setting_values import WORDS, is_duration
 from dfs_core.util.format import counted, format_size
 
 if TYPE_CHECKING:
@@ -52,8 +53,8 @@ _COMPRESSION_WARNING = (
 async def settings(client: Client, name: str | None, value: str | None, yes: bool, as_json: bool) -> None:
     """Show all cluster settings or the setting NAME; with VALUE, change it on every node.
 
-    VALUE is a whole number, a duration (7d, 12h) for names ending in _ms, or a size (4M) for names ending in _bytes or
-    _bytes_s. For 'compress' it is on or off.
+    VALUE is a whole number, a duration (7d, 12h) for unlock_within and names ending in _ms, or a size (4M) for names
+    ending in _bytes or _bytes_s. For 'compress' it is on or off, and for 'unlock_from' same-network or anywhere.
 
     Changing 'copies' first shows how much data will move, and warns if a node is too small for it. Lowering it
     needs confirmation. So does lowering history_ms, history_versions, removed_ms or grace_ms, if that could delete
@@ -159,9 +160,13 @@ def _parse(name: str, value: str) -> int:
         if value.lower() not in _SWITCH_VALUES:
             raise InvalidInput(f"{name} must be on or off, not {value!r}")
         return _SWITCH_VALUES[value.lower()]
+    if name in WORDS:
+        if value.lower() not in WORDS[name]:
+            raise InvalidInput(f"{name} must be {' or '.join(WORDS[name])}, not {value!r}")
+        return WORDS[name].index(value.lower())
     if value.isascii() and value.isdigit():
         return int(value)
-    if name.endswith("_ms"):
+    if is_duration(name):
         return int(parse_duration(value) * 1000)
     if name.endswith(("_bytes", "_bytes_s")):
         return parse_size(value)
@@ -171,14 +176,14 @@ def _parse(name: str, value: str) -> int:
 def _format_with_unit(name: str, value: int) -> str:
     """Format a setting's value for a sentence, in which a duration needs a unit even if it is in milliseconds."""
     text = _format_value(name, value)
-    return f"{text} ms" if name.endswith("_ms") and text[-1].isdigit() else text
+    return f"{text} ms" if is_duration(name) and text[-1].isdigit() else text
 
 
 def _format_value(name: str, value: int) -> str:
     """Format a setting's value for display: as a duration or size if its name indicates one, otherwise as a number."""
-    if name == COMPRESS:
-        return "on" if value else "off"
-    if name.endswith("_ms") and value:
+    if name in WORDS:
+        return WORDS[name][bool(value)]
+    if is_duration(name) and value:
         for unit_ms, unit in ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s")):
             if value % unit_ms == 0:
                 return f"{value // unit_ms:,} {unit}"

@@ -12,7 +12,7 @@ from dfs_core.client.connections.connection import Calls, label_link_errors
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.local_files.upload_sources import open_file
 from dfs_core.encoding import admin_messages as messages
-from dfs_core.encoding import alert_messages, disk_messages
+from dfs_core.encoding import alert_messages, autolock_messages, disk_messages
 from dfs_core.encoding.control_messages import (
     ConfirmRecovery,
     Drilled,
@@ -92,6 +92,21 @@ class AdministrationCalls(Calls):
         and PeerUnreachable if the node is not running.
         """
         await self._call(messages.RenameNode(node, name), Done)
+
+    async def unlock(self, text: str) -> None:
+        """Unlock this machine's waiting node with its passphrase or a recovery sheet.
+
+        The node then closes its connections and starts. If it is not locked, nothing happens. Raises InvalidInput if
+        `text` is wrong.
+        """
+        await self._call(autolock_messages.Unlock(text), Done)
+
+    async def allow_unlock(self, node: str) -> list[str]:
+        """Let the keepers unlock `node` once, from any network and however long it has been away. Return their names.
+
+        Raises Refused if the node is running, or if no running node keeps a key for it.
+        """
+        return (await self._call(autolock_messages.AllowUnlock(node), autolock_messages.UnlockAllowed)).keepers
 
     async def set_drive(self, listen: str) -> RunningDrive:
         """Make the connected node run a drive at `listen` (HOST:PORT), and return it. An empty `listen` stops it.

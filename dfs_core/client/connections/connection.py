@@ -20,7 +20,16 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, get_type_hints
 
 from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.encoding.message_base import Message
-from dfs_core.errors import DfsError, NodeBusy, NodeNotRunning, NotAdmitted, PeerError, PeerTimeout, PeerUnreachable
+from dfs_core.errors import (
+    DfsError,
+    NodeBusy,
+    NodeLocked,
+    NodeNotRunning,
+    NotAdmitted,
+    PeerError,
+    PeerTimeout,
+    PeerUnreachable,
+)
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, DIAL_STAGGER_S, NODE_SILENT_S
 from dfs_core.released_texts import reworded
 
@@ -249,7 +258,7 @@ async def with_reconnect(work: Callable[[], Awaitable[Result]], until: Callable[
 
     Retries stop early if `until()` returns true.
     """
-    pauses = iter(RECONNECT_DELAYS_S)
+    pauses, pause_s = iter(RECONNECT_DELAYS_S), None
     while True:
         began = time.monotonic()
         try:
@@ -257,6 +266,8 @@ async def with_reconnect(work: Callable[[], Awaitable[Result]], until: Callable[
         except NodeBusy:  # `while_busy` has already given up
             raise
         except (NodeNotRunning, PeerUnreachable, PeerTimeout) as error:
+            if isinstance(error, NodeLocked) and pause_s is None:  # no connection was lost
+                raise
             if time.monotonic() - began > RETRY_RESET_S:  # a long transfer may lose its connection many times
                 pauses = iter(RECONNECT_DELAYS_S)
             pause_s = next(pauses, None)

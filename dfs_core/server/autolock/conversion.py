@@ -31,7 +31,7 @@ from dfs_core.store.durable_io import Disk
 _FORMER = r"(former[-.]\w+/)?"
 _DATABASE = re.compile(_FORMER + r"([\w.-]+\.sqlite|snapshot\.incoming)")
 _OTHER_SECRET = re.compile(
-    _FORMER + r"(state\.copy|identity/[\w-]+\.pem|secrets/.+|quarantine/(?![0-9a-f]{64}\b).+|snapshot\.part)"
+    _FORMER + r"(state\.copy|kept-keys|identity/[\w-]+\.pem|secrets/.+|quarantine/(?![0-9a-f]{64}\b).+|snapshot\.part)"
 )
 _SEARCHED = ("identity", "secrets", "quarantine", "former[-.]*")
 _LEFTOVERS = ("tmp/*", "snapshot.part", "snapshot.whole*", "state.new", "*.sqlite.new")  # nothing needs them

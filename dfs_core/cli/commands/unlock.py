@@ -1,0 +1,143 @@
+"""`dfs-core unlock`: give a node with autolock its key, or let its keepers do so."""
+
+from __future__ import annotations
+
+import getpass
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from dfs_core.cli.data_dir_access import enter_data_dir
+from dfs_core.cli.options import NODE, PATH, node_options, not_empty
+from dfs_core.cli.run import NodeSelector, connected, run_async, with_client
+from dfs_core.cli.terminal import out, printable
+from dfs_core.errors import FileUnusable, InvalidInput, NodeLocked, NodeNotRunning, PeerUnreachable, StoreError
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client
+
+START_WAIT_S, POLL_S = 20.0, 0.1
+_INPUT_BYTES_MAX = 256 * 1024
+_NOT_LOCKED = "the node is not locked"
+
+
+@click.command()
+@click.argument("node", type=NODE, required=False, callback=not_empty)
+@click.option("--file", type=PATH, help="Read the passphrase or the recovery sheet from this file.")
+@node_options
+def unlock(node: str | None, file: Path | None, where: NodeSelector) -> None:
+    """Unlock this machine's node with its passphrase or the recovery sheet, or let the cluster unlock NODE.
+
+    A node with autolock is locked after its machine has been off. Usually another node unlocks it within seconds. If
+    none can, type the passphrase or the code on the sheet, or pass it on standard input. The node may be running or
+    stopped, and then unlocks the others. For a stopped system service, use sudo.
+
+    The other nodes refuse a node that asks from another network or has been away for too long. If you know that it was
+    not stolen, name it as NODE on a running node. It may then ask once within 15 minutes.
+    """
+    if node is not None:
+        _allow(node, file, where)
+    elif where.is_remote:
+        raise InvalidInput("a passphrase unlocks only a node on this machine: run this command there, or name the NODE")
+    elif (is_locked := run_async(_is_locked(where))) is None:
+        _unlock_stopped(file, where)
+    elif is_locked:
+        run_async(_unlock_running(where, _read_text(file)))
+        out("unlocked")
+    else:
+        out(_NOT_LOCKED)
+
+
+def _allow(node: str, file: Path | None, where: NodeSelector) -> None:
+    from dfs_core.crypto.recovery import has_code_prefix
+
+    if file is not None:
+        raise InvalidInput("--file unlocks the node of this machine: leave out either --file or NODE")
+    if has_code_prefix(node) or ("." in node and Path(node).is_file()):
+        raise InvalidInput("NODE is the name of another node: give a sheet with --file, or on standard input")
+    keepers: list[str] = with_client(where, lambda client: client.allow_unlock(node))
+    out(printable(f"{', '.join(keepers)} will unlock {node} when it next asks, within 15 minutes"))
+
+
+async def _is_locked(where: NodeSelector) -> bool | None:
+    """Return whether the node waits for its key, or None if it is not running."""
+    try:
+        client: Client = await connected(where)
+        async with client:
+            await client.status()
+    except NodeLocked:
+        return True
+    except NodeNotRunning:
+        if where.control:
+            raise
+        return None
+    return False
+
+
+async def _unlock_running(where: NodeSelector, text: str) -> None:
+    """Unlock the node, and give it some time to start, so that the user's next command finds it."""
+    import asyncio
+
+    async with await connected(where) as client:
+        await client.unlock(text)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(START_WAIT_S):
+            while True:
+                with suppress(PeerUnreachable):
+                    if await _is_locked(NodeSelector(where.data_dir, None)) is False or where.control:
+                        return
+                await asyncio.sleep(POLL_S)
+
+
+def _unlock_stopped(file: Path | None, where: NodeSelector) -> None:
+    from dfs_core.autolock import disk_key
+    from dfs_core.autolock.slots import read_slots
+    from dfs_core.server.autolock.typed_key import key_from_text
+
+    given = None if file is None else _read_text(file)  # root reads it before it becomes the node's user
+    data_dir = enter_data_dir(where.data_dir)
+    slots = read_slots(data_dir)
+    if slots is None:
+        raise InvalidInput(f"there is no node with autolock in {data_dir}")
+    if disk_key.available_key(data_dir, slots):
+        out(_NOT_LOCKED)
+    elif disk_key.unlock(data_dir, key_from_text(slots, given or _read_text(None))):
+        out("unlocked until this machine is switched off; the node is not running")
+    else:
+        raise StoreError("this machine cannot keep the key in memory: start the node first, and then unlock it")
+
+
+def _read_text(file: Path | None) -> str:
+    """Return the passphrase or the sheet from `file`, a terminal or standard input."""
+    if file is not None:
+        try:
+            with file.open("rb") as opened:
+                text = opened.read(_INPUT_BYTES_MAX).replace(b"\0", b"").decode("utf-8-sig", errors="replace")
+        except OSError as error:
+            raise FileUnusable(str(file), f"cannot be read: {error.strerror}") from error
+    elif sys.stdin.isatty():
+        text = _ask()
+    else:
+        text = sys.stdin.read(_INPUT_BYTES_MAX).encode(errors="replace").decode()
+    if not text.strip():
+        raise InvalidInput("neither a passphrase nor a recovery sheet was given")
+    return text
+
+
+def _ask() -> str:
+    """Read a passphrase, or the lines of a recovery code until it is complete."""
+    from dfs_core.crypto.recovery import RecoverySheet, has_code_prefix
+
+    text = ""
+    with suppress(EOFError):
+        text = line = getpass.getpass("passphrase or recovery code: ")
+        while line and has_code_prefix(text):
+            with suppress(InvalidInput):
+                RecoverySheet.parse(text)
+                break
+            line = getpass.getpass("next line of the code, or Enter: ")
+            text += f"\n{line}"
+    return text

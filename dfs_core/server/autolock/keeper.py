@@ -1,0 +1,296 @@
+"""Keep keys for the disks of full nodes, and give one back if its node satisfies the four rules.
+
+1. The node is still a member.
+2. It is not connected, so a copy of a running node gets nothing.
+3. It asks from the same network as in its last rehearsal.
+4. It has been away for at most `unlock_within` of this node's running time, so a long power cut does not count.
+
+A node that keeps no key does nothing in the background.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import ipaddress
+import logging
+import math
+import os
+from contextlib import suppress
+from dataclasses import dataclass
+
+import msgspec
+
+from dfs_core.autolock.slots import KEY_BYTES, derive
+from dfs_core.encoding.autolock_messages import (
+    AllowUnlock,
+    AskUnlockKey,
+    DropUnlockKey,
+    OfferUnlockKey,
+    Unlock,
+    UnlockAllowed,
+    UnlockKeyOffered,
+    UnlockKeyTold,
+    UnlockRules,
+    WaiveUnlockRules,
+)
+from dfs_core.errors import DfsError, NotAllowed, Refused, RemoteProtocolError, StoreError
+from dfs_core.model.ids import NodeId
+from dfs_core.model.member import split_host_port
+from dfs_core.replication.log.node_context import FullContext, NodeContext
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.node_names import NameRegistry
+from dfs_core.server.autolock.kept_keys import KeptKey, KeptKeys, rules_in, save_kept_keys
+from dfs_core.server.autolock.key_request import REPLY_TIMEOUT_S, ticket_digest
+from dfs_core.store.data_dir import DataDir
+from dfs_core.transport.exchange import Exchange
+from dfs_core.util.shield import shield
+
+_log = logging.getLogger(__name__)
+
+STARTUP_S = 3.0  # until then, this node may not have connected to a running node, or have learned of a removal
+OFFER_S = 60.0  # from an offer to its rehearsal, which is exempt from the rules
+WAIVER_S = 900.0
+ASKING_S = 30.0  # a locked node repeats its request well within this time
+SAVE_EVERY_S = 60.0  # while a node is away
+
+
+@dataclass(frozen=True, slots=True)
+class RefusedRequest:
+    """The last request of a locked node. `reason` is a text for people, and continues a sentence about the keeper."""
+
+    node: NodeId
+    reason: str
+    address: str
+    can_be_waived: bool  # by `dfs-core unlock NODE`
+    at: float
+
+
+@dataclass(frozen=True, slots=True)
+class _Offer:
+    ticket_digest: bytes
+    key: bytes
+    until: float
+
+
+def machine_digest(kernel_id: str) -> bytes:
+    """Return a value that is equal for the running nodes of one machine, including a vault in a bucket."""
+    return derive(os.fsencode(kernel_id), "machine")
+
+
+def network_of(address: str) -> str:
+    """Return the /24 or /64 of the address HOST:PORT."""
+    host = ipaddress.ip_address(split_host_port(address)[0].partition("%")[0])
+    return str(ipaddress.ip_network((host, 24 if host.version == 4 else 64), strict=False))
+
+
+async def read_rules(context: FullContext) -> UnlockRules:
+    """Return the rules according to this node's catalog."""
+    cluster = await asyncio.to_thread(context.catalog.cluster)
+    return rules_in(cluster.settings if cluster is not None else {})
+
+
+class Keeper:
+    """The keeper of one node. Every node has one, whatever its role."""
+
+    def __init__(
+        self, context: NodeContext, directory: DataDir, kept: KeptKeys, names: NameRegistry, machine: bytes
+    ) -> None:
+        self._context, self._directory, self._kept, self._names = context, directory, kept, names
+        self._machine, self._clock = machine, context.clock
+        self._saved = msgspec.msgpack.encode(kept)
+        self._changing = asyncio.Lock()
+        self._has_key = asyncio.Event()
+        self._offers: dict[NodeId, _Offer] = {}
+        self._waived_until: dict[NodeId, float] = {}
+        self._refused: dict[NodeId, RefusedRequest] = {}
+        self._counted_at: dict[NodeId, float] = {}  # for each node that is away, the time up to which `away_s` counts
+        if kept.keys:
+            self._has_key.set()
+
+    def asking(self) -> list[RefusedRequest]:
+        """Return the locked nodes that are asking this node in vain."""
+        if not self._refused:
+            return []
+        since, alive = self._clock.now() - ASKING_S, self._context.peers.alive()
+        return [each for node, each in sorted(self._refused.items()) if each.at > since and node not in alive]
+
+    def keeps_key_for(self, node: NodeId) -> bool:
+        return node.digest in self._kept.keys and self._is_member(node)
+
+    # -- renewal
+
+    @answers(OfferUnlockKey)
+    async def _take_offer(self, exchange: Exchange, request: OfferUnlockKey) -> None:
+        node = exchange.link.peer
+        assert node is not None, "only full nodes send this request"
+        if len(request.key) != KEY_BYTES:
+            raise RemoteProtocolError(f"malformed request: a key has {KEY_BYTES} bytes")
+        async with self._changing:  # a rehearsal that is being saved decides which key is held
+            self._offers[node] = _Offer(ticket_digest(request.ticket), request.key, self._clock.now() + OFFER_S)
+            self._kept.rules = request.rules
+            held = self._kept.keys.get(node.digest)
+        await exchange.respond(UnlockKeyOffered(held.ticket_digest if held else b"", self._machine))
+
+    async def _accept_rehearsal(self, digest: bytes, address: str) -> bytes | None:
+        """Replace a node's key by the one that it has offered with this ticket. Returns None if there is no offer."""
+        async with self._changing:
+            for node, offer in self._offers.items():
+                if hmac.compare_digest(offer.ticket_digest, digest) and self._clock.now() < offer.until:
+                    del self._offers[node]
+                    await self._save(self._kept.keys | {node.digest: KeptKey(digest, offer.key, network_of(address))})
+                    self._has_key.set()
+                    return offer.key
+        return None
+
+    @answers(DropUnlockKey)
+    async def _drop(self, exchange: Exchange, _: DropUnlockKey) -> None:
+        node = exchange.link.peer
+        assert node is not None, "only full nodes send this request"
+        async with self._changing:
+            self._offers.pop(node, None)
+            await self._save({each: kept for each, kept in self._kept.keys.items() if each != node.digest})
+
+    async def _save(self, keys: dict[bytes, KeptKey]) -> None:
+        """Make `keys` durable and then use them, even if the caller is cancelled. The caller holds `_changing`."""
+
+        async def save() -> None:
+            encoded = msgspec.msgpack.encode(KeptKeys(keys, self._kept.rules))
+            if encoded != self._saved and (keys or self._kept.keys):
+                await asyncio.to_thread(save_kept_keys, self._directory, encoded)
+            self._kept.keys, self._saved = keys, encoded
+
+        saving = asyncio.ensure_future(save())
+        try:
+            await shield(saving)
+        finally:
+            await asyncio.wait([saving])
+
+    # -- unlocking
+
+    @answers(AskUnlockKey)
+    async def _tell(self, exchange: Exchange, request: AskUnlockKey) -> None:
+        digest, address = ticket_digest(request.ticket), exchange.link.address
+        key = await self._accept_rehearsal(digest, address) or await self._key_for_locked_node(digest, address)
+        await exchange.respond(UnlockKeyTold(key))
+
+    async def _key_for_locked_node(self, digest: bytes, address: str) -> bytes:
+        """Apply the four rules, and return the key. Raises NotAllowed with the reason."""
+        context = self._context
+        await self._clock.sleep(max(0.0, context.started_at + STARTUP_S - self._clock.now()))
+        rules = await read_rules(context) if isinstance(context, FullContext) else self._kept.rules
+        owners = (NodeId(each) for each, kept in self._kept.keys.items() if kept.ticket_digest == digest)
+        node, alive = next(owners, None), context.peers.alive()
+        if node is None or not self._is_member(node):
+            error = NotAllowed("has no key for it: the node was removed, or this is an old copy of its data directory")
+            error.is_removed = True
+            raise error
+        if node in alive:
+            raise NotAllowed("is still connected to it, so this may be a copy of its data directory")
+        if any(link.hello.read_to > context.members.revision for link in filter(None, map(context.peers.link, alive))):
+            raise NotAllowed("is catching up with the list of members")
+        self._count_absences()
+        kept = self._kept.keys[node.digest]
+        is_waived = self._waived_until.pop(node, -math.inf) > self._clock.now()
+        if not is_waived and (reason := _broken_rule(kept, network_of(address), rules)):
+            self._record_refusal(RefusedRequest(node, reason, address, True, self._clock.now()))
+            raise NotAllowed(f"{reason} ('dfs-core unlock {self._names.label(node)}' on a running node allows it)")
+        self._refused.pop(node, None)
+        context.events.record("info", f"unlocked {node.short}, which asked from {split_host_port(address)[0]}")
+        return kept.key
+
+    def _record_refusal(self, refused: RefusedRequest) -> None:
+        is_new = not any(each.node == refused.node and each.reason == refused.reason for each in self.asking())
+        self._refused[refused.node] = refused
+        if is_new:
+            self._context.events.record("warning", f"{refused.node.short} stays locked: this node {refused.reason}")
+            self._context.changes.notify()
+
+    @answers(Unlock)
+    async def _ignore_unlock(self, exchange: Exchange, _: Unlock) -> None:
+        """Succeed, since a keeper may have unlocked this node while its owner was typing."""
+
+    @answers(AllowUnlock)
+    async def _allow(self, exchange: Exchange, request: AllowUnlock) -> None:
+        context, node = self._context, self._names.resolve(request.node)
+        alive = context.peers.alive()
+        if node == context.node or node in alive:
+            raise Refused("running", f"{node.short} is running, so it is not locked")
+        keepers = [context.node] if self._waive(node) else []
+
+        async def pass_on(peer: NodeId) -> None:
+            with suppress(DfsError):  # it is no keeper of this node
+                await context.peers.call(peer, WaiveUnlockRules(node.digest), timeout_s=REPLY_TIMEOUT_S)
+                keepers.append(peer)
+
+        if self._directory.marker.role == "full":  # a vault decides only for itself
+            await asyncio.gather(*map(pass_on, alive))
+        if not keepers:
+            advice = "start one of its keepers, or run 'dfs-core unlock' on its machine"
+            raise Refused("keepers", f"no node that was asked keeps a key for {node.short}: {advice}")
+        await exchange.respond(UnlockAllowed(sorted(map(self._names.label, keepers))))
+
+    @answers(WaiveUnlockRules)
+    async def _waive_for_peer(self, exchange: Exchange, request: WaiveUnlockRules) -> None:
+        if not self._waive(NodeId(request.node)):
+            raise NotAllowed("this node keeps no key for that node")
+
+    def _waive(self, node: NodeId) -> bool:
+        """Waive rules 3 and 4 for the next request of `node`. Returns False if this node has no key for it."""
+        if self.keeps_key_for(node):
+            self._waived_until[node] = self._clock.now() + WAIVER_S
+        return self.keeps_key_for(node)
+
+    # -- absences and removals
+
+    async def run(self) -> None:
+        """Count how long each node is away, and delete the keys of removed nodes, until cancelled."""
+        await self._has_key.wait()
+        watch, saved_at = self._context.watch(1.0), self._clock.now()
+        while True:
+            was_away = set(self._counted_at)
+            self._count_absences()
+            keys, now = self._kept.keys, self._clock.now()
+            # A kill loses the time since the last save. That is small beside both the limit and the absence so far.
+            shortest_s = min((keys[node.digest].away_s for node in self._counted_at), default=math.inf)
+            step_s = max(min(SAVE_EVERY_S, self._kept.rules.within_ms / 8000), shortest_s / 16)
+            has_removed = not all(self._is_member(NodeId(node)) for node in keys)
+            if has_removed or was_away != set(self._counted_at) or now - saved_at >= step_s:
+                await self._save_members()
+                saved_at = now
+            await watch.wait(saved_at + step_s)
+
+    async def _save_members(self) -> None:
+        try:
+            async with self._changing:
+                await self._save(
+                    {each: kept for each, kept in self._kept.keys.items() if self._is_member(NodeId(each))}
+                )
+        except StoreError as error:
+            _log.warning("cannot save the keys that this node keeps for others: %s", error)
+
+    def _count_absences(self) -> None:
+        now, alive = self._clock.now(), self._context.peers.alive()
+        counted_at, self._counted_at = self._counted_at, {}
+        for digest, kept in self._kept.keys.items():
+            node = NodeId(digest)
+            if node in alive:
+                kept.away_s = 0.0
+                self._waived_until.pop(node, None)
+                self._refused.pop(node, None)
+            else:
+                kept.away_s += now - counted_at.get(node, now)
+                self._counted_at[node] = now
+
+    def _is_member(self, node: NodeId) -> bool:
+        member = self._context.members.member(node)
+        return member is not None and member.listed
+
+
+def _broken_rule(kept: KeptKey, network: str, rules: UnlockRules) -> str:
+    """Return why rule 3 or 4 keeps a node locked, or ""."""
+    if network != kept.network and not rules.from_anywhere:
+        return f"refuses it, because it asks from another network, {network} instead of {kept.network}"
+    if kept.away_s * 1000 > rules.within_ms:
+        return "refuses it, because it has been away for longer than the setting unlock_within allows"
+    return ""

@@ -1,0 +1,217 @@
+"""Keep the slots of a running node with autolock up to date: those of its keepers, and that of the recovery sheet.
+
+A keeper gets a new key each day and on each new connection, since either side may have moved or lost its files:
+
+1. The node offers the key, and learns which one the keeper holds.
+2. It writes the new slot beside the slot of that key.
+3. It asks for the new key as a locked node would. Only this rehearsal makes the keeper replace its key.
+4. It deletes the old slot.
+
+So at every moment, the disk has a slot for the key that each keeper holds, and older copies of the disk have none.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from dfs_core.autolock.disk_key import available_key
+from dfs_core.autolock.slots import KEY_BYTES, KeeperSlot, KeySlots, SheetSlot
+from dfs_core.encoding.autolock_messages import DropUnlockKey, OfferUnlockKey, UnlockKeyOffered, UnlockRules
+from dfs_core.errors import DfsError, StoreError
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.node_names import NameRegistry
+from dfs_core.server.autolock.keeper import read_rules
+from dfs_core.server.autolock.keeper_choice import choose_keepers
+from dfs_core.server.autolock.key_request import REPLY_TIMEOUT_S, ask_keeper, reason_of, ticket_digest
+from dfs_core.store.data_dir import DataDir
+from dfs_core.transport.link import Link
+
+_log = logging.getLogger(__name__)
+
+RENEW_S = 86_400.0
+RETRY_S_MIN, RETRY_S_MAX = 2.0, 3600.0
+TICKET_BYTES = 16
+SAME_MACHINE = "is on the same machine, and would be stolen with it"
+TOO_OLD = "runs an older dfs"
+
+SecretOf = Callable[[int, bytes], bytes | None]  # `Keyring.get`
+
+
+@dataclass(frozen=True, slots=True)
+class _Circumstances:
+    """What a keeper's slot depends on. A change calls for a new rehearsal."""
+
+    link: Link
+    addresses: tuple[str, ...]
+    name: str
+    rules: UnlockRules
+    is_chosen: bool
+
+
+@dataclass(frozen=True, slots=True)
+class _Attempt:
+    circumstances: _Circumstances
+    due_at: float
+    retry_s: float = 0.0  # 0 after a success
+
+
+class SlotRenewal:
+    """Renews the slots of this node. Only a full node with autolock and a catalog has one."""
+
+    def __init__(
+        self, context: FullContext, directory: DataDir, secret_of: SecretOf, names: NameRegistry, machine: bytes
+    ) -> None:
+        self._context, self._directory, self._secret_of, self._names = context, directory, secret_of, names
+        self._machine, self._watch = machine, context.watch(1.0)
+        self._disk_key = b""
+        self._attempts: dict[NodeId, _Attempt] = {}
+        self._running: set[NodeId] = set()
+        self._problems: dict[NodeId, str] = {}
+
+    def rehearsed_keepers(self) -> list[NodeId]:
+        """Return the members whose last rehearsal has succeeded, also if they are not running now."""
+        keepers = {NodeId(slot.keeper) for slot in self._slots.keepers if slot.is_rehearsed}
+        return sorted(keepers & self._members() - self._problems.keys())
+
+    def problems(self) -> Mapping[NodeId, str]:
+        """Return why members cannot be keepers. Each text continues a sentence that begins with the member."""
+        return self._problems
+
+    @property
+    def _slots(self) -> KeySlots:
+        assert self._directory.slots is not None
+        return self._directory.slots
+
+    def _members(self) -> set[NodeId]:
+        return {each.node for each in self._context.members.layout.members if each.listed and each.is_node}
+
+    async def run(self) -> None:
+        disk_key = await asyncio.to_thread(available_key, self._directory.path, self._slots)
+        assert disk_key is not None, "the node has started"
+        self._disk_key = disk_key
+        async with asyncio.TaskGroup() as group:
+            while True:
+                try:
+                    await self._follow_rotation()
+                    await self._forget_removed()
+                except StoreError as error:
+                    _log.warning("cannot update the ways to unlock this node: %s", error)
+                    self._watch.check_soon()
+                for node, circumstances in self._due(await read_rules(self._context)).items():
+                    self._running.add(node)
+                    group.create_task(self._attempt(node, circumstances))
+                now = self._context.clock.now()
+                deadlines = (each.due_at for each in self._attempts.values() if each.due_at > now)
+                await self._watch.wait(min(deadlines, default=math.inf))
+
+    async def _update(self, change: Callable[[KeySlots], KeySlots]) -> None:
+        if change(self._slots) != self._slots:
+            await asyncio.to_thread(self._directory.update_slots, change)
+
+    # -- the recovery sheet
+
+    async def _follow_rotation(self) -> None:
+        """Let the newest confirmed sheet open the node, and no older one. Later sheets contain its secret too."""
+        epochs = await asyncio.to_thread(self._context.catalog.secret_epochs)
+        confirmed = next((each for each in reversed(epochs) if each.confirmed), None)
+        if confirmed is None or any(slot.epoch > epochs[-1].number for slot in self._slots.sheets):
+            return  # in the second case the catalog is behind, and would bring back a sheet that was replaced
+        secret = self._secret_of(confirmed.number, confirmed.hash)
+        if secret is None:  # it is being fetched
+            self._watch.check_soon()
+            return
+        sheets = tuple(slot for slot in self._slots.sheets if slot.epoch >= confirmed.number)
+        if not any(slot.open({confirmed.number: secret}) for slot in sheets):
+            sheets += (SheetSlot.new(self._disk_key, confirmed.number, secret),)
+        await self._update(lambda slots: replace(slots, sheets=sheets))
+
+    # -- keepers
+
+    async def _forget_removed(self) -> None:
+        members = self._members()
+        self._problems = {node: problem for node, problem in self._problems.items() if node in members}
+        self._attempts = {node: attempt for node, attempt in self._attempts.items() if node in members}
+        await self._update(
+            lambda slots: replace(
+                slots, keepers=tuple(each for each in slots.keepers if NodeId(each.keeper) in members)
+            )
+        )
+
+    def _due(self, rules: UnlockRules) -> dict[NodeId, _Circumstances]:
+        """Return the running members that should now get a new key, or drop theirs."""
+        context, due = self._context, {}
+        links = {node: link for node in context.peers.alive() if (link := context.peers.link(node))}
+        self._note_releases(links)
+        unable = {node for node, problem in self._problems.items() if problem in (TOO_OLD, SAME_MACHINE)}
+        able = self._members() - unable
+        chosen = choose_keepers(context.node, (each for each in context.members.layout.members if each.node in able))
+        wanted = chosen | {NodeId(slot.keeper) for slot in self._slots.keepers}
+        for node in wanted & links.keys() - self._running:
+            link, last = links[node], self._attempts.get(node)
+            dialled = (link.address,) if link.dialled and link.via is None else ()
+            addresses = tuple(dict.fromkeys((*dialled, *context.peers.addresses(node))))
+            now = _Circumstances(link, addresses, self._names.label(node), rules, node in chosen)
+            is_due = last is None or last.circumstances != now or last.due_at <= context.clock.now()
+            if is_due and link.supports(OfferUnlockKey):
+                due[node] = now
+        return due
+
+    def _note_releases(self, links: Mapping[NodeId, Link]) -> None:
+        """Note which members are too old, and give those that have restarted another chance."""
+        for node, link in links.items():
+            last, problem = self._attempts.get(node), self._problems.get(node)
+            if not link.supports(OfferUnlockKey):
+                self._problems[node] = TOO_OLD
+            elif problem == TOO_OLD or (problem and last and last.circumstances.link.hello.boot != link.hello.boot):
+                del self._problems[node]
+
+    async def _attempt(self, node: NodeId, circumstances: _Circumstances) -> None:
+        context, last = self._context, self._attempts.get(node)
+        before, retry_s = (self.rehearsed_keepers(), dict(self._problems)), 0.0
+        try:
+            await (self._renew(node, circumstances) if circumstances.is_chosen else self._dismiss(node))
+        except DfsError as error:
+            retry_s = min(max(2 * last.retry_s if last else 0.0, RETRY_S_MIN), RETRY_S_MAX)
+            if node in context.peers.alive():  # a keeper that has just stopped still has its key
+                self._problems[node] = f"failed the rehearsal: {reason_of(error)}"
+        self._attempts[node] = _Attempt(circumstances, context.clock.now() + (retry_s or RENEW_S), retry_s)
+        self._running.remove(node)
+        self._watch.check_soon()
+        if before != (self.rehearsed_keepers(), self._problems):
+            context.changes.notify()
+
+    async def _renew(self, node: NodeId, circumstances: _Circumstances) -> None:
+        context = self._context
+        ticket, key = context.token(TICKET_BYTES), context.token(KEY_BYTES)
+        offer = OfferUnlockKey(ticket, key, circumstances.rules)
+        answer = await context.peers.call(node, offer, timeout_s=REPLY_TIMEOUT_S)
+        assert isinstance(answer, UnlockKeyOffered)
+        if answer.machine == self._machine and not context.members.layout.has_role(node, "full"):
+            self._problems[node] = SAME_MACHINE
+            await self._dismiss(node)  # the offered key has no slot, so it opens nothing
+            return
+        new = KeeperSlot.new(self._disk_key, node.digest, circumstances.addresses, ticket, key)
+        new = replace(new, name=circumstances.name)
+        mine = (slot for slot in self._slots.keepers if slot.keeper == node.digest)
+        await self._set_slots(node, *(slot for slot in mine if ticket_digest(slot.ticket) == answer.held), new)
+        await ask_keeper(new, new.addresses)
+        await self._set_slots(node, replace(new, is_rehearsed=True))
+        self._problems.pop(node, None)
+
+    async def _dismiss(self, node: NodeId) -> None:
+        """Make a keeper delete its key, which would otherwise go on opening older copies of this disk."""
+        await self._context.peers.call(node, DropUnlockKey(), timeout_s=REPLY_TIMEOUT_S)
+        await self._set_slots(node)
+
+    async def _set_slots(self, node: NodeId, *new: KeeperSlot) -> None:
+        def change(slots: KeySlots) -> KeySlots:
+            return replace(slots, keepers=(*(each for each in slots.keepers if each.keeper != node.digest), *new))
+
+        await self._update(change)
