@@ -65,6 +65,8 @@ async def test_each_permission_allows_its_requests_and_no_more(node, client, ent
         (storer, lambda who: who.create_access("more")),
         (storer, lambda who: who.take_snapshot()),
         (storer, lambda who: who.remove_member(str(node.node_id), force=True)),
+        (storer, lambda who: who.allow_unlock("attic")),
+        (manager, lambda who: who.unlock("a passphrase")),
         (manager, lambda who: who.rotate_secret()),
         (manager, lambda who: who.confirm_recovery()),
     ]

@@ -15,7 +15,7 @@ VAULT = (
     | {"ask_members", "ask_visit", "share_addresses", "report_node", "report_delta", "resend_report", "ask_verdicts"}
     | {"ask_log_place", *(tag_of(kind) for kind in RAFT_MESSAGES)}  # of witnesses; full nodes ignore other vaults
 )
-SECRETS = {"hold_secret", "ask_secret", "share_recovery"}
+SECRETS = {"hold_secret", "ask_secret", "share_recovery", "offer_unlock_key", "drop_unlock_key", "waive_unlock_rules"}
 RECOVERY = {"ask_members", "ask_recovery", "ask_arrivals", "ask_chunks", "fetch_chunk", "introduce", "invite"}
 RECOVERY |= {
     "ask_receipts",
@@ -30,7 +30,7 @@ def sent_by(role: str) -> set[str]:
 def test_vaults_joining_nodes_and_the_recovery_sheet_have_exactly_these_permissions():
     """Written out on purpose: a message declared for one of them by mistake is seen here."""
     assert sent_by("vault") == VAULT
-    assert sent_by("joiner") == {"redeem"}
+    assert sent_by("joiner") == {"redeem", "ask_unlock_key"}
     assert sent_by("recovery") == RECOVERY
 
 
@@ -51,7 +51,7 @@ def test_control_requests_are_for_clients_and_not_for_nodes():
     assert {"get_status", "store_file", "remove_member"} <= sent_by("local")
     alerts = {"add_alert", "remove_alert", "try_alerts"}
     disks = {"add_disk", "remove_disk"}
-    secrets = alerts | {"find_access", "find_held", "rotate_secret", "confirm_recovery"}
+    secrets = alerts | {"find_access", "find_held", "rotate_secret", "confirm_recovery", "unlock"}
     assert sent_by("local") - sent_by("operator") == secrets | disks, "these are for the node's own machine"
 
 
