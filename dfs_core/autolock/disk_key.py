@@ -47,6 +47,11 @@ def key_of(data_dir: Path) -> bytes | None:
     return disk_key
 
 
+def key_in_use(data_dir: Path) -> bytes | None:
+    """Return the disk key of a data directory that this process has open, or None if it has no autolock."""
+    return _in_use.get(data_dir.absolute())
+
+
 def available_key(data_dir: Path, slots: KeySlots) -> bytes | None:
     """Return the disk key if the directory has been unlocked, or None if it is locked."""
     return _known.get(slots.key_id) or key_memory.load(data_dir, slots.key_id)

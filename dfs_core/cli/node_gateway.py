@@ -1,7 +1,8 @@
 """The process in which a node runs its S3 gateway and its drive. The node's side is `server/s3_process.py`.
 
-Each line of standard input has the settings of both services. A service starts, stops and fails without the other one:
-a port that is taken, or a drive that is started from the dashboard, must not interrupt a backup through S3.
+Each line of standard input has the settings of both services, or the disk key of a node with autolock. A service
+starts, stops and fails without the other one: a port that is taken, or a drive that is started from the dashboard, must
+not interrupt a backup through S3.
 
 `dfs-core serve` shares the functions that set up the process and report to its user.
 """
@@ -22,6 +23,8 @@ from typing import Any
 
 import msgspec
 
+from dfs_core.autolock.disk_key import unlock_for_process
+from dfs_core.autolock.encrypted_setting import decrypted
 from dfs_core.cli.run import NodeSelector, connected, run_async
 from dfs_core.cli.terminal import out
 from dfs_core.errors import ConfigError, DfsError, InvalidInput
@@ -98,7 +101,7 @@ class _Service:
                     endpoint,
                     self._on_ready,
                     domains=[settings.domain] if settings.domain else [],
-                    events=settings.events,
+                    events=await asyncio.to_thread(self._webhook),
                     allow_stale_reads=settings.stale_reads == "on",
                 )
 
@@ -112,6 +115,14 @@ class _Service:
             return Endpoint(host, port, certificate, names=self.settings.names)
         except (ConfigError, InvalidInput) as error:
             raise ConfigError(f"the setting {self._name}_certificate: {error}") from None
+
+    def _webhook(self) -> str:
+        """Return the URL for events, or "" for none. Raises ConfigError if it cannot be decrypted."""
+        assert self._where.data_dir is not None
+        url = decrypted(self._where.data_dir / "node.toml", self.settings.events)
+        if url is None:
+            raise ConfigError("the setting s3_events is damaged, or was encrypted by another node: write the URL again")
+        return url
 
     def _explained(self, error: DfsError | OSError) -> str:
         if isinstance(error, OSError) and (text := listen_error_text(error, self.settings.listen, "this setting")):
@@ -132,6 +143,9 @@ async def _serve_for_node(where: NodeSelector) -> None:
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
     async with asyncio.TaskGroup() as tasks:
         async for line in lines:
+            if line.startswith(b"key "):
+                unlock_for_process(bytes.fromhex(line.removeprefix(b"key ").decode()))
+                continue
             for name, settings in msgspec.json.decode(line, type=dict[str, _Settings]).items():
                 if name in services and not services[name].confirm(settings):
                     await services.pop(name).stop()

@@ -28,9 +28,13 @@ _CLEAR_BYTES = 24  # at the start of page 1
 _NONCE_BYTES = _TAG_BYTES = 16
 
 
+def is_supported() -> bool:
+    return VFS in apsw.vfs_names()
+
+
 def require_support() -> None:
     """Raise StoreError unless SQLite can encrypt. One that cannot would silently ignore the key."""
-    if VFS not in apsw.vfs_names():
+    if not is_supported():
         raise StoreError(
             f"autolock needs the Python package apsw-sqlite3mc, but the package apsw has replaced its files in"
             f" {Path(apsw.__file__).parent}. Uninstall both, then {how_to_install('apsw-sqlite3mc')}"

@@ -6,7 +6,7 @@ private key is never stored. The hosts of an authority can therefore never chang
 
 Server certificates follow Apple's published rules: a P-256 key, `serverAuth`, and at most 398 days.
 
-All functions do blocking I/O.
+In a data directory with autolock, the files with private keys are encrypted. All functions do blocking I/O.
 """
 
 from __future__ import annotations
@@ -31,8 +31,10 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from dfs_core.autolock.encrypted_file import from_stored, to_stored
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.util.host_names import is_address
+from dfs_core.util.tls_keys import load_key
 
 AUTHORITY_LIFETIME = timedelta(days=20 * 365)
 SERVER_LIFETIME = timedelta(days=397)
@@ -75,13 +77,13 @@ class Authority:
         Raises OSError if there is no valid certificate, and a new one cannot be written.
         """
         path, left = self.directory / _SERVER, timedelta()
-        with suppress(OSError, ValueError):
-            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(path, password="")
-            current = x509.load_pem_x509_certificate(path.read_bytes())
+        with suppress(OSError, ValueError, TypeError):
+            load_server_file(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), path)
+            current = x509.load_pem_x509_certificate(_read(path))
             left = current.not_valid_after_utc - now if current.not_valid_before_utc <= now else left
         if left < RENEWAL_MARGIN:
             try:
-                _write(path, self._new_server_pem(now))
+                _write(path, to_stored(path, self._new_server_pem(now)))
             except OSError as error:
                 if left <= timedelta():
                     raise
@@ -96,6 +98,12 @@ class Authority:
         builder = builder.add_extension(_SIGNS_HANDSHAKES, critical=True)
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         return _pem(key, builder.sign(self.signer_key, SHA256()), self.signer)
+
+
+def load_server_file(context: ssl.SSLContext, path: Path) -> None:
+    """Make `context` present a file of `Authority.server_file`. Raises OSError or ValueError if that is damaged."""
+    pem = _read(path)
+    load_key(context, pem, b"".join(each.public_bytes(Encoding.PEM) for each in x509.load_pem_x509_certificates(pem)))
 
 
 def authorities_in(directory: Path, now: datetime) -> list[Authority]:
@@ -127,12 +135,13 @@ def create_authority(directory: Path, hosts: Sequence[str], now: datetime) -> No
             builder = builder.add_extension(extension, critical=True)
         return builder.sign(root_key, SHA256())
 
+    signer = to_stored(directory / _SIGNER, _pem(signer_key, certify(f"{title} signer", signer_key, 0)))
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     target = directory / str(max(_numbers(directory), default=0) + 1)
     draft = Path(tempfile.mkdtemp(dir=directory))
     try:
         _write(draft / _ROOT, certify(title, root_key, 1).public_bytes(Encoding.PEM))
-        _write(draft / _SIGNER, _pem(signer_key, certify(f"{title} signer", signer_key, 0)))
+        _write(draft / _SIGNER, signer)
         _write(draft / _HOSTS, "".join(f"{host}\n" for host in hosts).encode())
         draft.rename(target)
     except OSError as error:
@@ -151,7 +160,7 @@ def _numbers(directory: Path) -> list[int]:
 
 
 def _load(directory: Path) -> Authority:
-    signer = (directory / _SIGNER).read_bytes()
+    signer = _read(directory / _SIGNER)
     key = load_pem_private_key(signer, None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise TypeError("its key is of another kind")
@@ -201,6 +210,10 @@ def _new_key() -> ec.EllipticCurvePrivateKey:
 def _pem(key: ec.EllipticCurvePrivateKey, *chain: x509.Certificate) -> bytes:
     private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     return private + b"".join(each.public_bytes(Encoding.PEM) for each in chain)
+
+
+def _read(path: Path) -> bytes:
+    return from_stored(path, path.read_bytes())
 
 
 def _write(path: Path, content: bytes) -> None:

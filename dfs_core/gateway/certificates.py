@@ -21,8 +21,8 @@ from pathlib import Path
 from typing import NoReturn
 
 from dfs_core.advice import REMOVE_PASSWORD, explained
-from dfs_core.client import ConfigError, InvalidInput
-from dfs_core.gateway.certificate_authority import Authority, authorities_in, create_authority
+from dfs_core.client import ConfigError, InvalidInput, NodeLocked, StoreError
+from dfs_core.gateway.certificate_authority import Authority, authorities_in, create_authority, load_server_file
 from dfs_core.gateway.endpoint import Endpoint
 from dfs_core.util.format import shell_word
 from dfs_core.util.host_names import certified_host, is_address
@@ -40,13 +40,18 @@ log = logging.getLogger("dfs.s3")
 
 def tls_context(certificate: Path, key: Path | None) -> ssl.SSLContext:
     """Return a TLS server context. Raises ConfigError if the certificate or its private key cannot be loaded."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    prefer_fast_cipher(context)
+    context = _server_context()
     try:
         context.load_cert_chain(certificate, key, password=lambda: _refuse_password(key or certificate))
     except (OSError, ssl.SSLError) as error:
         raise ConfigError(f"{certificate}: cannot load the certificate and its private key: {error}") from None
+    return context
+
+
+def _server_context() -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    prefer_fast_cipher(context)
     return context
 
 
@@ -168,6 +173,13 @@ class GeneratedCertificates:
             contexts = {each.directory: self._new_context(each) for each in authorities if each in used.values()}
         except OSError as error:
             raise ConfigError(f"cannot keep the certificates in {self._directory}: {error.strerror or error}") from None
+        except (StoreError, ValueError) as error:
+            raise ConfigError(f"cannot read the certificates in {self._directory}: {error}") from None
+        except NodeLocked:
+            raise ConfigError(
+                f"the certificates in {self._directory} are encrypted, and on this machine only the node's process has"
+                " the key: let the node run the gateway, with the setting 'drive' or 's3' in node.toml"
+            ) from None
         self._by_host = {host: (each, contexts[each.directory]) for host, each in used.items()}
         self._addresses = addresses
         if not self._endpoint.names:  # the address that was shown before stays, also if a VPN takes the default route
@@ -175,7 +187,8 @@ class GeneratedCertificates:
         self.host = next(host for host in hosts if not host.startswith("*"))
 
     def _new_context(self, authority: Authority) -> ssl.SSLContext:
-        context = tls_context(authority.server_file(self._now()), None)
+        context = _server_context()
+        load_server_file(context, authority.server_file(self._now()))
         context.sni_callback = self._choose_context
         return context
 

@@ -36,7 +36,8 @@ from dfs_core.model.node_names import check_name
 from dfs_core.model.raft_types import COMMAND, Configuration, HardState, LogEntry
 from dfs_core.paths import expand_path
 from dfs_core.server.autolock.creation import begin_locked, give_sheet_slot
-from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, SECRETS_NAME, NodeConfig, merged_config
+from dfs_core.server.config import IDENTITY_NAME, SECRETS_NAME, NodeConfig, merged_config
+from dfs_core.server.config_file import save_config
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.store.data_dir import DataDir, Marker
 from dfs_core.store.open import claimed_objects
@@ -179,7 +180,7 @@ def init(
         give_sheet_slot(directory, secrets, secrets.current)
         directory.write_secret("secrets", SECRETS_NAME, secrets.encode())
         if node_settings:
-            directory.replace_document(CONFIG_NAME, merged_config(data_dir, node_settings).encode())
+            save_config(directory, merged_config(data_dir, node_settings))
         founder = MemberRecord(
             node=identity.node_id.digest,
             certificate=identity.certificate,

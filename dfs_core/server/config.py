@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, Literal, get_args
 
+from dfs_core.autolock import encrypted_setting
 from dfs_core.disk.damage_tolerant_open import read_small
 from dfs_core.disk.io_error_classification import read_or_empty
 from dfs_core.errors import ConfigError, InvalidInput
@@ -124,7 +125,7 @@ class NodeConfig:
             check_listen(address)
         for host in (*self.s3_names, *self.drive_names):
             certified_host(host)
-        if self.s3_events and not self.s3_events.startswith(("http://", "https://")):
+        if self.s3_events and not self.s3_events.startswith(("http://", "https://", encrypted_setting.PREFIX)):
             raise InvalidInput("s3_events must be the URL of a webhook, like https://HOST/PATH")
         for address in (*self.advertise, *self.bootstrap):
             split_host_port(address)
@@ -212,7 +213,11 @@ def edited_config(data_dir: Path, name: str, value: str) -> str:
     An empty `value` removes the setting, because an older release would refuse even its name.
     """
     path = data_dir / CONFIG_NAME
-    text = _read_text(path)
+    return with_setting(path, _read_text(path), name, value)
+
+
+def with_setting(path: Path, text: str, name: str, value: str) -> str:
+    """Return `text`, the content of the file `path`, with one setting changed as by `edited_config`."""
     wanted = {key: old for key, old in _parse(path, text).items() if key != name} | ({name: value} if value else {})
     lines = text.rstrip("\n").split("\n")
     at = line_numbers(text).get((name,), len(lines) + 1) - 1

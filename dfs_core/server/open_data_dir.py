@@ -27,15 +27,11 @@ from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.server.api.node_names import NameRegistry, name_at_start, saved_name_records
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.config import (
-    CONFIG_BACKUP,
-    CONFIG_NAME,
     IDENTITY_NAME,
-    LEGACY_BACKUP_NAME,
     OBJECTS_NAME,
     NodeConfig,
-    backup_if_config_lost,
-    read_config_and_backup,
 )
+from dfs_core.server.config_file import back_up_config
 from dfs_core.server.db_upgrade import upgrade_databases
 from dfs_core.server.maintenance.vault_hold import with_hold
 from dfs_core.server.members.abandoned_log import finish_rejoin
@@ -81,7 +77,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
     data_dir = await asyncio.to_thread(DataDir.open, config.data_dir)
     stack.callback(data_dir.close)
     identity, role = await asyncio.to_thread(read_identity, data_dir), data_dir.marker.role
-    await asyncio.to_thread(_back_up_config, data_dir)
+    await asyncio.to_thread(back_up_config, data_dir)
     await asyncio.to_thread(upgrade_databases, data_dir.path)
     keyring = await asyncio.to_thread(Keyring, data_dir) if role == "full" else None
 
@@ -210,20 +206,3 @@ async def _open_chunks(
         data_dir, lambda path, size: environment.open_store(path, capacity_bytes=size, durability=config.durability)
     )
     return disks.store, disks
-
-
-def _back_up_config(data_dir: DataDir) -> None:
-    """Restore node.toml from its backup copy if it was lost, and update the copy if it differs."""
-    path, copy = data_dir.path / CONFIG_NAME, data_dir.path / CONFIG_BACKUP
-    lost, (content, copied) = backup_if_config_lost(data_dir.path), read_config_and_backup(data_dir.path)
-    if lost is not None:
-        _log.warning("%s was missing or damaged; restoring the settings of the last start", path)
-    settings = lost or content
-    try:
-        if settings and (content != settings or path.stat().st_size != len(settings)):
-            data_dir.replace_document(CONFIG_NAME, settings)
-        if settings and (copied != settings or not presence.exists(copy) or copy.stat().st_size != len(settings)):
-            data_dir.write_backup_copy(CONFIG_NAME, settings)
-        (data_dir.path / LEGACY_BACKUP_NAME).unlink(missing_ok=True)
-    except (OSError, StoreError) as error:  # a full disk: the next start tries again
-        _log.warning("could not update node.toml or its backup: %s", error)

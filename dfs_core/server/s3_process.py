@@ -2,9 +2,10 @@
 
 The gateway is a separate process because its work would stall the node. It exits whenever the node does, even after a
 crash: its standard input is a pipe from the node, and the operating system closes that pipe. The node writes the
-settings to that pipe, so they can change without a restart, and no other user sees a webhook's secret URL. On its
-standard output, the process reports that a service is ready or why it has failed, so that the node can raise an alarm.
-The other side is `cli/node_gateway.py`.
+settings to that pipe, so they can change without a restart, and no other user sees a webhook's secret URL. With
+autolock, it first writes the disk key, which not every machine can keep in a file in memory. On its standard output,
+the process reports that a service is ready or why it has failed, so that the node can raise an alarm. The other side is
+`cli/node_gateway.py`.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from subprocess import PIPE
 
+from dfs_core.autolock.disk_key import key_in_use
 from dfs_core.encoding.control_messages import RunningDrive
 from dfs_core.errors import ConfigError
 from dfs_core.server.config import NodeConfig
@@ -126,7 +128,10 @@ class GatewayProcess:
             *command, stdin=PIPE, stdout=PIPE, start_new_session=True, env=python_environment()
         )
         try:
+            assert process.stdin is not None
             assert process.stdout is not None
+            if disk_key := key_in_use(self.config.data_dir):
+                process.stdin.write(f"key {disk_key.hex()}\n".encode())
             self._input = process.stdin
             self._send_settings()
             while not process.stdout.at_eof():

@@ -29,7 +29,7 @@ from dfs_core.db.connection import record_damage, translate_errors
 from dfs_core.disk import fsync
 from dfs_core.disk.damage_tolerant_open import read_small
 from dfs_core.disk.io_error_classification import translate_os_errors
-from dfs_core.errors import InvalidInput, StoreFull
+from dfs_core.errors import InvalidInput, NodeLocked, StoreError, StoreFull
 from dfs_core.limits import (
     INVITATIONS_OPEN_MAX,
     MIB,
@@ -65,7 +65,10 @@ def _read_backup(path: Path) -> _Backup | None:
 
 def saved_incarnation(data_dir: Path) -> int:
     """Return how often the node in `data_dir` has started, or 0 if unknown. The node may be running."""
-    backup = _read_backup(data_dir / COPY_NAME)
+    try:
+        backup = _read_backup(data_dir / COPY_NAME)
+    except (NodeLocked, StoreError):  # the file is encrypted, and the key is missing
+        return 0
     return backup.boot if backup else 0
 
 

@@ -3,28 +3,19 @@
 A handshake proves that the other side holds the private key for its certificate. The certificates of all members are
 the trust anchors, so a handshake with any other certificate fails; afterwards the caller compares the NodeId. Session
 tickets are disabled, since a resumed session would skip these checks.
-
-`ssl` can load a private key only from a file. That file is encrypted with a random passphrase, exists only in memory
-(on Linux) or is readable only by this user, and is deleted as soon as it is loaded.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
-import secrets
 import ssl
-import tempfile
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
-from typing import IO
-
-from cryptography.hazmat.primitives import serialization
+from collections.abc import Callable, Sequence
 
 from dfs_core.crypto.identity import Identity, node_id_of_certificate
 from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import NodeId
 from dfs_core.util.tls_ciphers import prefer_fast_cipher
+from dfs_core.util.tls_keys import load_key
 
 
 def server_context(identity: Identity, members: Sequence[bytes]) -> ssl.SSLContext:
@@ -91,29 +82,7 @@ def _trust(context: ssl.SSLContext, members: Sequence[bytes]) -> None:
 
 
 def _load_identity(context: ssl.SSLContext, identity: Identity) -> None:
-    passphrase = secrets.token_hex(32)
-    private = serialization.load_pem_private_key(identity.to_pem(), None)
-    encrypted = private.private_bytes(
-        serialization.Encoding.PEM,
-        serialization.PrivateFormat.PKCS8,
-        serialization.BestAvailableEncryption(passphrase.encode()),
-    )
-    certificate = ssl.DER_cert_to_PEM_cert(identity.certificate).encode()
-    with _private_file() as (file, name):
-        file.write(encrypted + certificate)
-        file.flush()
-        context.load_cert_chain(name, password=passphrase)
-
-
-@contextmanager
-def _private_file() -> Iterator[tuple[IO[bytes], str]]:
-    """Yield a private temporary file and a path by which to open it. On Linux the file exists only in memory."""
-    if hasattr(os, "memfd_create"):
-        with os.fdopen(os.memfd_create("dfs-tls"), "wb") as file:
-            yield file, f"/proc/self/fd/{file.fileno()}"
-    else:
-        with tempfile.NamedTemporaryFile(prefix="dfs-tls-") as named:  # mode 0600
-            yield named, named.name
+    load_key(context, identity.to_pem(), ssl.DER_cert_to_PEM_cert(identity.certificate).encode())
 
 
 def node_of(transport: asyncio.BaseTransport) -> NodeId | None:

@@ -13,6 +13,7 @@ from dfs_core.encoding.control_messages import RunningDrive
 from dfs_core.errors import ConfigError, DfsError
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.config import CONFIG_NAME, edited_config
+from dfs_core.server.config_file import save_config
 from dfs_core.server.s3_process import GatewayProcess
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.exchange import Exchange
@@ -48,8 +49,7 @@ class DriveSettingApi:
             return drive
 
     def _save(self, listen: str) -> None:
-        content = edited_config(self._data_dir.path, "drive", listen).encode()
-        self._data_dir.replace_document(CONFIG_NAME, content)
+        content = save_config(self._data_dir, edited_config(self._data_dir.path, "drive", listen))
         self._data_dir.write_backup_copy(CONFIG_NAME, content)  # an older backup could bring a stopped drive back
 
 

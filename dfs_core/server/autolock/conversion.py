@@ -22,18 +22,21 @@ from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import FileDamaged, InvalidInput, StoreError
 from dfs_core.limits import MIB
+from dfs_core.server.config_file import back_up_config, decrypt_config
 from dfs_core.server.db_repair import LOG_NAME, STATE_NAME
 from dfs_core.server.db_upgrade import upgrade_databases
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.durable_io import Disk
 
-# Paths below the data directory. `recovery rejoin` keeps the files of a former member in the same layout.
+# Paths below the data directory. `recovery rejoin` keeps the files of a former member in the same layout. Other files
+# may be the owner's, and stay as they are. tests/process/test_stolen_disk.py fails for a kind of file that is missing.
 _FORMER = r"(former[-.]\w+/)?"
 _DATABASE = re.compile(_FORMER + r"([\w.-]+\.sqlite|snapshot\.incoming)")
 _OTHER_SECRET = re.compile(
     _FORMER + r"(state\.copy|kept-keys|identity/[\w-]+\.pem|secrets/.+|quarantine/(?![0-9a-f]{64}\b).+|snapshot\.part)"
+    r"|certificates/(\d+|tmp\w+)/(signer\.pem|server\.pem|tmp\w+)"
 )
-_SEARCHED = ("identity", "secrets", "quarantine", "former[-.]*")
+_SEARCHED = ("identity", "secrets", "certificates", "quarantine", "former[-.]*")
 _LEFTOVERS = ("tmp/*", "snapshot.part", "snapshot.whole*", "state.new", "*.sqlite.new")  # nothing needs them
 _DURABLE = (LOG_NAME, STATE_NAME)
 
@@ -53,6 +56,7 @@ def turn_on(directory: DataDir, disk_key: bytes, slots: KeySlots) -> None:
             _new_file(staged_files(directory.path) / name).write_bytes(slots.encode())
     unlock(directory.path, disk_key)
     directory.commit_conversion(has_autolock=True)
+    back_up_config(directory)
 
 
 def turn_off(directory: DataDir) -> None:
@@ -61,6 +65,7 @@ def turn_off(directory: DataDir) -> None:
     if slots is None:
         raise InvalidInput("this node has no autolock")
     _stage(directory.path, None)
+    decrypt_config(directory)  # if the commit is not reached, the next start encrypts it again
     directory.commit_conversion(has_autolock=False)
     forget(directory.path, slots.key_id)
 

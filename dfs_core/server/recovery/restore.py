@@ -32,7 +32,9 @@ from typing import NamedTuple, Protocol
 import msgspec
 from blake3 import blake3
 
+from dfs_core.autolock.disk_key import using_key
 from dfs_core.autolock.passphrases import Passphrases
+from dfs_core.autolock.slots import KEY_BYTES
 from dfs_core.catalog.missing_versions import drop_missing_versions
 from dfs_core.catalog.query import VERSION_MAX, CatalogReader
 from dfs_core.catalog.snapshot import (
@@ -46,6 +48,7 @@ from dfs_core.catalog.snapshot import (
 from dfs_core.catalog.untrusted_snapshot import delete_catalog, has_given_up
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.db import page_encryption
 from dfs_core.disk import presence
 from dfs_core.encoding.admin_messages import HealthItem
 from dfs_core.encoding.commands import (
@@ -817,7 +820,9 @@ def drill(
 
     Raises PeerUnreachable if no node responds, and NotFound if there is no vault or no usable snapshot.
     """
-    with tempfile.TemporaryDirectory(prefix="dfs-drill-") as directory:
+    # The catalog's names must not stay behind on the disk of a machine with autolock.
+    key = random_bytes.token_bytes(KEY_BYTES) if page_encryption.is_supported() else None
+    with tempfile.TemporaryDirectory(prefix="dfs-drill-") as directory, using_key(Path(directory), key):
         return asyncio.run(drill_in(sheet, addresses, Path(directory), sample, rng, progress))
 
 
