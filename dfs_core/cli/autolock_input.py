@@ -100,9 +100,18 @@ def warn_about_key_file(key_file: Path | None, data_dir: Path) -> None:
         say("warning: the key file is on the same file system as the node, so a thief would get both")
 
 
+def warn_if_key_is_not_kept(data_dir: Path) -> None:
+    """Warn if a node with autolock will be locked at its next start, even without a reboot."""
+    from dfs_core.autolock import key_memory
+    from dfs_core.autolock.slots import read_slots
+
+    slots = read_slots(data_dir)
+    if slots is not None and key_memory.load(data_dir, slots.key_id) is None:
+        say("warning: this machine cannot keep the key in memory, so each start of the node counts as a reboot")
+
+
 def report_new_node(data_dir: Path, key_file: Path | None) -> None:
     """Say what a node that was just created needs after a reboot, if it has autolock."""
-    from dfs_core.autolock import key_memory
     from dfs_core.autolock.slots import read_slots
 
     slots = read_slots(data_dir)
@@ -110,8 +119,7 @@ def report_new_node(data_dir: Path, key_file: Path | None) -> None:
         return
     has_passphrase = any(not slot.is_key_file for slot in slots.passphrases)
     ways = "its passphrase or the recovery sheet" if has_passphrase else "the recovery sheet"
-    helpers = "its key file or another node" if key_file else "another node, once the two have been connected,"
-    say(f"autolock is on: after a reboot, {helpers} unlocks this node; otherwise 'dfs-core unlock' needs {ways}")
-    if key_file is None and key_memory.load(data_dir, slots.key_id) is None:
-        say("this machine cannot keep the key in memory, so each start of the node counts as a reboot, even the first")
+    first = "its key file" if key_file else "a running node that it has met"
+    say(f"autolock is on: after a reboot, this node needs {first}, or 'dfs-core unlock' with {ways}")
+    warn_if_key_is_not_kept(data_dir)
     warn_about_key_file(key_file, data_dir)

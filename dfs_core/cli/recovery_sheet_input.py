@@ -15,6 +15,19 @@ if TYPE_CHECKING:
     from dfs_core.crypto.recovery import RecoverySheet
 
 
+def read_sheet_file(path: Path | None) -> RecoverySheet:
+    """Read the recovery sheet from a file, or from standard input for None and '-'. Raises like `read_sheet`."""
+    from dfs_core.crypto.recovery import RecoverySheet, has_code_prefix
+
+    if path is None or str(path) == "-":
+        return read_sheet(())
+    try:
+        return RecoverySheet.read(path.read_bytes())
+    except OSError as error:
+        name = "the sheet" if has_code_prefix(str(path)) else str(path)  # do not echo a secret
+        raise FileUnusable(name, f"cannot be read: {error.strerror}") from error
+
+
 def read_sheet(words: Sequence[str]) -> RecoverySheet:
     """Read the recovery sheet from the SHEET arguments: a file name, the code itself, or standard input ('-' or none).
 
@@ -31,10 +44,7 @@ def read_sheet(words: Sequence[str]) -> RecoverySheet:
             raise InvalidInput("no recovery sheet was given: name its file, or type the code and end with Ctrl-D")
         return RecoverySheet.parse(given) if isinstance(given, str) else RecoverySheet.read(given)
     if len(words) == 1 and presence.is_file(Path(words[0])):
-        try:
-            return RecoverySheet.read(Path(words[0]).read_bytes())
-        except OSError as error:
-            raise FileUnusable(words[0], f"cannot be read: {error.strerror}") from error
+        return read_sheet_file(Path(words[0]))
     if len(words) == 1 and not has_code_prefix(words[0]):
         # Do not echo the argument: it may be most of a secret recovery code.
         raise FileUnusable("the sheet", f"no such file, and not a recovery code either (those begin with {PREFIX!r})")

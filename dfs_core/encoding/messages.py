@@ -15,6 +15,7 @@ from dfs_core.encoding import (
     admin_messages,
     alert_messages,
     autolock_messages,
+    autolock_switch_messages,
     batch_lookup_messages,
     control_messages,
     delta_messages,
@@ -56,6 +57,7 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
     *declared_in(sync_checkpoint_messages),
     *declared_in(delta_messages),
     *declared_in(job_messages),
+    *declared_in(autolock_switch_messages),
     *declared_in(disk_messages),
     *declared_in(autolock_messages),
 )

@@ -35,9 +35,9 @@ from dfs_core.model.member import check_zone
 from dfs_core.model.node_names import check_name
 from dfs_core.model.raft_types import COMMAND, Configuration, HardState, LogEntry
 from dfs_core.paths import expand_path
-from dfs_core.server.autolock.creation import begin_locked, give_sheet_slot
 from dfs_core.server.config import IDENTITY_NAME, SECRETS_NAME, NodeConfig, merged_config
 from dfs_core.server.config_file import save_config
+from dfs_core.server.locked_creation import begin_locked, give_sheet_slot
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.store.data_dir import DataDir, Marker
 from dfs_core.store.open import claimed_objects

@@ -37,10 +37,10 @@ from dfs_core.model.member import check_listen, check_zone, split_host_port
 from dfs_core.model.node_names import check_name, own_name
 from dfs_core.paths import expand_path
 from dfs_core.replication.log.member_list import member_of
-from dfs_core.server.autolock.creation import ONLY_FULL_NODES, begin_locked, give_sheet_slot
 from dfs_core.server.cluster_init import capacity_to_offer, claim_object_storage, load_or_create_identity
 from dfs_core.server.config import SECRETS_NAME, NodeConfig, merged_config
 from dfs_core.server.config_file import save_config
+from dfs_core.server.locked_creation import ONLY_FULL_NODES, begin_locked, give_sheet_slot
 from dfs_core.server.members.addresses import check_listening, own_addresses, uses_mdns
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, FORMAT_PLAIN, DataDir, Marker

@@ -229,6 +229,11 @@ def with_setting(path: Path, text: str, name: str, value: str) -> str:
     return render_config(wanted)
 
 
+def has_setting(data_dir: Path, name: str) -> bool:
+    """Return whether node.toml has this setting."""
+    return name in _read(data_dir / CONFIG_NAME)
+
+
 def chunks_setting(data_dir: Path) -> str:
     """Return the setting `chunks` in the node.toml of another node, or "" if it is not set or cannot be read."""
     with suppress(ConfigError):

@@ -29,6 +29,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.witness import Witness
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.api.dispatch import Dispatcher
+from dfs_core.server.autolock.switch_api import AutolockSwitchApi
 from dfs_core.server.config import (
     NodeConfig,
 )
@@ -89,6 +90,8 @@ class Node:
                 local, self._environment, self._stack, forwarded=self._forwarded, dispatcher=dispatcher
             )
             dispatcher.set(await build_dispatcher(parts, self._forwarded, self._gateway))
+            self._autolock_switch = AutolockSwitchApi(local, self._gateway)
+            dispatcher.get().add(self._autolock_switch)
             await self._go_online(parts, dispatcher.get(), host, port)
         except BaseException:
             await self.stop()
@@ -146,6 +149,7 @@ class Node:
             group.create_task(parts.heartbeat.run(), name="heartbeat")
             group.create_task(parts.storage_monitor.run(), name="storage")
             group.create_task(parts.disks.run(), name="disks")
+            group.create_task(self._autolock_switch.run(), name="autolock switch")
             group.create_task(parts.announcer.run(), name="addresses")
             group.create_task(parts.keeper.run(), name="keeper")
             if parts.slot_renewal is not None:

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from dfs_core.encoding.alert_messages import AddAlert
+from dfs_core.encoding.autolock_switch_messages import PreviewAutolock, SwitchAutolock
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.node_record import RecordedNode
@@ -45,6 +46,8 @@ async def _handle(handler: Handler, exchange: Exchange) -> None:
     match exchange.request:
         case AddAlert(kind="mail"):
             raise NotAllowed("only root may add a mail receiver, which can run a command as the node: use sudo")
+        case PreviewAutolock() | SwitchAutolock():
+            raise NotAllowed("only root may change the autolock of the system node: run the same command with sudo")
         case Invite(role="full"):
             raise NotAllowed("only root may invite a full node, which gets the cluster's secrets: sudo dfs-core invite")
     await handler(exchange)

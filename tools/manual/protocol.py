@@ -14,6 +14,7 @@ import msgspec
 from dfs_core.encoding import (
     admin_messages,
     alert_messages,
+    autolock_switch_messages,
     batch_lookup_messages,
     control_messages,
     delta_messages,
@@ -46,6 +47,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "Sync checkpoints": declared_in(sync_checkpoint_messages),
     "Delta uploads": declared_in(delta_messages),
     "Jobs": declared_in(job_messages),
+    "Turning autolock on and off": declared_in(autolock_switch_messages),
     "Disks": declared_in(disk_messages),
 }
 ROLES = ("full", "vault", "operator", "local", "joiner", "recovery")

@@ -2,7 +2,28 @@
 
 from __future__ import annotations
 
+import json
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
 import click
+
+from dfs_core.cli.autolock_input import UnlockOptions, unlock_options, warn_about_key_file, warn_if_key_is_not_kept
+from dfs_core.cli.options import PATH, json_option, local_options
+from dfs_core.cli.recovery_sheet_input import read_sheet, read_sheet_file
+from dfs_core.cli.run import OK, PARTIAL, NodeSelector
+from dfs_core.cli.terminal import confirm_with_yes, out, printable, say
+
+if TYPE_CHECKING:
+    from dfs_core.encoding.autolock_switch_messages import AutolockPreview
+
+_AFTERWARDS = (
+    "the old files were overwritten, but the disk may keep remnants: run 'sudo fstrim --all'",
+    "once all full nodes have autolock, run 'dfs-core rotate' and confirm the new sheet, because a remnant of the old"
+    " secret would unlock them. Only a new disk gives certainty",
+)
+_yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
 @click.group()
@@ -11,3 +32,92 @@ def autolock() -> None:
 
     After a reboot, another node of the cluster unlocks it. The recovery sheet always does.
     """
+
+
+@autolock.command("on")
+@click.option(
+    "--sheet",
+    "sheet_file",
+    metavar="FILE",
+    type=PATH,
+    help="Read the recovery sheet from FILE. Default: standard input.",
+)
+@unlock_options
+@_yes_option
+@json_option
+@local_options
+def turn_on(sheet_file: Path | None, unlocking: UnlockOptions, yes: bool, as_json: bool, where: NodeSelector) -> int:
+    """Turn autolock on for this machine's full node, or change its passphrase or key file.
+
+    The command says what a power cut will then require, and asks for the current recovery sheet, which always unlocks
+    the node. It needs free space for a copy of the catalog. A running node pauses while its files are converted. For
+    the system service, use sudo.
+    """
+    from dfs_core.cli.autolock_target import target_node
+
+    sheet = read_sheet_file(sheet_file) if sheet_file or not sys.stdin.isatty() else None
+    passphrase = unlocking.passphrase() if unlocking.passphrase_file else ""
+    with target_node(where, sheet) as node:
+        found = node.preview
+        if sheet is not None:
+            node.check_sheet(sheet)
+        described = _consequences(found, unlocking)
+        if not confirm_with_yes(described, yes=yes or found.is_on, otherwise="nothing was changed"):
+            return PARTIAL
+        if sheet is None:
+            sheet = read_sheet(())
+            node.check_sheet(sheet)
+        node.turn_on(sheet, passphrase or unlocking.passphrase(), str(unlocking.key_file or ""))
+    is_changed = not found.is_on or unlocking.has_passphrase or unlocking.key_file is not None
+    _report(found, True, is_changed, as_json)
+    warn_about_key_file(unlocking.key_file, Path(found.data_dir))
+    if not found.is_on:
+        warn_if_key_is_not_kept(Path(found.data_dir))
+        for line in _AFTERWARDS:
+            say(line)
+    return OK
+
+
+@autolock.command("off")
+@_yes_option
+@json_option
+@local_options
+def turn_off(yes: bool, as_json: bool, where: NodeSelector) -> int:
+    """Turn autolock off for this machine's full node, which must be unlocked. Its disk then gives away all files."""
+    from dfs_core.cli.autolock_target import target_node
+
+    with target_node(where, None) as node:
+        found = node.preview
+        warning = "without autolock, anyone who gets this machine's disk can read all files of the cluster"
+        if found.is_on and not confirm_with_yes([warning], yes=yes, otherwise="nothing was changed"):
+            return PARTIAL
+        node.turn_off()
+    _report(found, False, found.is_on, as_json)
+    return OK
+
+
+def _consequences(found: AutolockPreview, unlocking: UnlockOptions) -> list[str]:
+    """Return what a reboot and a power cut will require."""
+    has_passphrase = found.has_passphrase or unlocking.has_passphrase
+    by_hand = f"'dfs-core unlock' with {'the passphrase or ' if has_passphrase else ''}the recovery sheet"
+    if found.has_key_file or unlocking.key_file:
+        first = "after a reboot or a power cut, this node unlocks itself if it can read its key file"
+        return [first, f"without that file, it needs another running node, or {by_hand}"]
+    if not found.other_full_nodes and not found.vaults:
+        return [f"this is the cluster's only node: after each reboot or power cut, it needs {by_hand}"]
+    if found.vaults:
+        power_cut = f"it returns with a vault or witness on another machine; if none returns, it needs {by_hand}"
+    else:
+        power_cut = f"no vault or witness can unlock it: once all full nodes have autolock, one needs {by_hand}"
+    return ["after a reboot, another running node unlocks this one", f"after a power cut, {power_cut}"]
+
+
+def _report(found: AutolockPreview, is_on: bool, is_changed: bool, as_json: bool) -> None:
+    if as_json:
+        out(json.dumps({"data_dir": found.data_dir, "autolock": is_on, "changed": is_changed}))
+    elif found.is_on != is_on:
+        out(f"autolock is {'on' if is_on else 'off'} for the node in {printable(found.data_dir)}")
+    elif is_changed:
+        out("the new passphrase or key file is set; a previous one no longer unlocks this node")
+    else:
+        out(f"autolock was already {'on' if is_on else 'off'}")

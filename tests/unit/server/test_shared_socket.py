@@ -7,9 +7,11 @@ import pwd
 import pytest
 
 from dfs_core.client import Client
+from dfs_core.encoding.autolock_switch_messages import SwitchAutolock
 from dfs_core.errors import NotAllowed, PeerUnreachable
 from dfs_core.node_record import RecordedNode, system_record_path, write_record
 from dfs_core.system_node import shared_socket
+from dfs_core.transport.link import connect_local
 
 STRANGER = 54321  # a user id that is in no group
 
@@ -33,6 +35,10 @@ async def test_members_store_files_but_get_no_secrets_and_other_users_get_nothin
             await client.invite(role="full")
         with pytest.raises(NotAllowed, match="only root"):
             await client.add_alert("mail", "cat secrets/1")
+    link = await connect_local(socket)
+    with pytest.raises(NotAllowed, match="with sudo"):
+        await link.call(SwitchAutolock(b"id", on=False), timeout_s=10)
+    await link.close()
     with pytest.raises(PeerUnreachable):
         await Client.connect(data_dir=data_dir)  # the unrestricted socket
 

@@ -1,0 +1,105 @@
+"""Turn autolock on or off for a running node, which stops its parts, converts its files, and starts again.
+
+The connection of the request ends with the node's parts. The client therefore repeats the request, and learns the
+outcome from the restarted node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from dataclasses import replace
+from pathlib import Path
+
+from dfs_core.autolock.encrypted_setting import decrypted
+from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.encoding.autolock_switch_messages import AutolockSwitched, PreviewAutolock, SwitchAutolock
+from dfs_core.errors import ConfigError, DfsError
+from dfs_core.replication.log.member_list import record_of
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.autolock.switch import AutolockChange, check_role, check_sheet, preview
+from dfs_core.server.config import CONFIG_NAME
+from dfs_core.server.db_repair import RestartRequired
+from dfs_core.server.open_data_dir import LocalState
+from dfs_core.server.s3_process import GatewayProcess
+from dfs_core.store.data_dir import DataDir
+from dfs_core.transport.exchange import Exchange
+from dfs_core.util.service_manager import notify_status
+
+_log = logging.getLogger(__name__)
+_failures: dict[bytes, DfsError] = {}  # by the id of the request; they must outlast the node's parts
+
+
+class _ConversionRequired(RestartRequired):
+    def __init__(self, request_id: bytes, change: AutolockChange) -> None:
+        super().__init__()
+        self._request_id, self._change = request_id, change
+
+    def prepare(self, data_dir: Path) -> None:
+        step = f"turning autolock {'on' if self._change.secrets else 'off'}"
+        _log.info("%s; the node starts again afterwards", step)
+        notify_status(step)
+        try:
+            with DataDir.open(data_dir) as directory:
+                self._change.apply(directory)
+        except DfsError as error:
+            _log.error("%s has failed: %s", step, error)
+            _failures[self._request_id] = error
+
+
+def _decrypt_settings(gateway: GatewayProcess) -> None:
+    """Decrypt the settings that outlast the restart in memory, while there is still a key for them."""
+    config = gateway.config
+    if url := decrypted(config.data_dir / CONFIG_NAME, config.s3_events):
+        gateway.config = replace(config, s3_events=url)
+
+
+class AutolockSwitchApi:
+    """Handles the requests of `autolock on` and `off`. `gateway` is None if the node runs inside another program."""
+
+    def __init__(self, local: LocalState, gateway: GatewayProcess | None) -> None:
+        self._local, self._directory, self._gateway = local, local.data_dir, gateway
+        self._conversions: asyncio.Queue[_ConversionRequired] = asyncio.Queue()
+        self._is_stopping = False
+        self._changing = asyncio.Lock()
+
+    async def run(self) -> None:
+        """Wait until a conversion is requested, and then end the node by raising RestartRequired."""
+        raise await self._conversions.get()
+
+    @property
+    def _secrets(self) -> ClusterSecrets:
+        assert self._local.keyring is not None
+        return self._local.keyring.secrets
+
+    @answers(PreviewAutolock)
+    async def _preview(self, exchange: Exchange, request: PreviewAutolock) -> None:
+        check_role(self._directory.marker)
+        if request.sheet:
+            check_sheet(RecoverySheet.parse(request.sheet), self._directory.marker, self._secrets)
+        await exchange.respond(preview(self._directory, map(record_of, self._local.members.layout.members)))
+
+    @answers(SwitchAutolock)
+    async def _switch(self, exchange: Exchange, request: SwitchAutolock) -> None:
+        check_role(self._directory.marker)
+        if failure := _failures.get(request.id):
+            raise failure
+        async with self._changing:
+            if not self._is_stopping:
+                await self._begin(request)
+        await exchange.respond(AutolockSwitched(is_done=not self._is_stopping))
+
+    async def _begin(self, request: SwitchAutolock) -> None:
+        change = AutolockChange()
+        if request.on:
+            given = RecoverySheet.parse(request.sheet), request.passphrase, request.key_file
+            change = await asyncio.to_thread(AutolockChange.on, self._directory, self._secrets, *given)
+        if not change.converts(self._directory):
+            await asyncio.to_thread(change.apply, self._directory)
+        elif self._gateway is not None:
+            await asyncio.to_thread(_decrypt_settings, self._gateway)
+            self._is_stopping = True
+            self._conversions.put_nowait(_ConversionRequired(request.id, change))
+        else:
+            raise ConfigError("this node runs inside another program: stop it, and repeat the command")
