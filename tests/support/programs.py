@@ -52,6 +52,7 @@ PROGRAMS = {  # what a test may need: how to get it
     "traefik": "micromamba create -c conda-forge traefik",
     "msmtp": "apt install msmtp",
     "setpriv": "apt install util-linux",
+    "mkfs.ext4": "apt install e2fsprogs",
     "mount": "permission to mount file systems",
     "tmpfs": "a writable /dev/shm",
     "linux": "they use inotify, /proc, systemd or GNU programs",

@@ -3,6 +3,7 @@
 import re
 from pathlib import Path
 
+from dfs_core.autolock import encrypted_file
 from dfs_core.crypto import identity, invitation, recovery, seal, secrets, signed_node_names
 from dfs_core.model import manifest
 
@@ -12,6 +13,10 @@ TEXT = " ".join((ROOT / "docs/internals/crypto.md").read_text().split())
 
 CHECKED = {  # section of the document → the tests of what it states
     "The recovery sheet": ("test_the_authority_of_the_latest_epoch_counts_and_that_of_the_own_catalog_most",),
+    "Autolock": (
+        "test_every_file_of_a_node_that_joined_with_autolock_is_encrypted_or_harmless",
+        "test_the_raw_image_of_a_disk_reveals_marks_only_without_autolock",
+    ),
     "Equal chunks": ("test_equal_chunks_seal_equally_inside_one_cluster_and_epoch_and_nowhere_else",),
     "Sizes": (
         "test_there_are_at_most_193_padded_sizes",
@@ -56,6 +61,7 @@ CHECKED = {  # section of the document → the tests of what it states
         "test_a_part_opens_for_its_own_cluster_key_version_and_place_only",
         "test_a_flipped_bit_anywhere_is_noticed",
     ),
+    "Log entry for a witness": ("test_entries_sealed_for_a_witness_hide_file_names_and_round_trip",),
     "Head and page, before sealing": (
         "test_a_head_has_one_encoding",
         "test_a_page_has_one_encoding",
@@ -90,6 +96,17 @@ CHECKED = {  # section of the document → the tests of what it states
         "test_the_line_needs_no_quoting_in_a_shell_and_is_one_word",
         "test_any_single_mistyped_character_is_detected",
     ),
+    "Login token of the drive": ("test_a_link_only_signs_in_and_a_cookie_does_not",),
+    "Certificate authority of a gateway": (
+        "test_a_stolen_key_cannot_vouch_for_another_host",
+        "test_the_certificate_is_renewed_under_the_same_authority",
+    ),
+    "Key slots": ("test_a_missing_key_is_not_taken_for_damage", "test_a_passphrase_opens_in_any_unicode_form"),
+    "Encrypted file": ("test_changed_or_exchanged_blocks_and_another_key_are_refused",),
+    "Encrypted database": (
+        "test_entries_after_damage_in_the_wal_are_salvaged",
+        "test_a_snapshot_travels_as_an_ordinary_database_and_is_never_on_the_disk_as_one",
+    ),
 }
 
 
@@ -114,6 +131,7 @@ def test_the_document_prints_the_markers_contexts_and_purposes_of_the_code():
         secrets.MARKER,
         identity.RECORD_MARKER,
         signed_node_names.MARKER,
+        encrypted_file.PREFIX,
     )
     for marker in markers:
         assert marker.decode() in TEXT
