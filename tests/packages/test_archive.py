@@ -176,6 +176,7 @@ def test_completion_man_pages_and_licences_are_included(user, tree):
     licences = {path.name.lower().replace("_", "-") for path in (tree / "share/doc/dfs/licenses").iterdir()}
     wheels = {path.name.split("-")[0].lower().replace("_", "-") for path in tree.glob("lib/*/*/*.dist-info")}
     assert {name.replace(".", "-") for name in licences} >= {"python", "openssl", "cryptography", *wheels}
+    assert "sqlite3-multiple-ciphers" in licences
 
 
 def test_no_file_names_the_directory_of_the_build(tree):

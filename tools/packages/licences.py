@@ -34,7 +34,9 @@ def collect(tree: Path, prefix: Path, copied: set[str]) -> None:
 
     Raises BuildError if a component comes without the text of its licence.
     """
-    components = sorted([*_conda_packages(prefix, copied), *_wheels(tree)], key=lambda each: each.name.lower())
+    wheels = list(_wheels(tree))
+    wheels.append(_multiple_ciphers(wheels, prefix))
+    components = sorted([*_conda_packages(prefix, copied), *wheels], key=lambda each: each.name.lower())
     if bare := [each.name for each in components if not each.texts and each.licence != _PUBLIC_DOMAIN]:
         raise BuildError(f"these components come without the text of their licence: {', '.join(bare)}")
     for component in components:
@@ -72,6 +74,17 @@ def _wheels(tree: Path) -> Iterator[Component]:
         if not texts and _APACHE_2.fullmatch(licence):  # the same text as that of dfs, which names no owner
             texts[Path("LICENSE")] = ROOT / "LICENSE"
         yield Component(wheel.name, wheel.version, licence, texts)
+
+
+def _multiple_ciphers(wheels: list[Component], scratch: Path) -> Component:
+    """Return the library that is compiled into apsw-sqlite3mc, whose wheel has only the licence of APSW."""
+    by_name = {each.name.lower().replace("_", "-"): each for each in wheels}
+    of_textual = by_name["textual"].texts[Path("LICENSE")].read_text(encoding="utf-8")  # the MIT licence, too
+    terms = of_textual[of_textual.index("Permission is hereby granted") :]
+    text = scratch / "sqlite3mc-LICENSE"
+    write(text, f"MIT License\n\nCopyright (c) Ulrich Telle\n\n{terms}")
+    version = f"in apsw-sqlite3mc {by_name['apsw-sqlite3mc'].version}"
+    return Component("sqlite3-multiple-ciphers", version, "MIT", {Path("LICENSE"): text})
 
 
 def _licence_name(wheel: metadata.Distribution) -> str:
