@@ -56,6 +56,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--cases", nargs="+", choices=network.CASES, help="rows of the table network")
     parser.add_argument("--queue", choices=("pfifo_fast", "pfifo"), default="pfifo_fast", help="of each machine's port")
     parser.add_argument("--tls", action="store_true", help="add a client over TLS to the table native")
+    parser.add_argument("--autolock", action="store_true", help="add dfs with autolock, and CPU times, to native")
     parser.add_argument("--releases", nargs="+", choices=RELEASES, default=[], help="add them to all tables but s3")
     parser.add_argument("--idle-seconds", type=float, default=60, help="the table idle waits, then measures, this long")
     parser.add_argument(IN_NAMESPACE, action="store_true", help=argparse.SUPPRESS)
@@ -88,11 +89,13 @@ def measure(name: str, options: argparse.Namespace) -> str:
         return idle.compare([systems.dfs_local, *releases], options.peers, options.idle_seconds, *rounds)
     comparison = loopback.COMPARISONS[name]
     own = [comparison.own]
+    with_autolock = options.autolock and name == "native"
+    own += [systems.dfs_autolock] if with_autolock else []
     if name == "native":
         own += [systems.dfs_remote] if options.tls else []
         own += releases
     peers = [start for program, start in comparison.peers.items() if program in options.peers]
-    return loopback.compare(own, peers, options.sizes or comparison.sizes, *rounds)
+    return loopback.compare(own, peers, options.sizes or comparison.sizes, *rounds, with_cpu=with_autolock)
 
 
 def main() -> None:

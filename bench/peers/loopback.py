@@ -3,18 +3,27 @@
 from __future__ import annotations
 
 import shutil
-import statistics
 import sys
 import tempfile
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
+from statistics import median, median_low
 from typing import NamedTuple
 
 from bench.figure import peak_mib, table
 from bench.peers import systems
-from bench.peers.measuring import MEMORY, WARM_UP, check, download_and_flush, evict, read_into_cache, timed, turns
+from bench.peers.measuring import (
+    MEMORY,
+    WARM_UP,
+    check,
+    download_and_flush,
+    evict,
+    read_into_cache,
+    timed_with_cpu,
+    turns,
+)
 from bench.peers.systems import Start, System, files_below
 from bench.transfers import Workload, fill
 from dfs_core.limits import GIB, KIB
@@ -48,58 +57,91 @@ COMPARISONS = {
 }
 
 
-def rates(system: System, workload: Workload, source: Path, data: Path) -> Iterator[tuple[str, float]]:
-    """Transfer and list `source`, and yield the title and figure of each row. `data` holds the servers' files."""
+class Step(NamedTuple):
+    """A measured step: its row, the amount that it has moved, and its elapsed and CPU seconds."""
+
+    title: str
+    unit: str
+    amount: float
+    took_s: float
+    cpu_s: float
+
+
+def steps(system: System, workload: Workload, source: Path, data: Path) -> Iterator[Step]:
+    """Transfer and list `source`, and yield each step. `data` holds the servers' files."""
     single = len(workload.sizes) == 1
-    amount, unit = (workload.mib, "MiB/s") if single else (len(workload.sizes), "files/s")
-    target = source.with_name("downloaded")
+    moved = ("MiB/s", workload.mib) if single else ("files/s", len(workload.sizes))
+    target, timed = source.with_name("downloaded"), partial(timed_with_cpu, system)
     read_into_cache(source)
-    yield f"upload {workload.name}, {unit}", amount / timed(system, partial(system.upload, source))
-    yield f"download {workload.name}, {unit}", amount / timed(system, partial(system.download, source, target))
+    yield Step(f"upload {workload.name}", *moved, *timed(partial(system.upload, source)))
+    yield Step(f"download {workload.name}", *moved, *timed(partial(system.download, source, target)))
     check(system, source, files_below(target), target)
     shutil.rmtree(target)
     if (list_names := system.names) and not single:
         check(system, source, list_names(source))
-        took_s = statistics.median(timed(system, partial(list_names, source)) for _ in range(LISTINGS))
-        yield f"list {workload.name}, {unit}", amount / took_s
+        yield Step(
+            f"list {workload.name}", *moved, *median_low(timed(partial(list_names, source)) for _ in range(LISTINGS))
+        )
     evict(data)
-    took_s = timed(system, partial(download_and_flush, system, source, target))
-    yield f"download {workload.name}, cold and flushed, {unit}", amount / took_s
+    seconds = timed(partial(download_and_flush, system, source, target))
+    yield Step(f"download {workload.name}, cold and flushed", *moved, *seconds)
     check(system, source, files_below(target), target)
     shutil.rmtree(target)
 
 
-def one_turn(start: Start, folder: Path, sources: Mapping[Path, Workload]) -> tuple[str, dict[str, float]]:
-    """Start a system without data, run all workloads, and return its name and its figures by row."""
+def one_turn(
+    start: Start, folder: Path, sources: Mapping[Path, Workload]
+) -> tuple[str, dict[str, float], dict[str, float]]:
+    """Start a system without data and run all workloads. Return its name, and its figures and CPU seconds by row."""
     with tempfile.TemporaryDirectory(dir=folder) as data, start(Path(data) / "system") as system:
         system.upload(folder / "warm-up")
-        figures: dict[str, float] = {}
-        for source, workload in sources.items():
-            figures.update(rates(system, workload, source, Path(data)))
-        return system.name, figures | {MEMORY: sum(map(peak_mib, system.servers))}
+        done = [step for source, workload in sources.items() for step in steps(system, workload, source, Path(data))]
+        figures = {f"{step.title}, {step.unit}": step.amount / step.took_s for step in done}
+        figures[MEMORY] = sum(map(peak_mib, system.servers))
+        return system.name, figures, {f"{step.title}, CPU seconds": step.cpu_s for step in done}
 
 
-def compare(own: Sequence[Start], peers: Sequence[Start], sizes: Sequence[str], rounds: int, peer_rounds: int) -> str:
+def compare(
+    own: Sequence[Start],
+    peers: Sequence[Start],
+    sizes: Sequence[str],
+    rounds: int,
+    peer_rounds: int,
+    *,
+    with_cpu: bool = False,
+) -> str:
     """Let the systems take turns in each round, and return the table of the medians.
 
-    Its last column divides the figure of the first system by that of the fastest of `peers`.
+    Its last column divides the figure of the first system by that of the fastest of `peers`. `with_cpu` adds a table
+    of the CPU times of `own`, whose last column divides that of the second system by that of the first.
     """
     starts = (*own, *peers)
     names: dict[Start, str] = {}
     figures: dict[str, dict[Start, list[float]]] = defaultdict(lambda: defaultdict(list))
+    cpu_s: dict[str, dict[Start, list[float]]] = defaultdict(lambda: defaultdict(list))
     with tempfile.TemporaryDirectory(prefix="dfs-bench-") as temporary:
         folder = Path(temporary).resolve()
         sources = {folder / size: WORKLOADS[size] for size in sizes}
         for source, workload in (sources | {folder / "warm-up": WARM_UP}).items():
             fill(source, workload)
         for number, start in turns(own, peers, rounds, peer_rounds):
-            names[start], found = one_turn(start, folder, sources)
+            names[start], found, spent = one_turn(start, folder, sources)
+            for row, seconds in spent.items():
+                cpu_s[row][start].append(seconds)
             for row, figure in found.items():
                 figures[row][start].append(figure)
                 print(f"round {number}, {names[start]}: {row}: {figure:,.0f}", file=sys.stderr)
     rows = {}
     for row, by_system in figures.items():
-        medians = [statistics.median(by_system[start]) for start in starts]
+        medians = [median(by_system[start]) for start in starts]
         ratio = "" if row == MEMORY or not peers else f"{medians[0] / max(medians[len(own) :]):.2f}"
         rows[row] = [*(f"{median:,.0f}" for median in medians), ratio]
-    return table([*(names[start] for start in starts), "ratio"], rows)
+    tables = [table([*(names[start] for start in starts), "ratio"], rows)]
+    if with_cpu:
+        cpu_rows = {row: _with_ratio([median(by_system[start]) for start in own]) for row, by_system in cpu_s.items()}
+        tables.append(table([*(names[start] for start in own), "ratio"], cpu_rows))
+    return "\n\n".join(tables)
+
+
+def _with_ratio(seconds: Sequence[float]) -> list[str]:
+    return [f"{each:.2f}" for each in (*seconds, seconds[1] / seconds[0])]

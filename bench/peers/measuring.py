@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from bench.figure import table
 from bench.peers.systems import System, files_below
-from bench.transfers import Workload, used_s
+from bench.transfers import Workload, spent_s, used_s
 from dfs_core.limits import MIB
 
 Item = TypeVar("Item")
@@ -36,6 +36,13 @@ def timed(system: System, step: Callable[[], object]) -> float:
         if used_s(system.servers) - before_s < QUIET_SHARE * QUIET_S:
             break
     return took_s
+
+
+def timed_with_cpu(system: System, step: Callable[[], object]) -> tuple[float, float]:
+    """Return the seconds that `step` takes, and the CPU seconds of client and servers until these are idle again."""
+    before_s = used_s(system.servers) + spent_s()
+    took_s = timed(system, step)
+    return took_s, used_s(system.servers) + spent_s() - before_s
 
 
 def download_and_flush(system: System, source: Path, target: Path) -> None:

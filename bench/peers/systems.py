@@ -18,7 +18,10 @@ from pathlib import Path
 import psutil
 
 from bench.endpoint import PROGRAM, gateway_of, rclone_environment
+from dfs_core.autolock.disk_key import forget
+from dfs_core.autolock.slots import read_slots
 from dfs_core.local import LocalCluster, LocalNode
+from dfs_core.local.cluster import SHEET_NAME
 from tests.released.program import RELEASES, program
 from tests.support import other_stores
 from tests.support.cli import draw_base_port
@@ -108,6 +111,21 @@ def with_dfs_core(
 def dfs_local(folder: Path) -> Iterator[System]:
     with dfs_nodes(folder) as nodes:
         yield with_dfs_core("dfs, local client", pids_of(nodes), [("--control", node.control) for node in nodes])
+
+
+@contextmanager
+def dfs_autolock(folder: Path) -> Iterator[System]:
+    """Run dfs with autolock on every node, and a local client."""
+    with dfs_nodes(folder) as nodes:
+        data_dirs = [node.data_dir for node in nodes]
+        for data_dir in data_dirs:
+            run(*PROGRAM, "autolock", "on", "--yes", "--sheet", folder / SHEET_NAME, "--data-dir", data_dir)
+        try:
+            yield with_dfs_core("dfs with autolock", pids_of(nodes), [("--control", node.control) for node in nodes])
+        finally:
+            for path in map(Path, data_dirs):
+                if slots := read_slots(path):
+                    forget(path, slots.key_id)
 
 
 def environment_of(release: str) -> dict[str, str]:
