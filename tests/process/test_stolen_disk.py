@@ -15,9 +15,10 @@ from aiohttp.test_utils import TestServer
 
 from dfs_core.autolock.conversion_commit import files_below
 from dfs_core.autolock.encrypted_file import PREFIX
+from dfs_core.autolock.slots import read_slots
 from dfs_core.client import Client
 from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.db.page_encryption import SQLITE_HEADER
+from dfs_core.db.page_encryption import SQLITE_HEADER, key_text
 from dfs_core.local.cluster import SHEET_NAME
 from tests.support.cli import Cli, draw_base_port
 from tests.support.drive import Visitor
@@ -55,8 +56,8 @@ class Victim:
         self.vault = place / "vault"
         self.cli = Cli(disk / "home", {"TMPDIR": str(disk), "DFS_KEY_MEMORY": "/proc", "DFS_MDNS": "off"})
         self.key_file.write_text(os.urandom(16).hex())
-        secrets = RecoverySheet.parse(self.sheet.read_text()).secrets
-        self.readable = {marked(name).encode() for name in READABLE} | {b"PRIVATE KEY", *secrets.epochs.values()}
+        self.epochs = RecoverySheet.parse(self.sheet.read_text()).secrets.epochs
+        self.readable = {marked(name).encode() for name in READABLE} | {b"PRIVATE KEY", *self.epochs.values()}
         self.hooks_called: set[str] = set()
         self.authorities: set[bytes] = set()
 
@@ -151,6 +152,9 @@ class Victim:
     def check_files(self) -> None:
         files = [path for path in files_below(self.data_dir.parent) if path.is_file()]
         assert not self.marks_in(*files)
+        disk_key = read_slots(self.data_dir).open_with_secrets(self.epochs)
+        for key in (disk_key, disk_key.hex().encode(), key_text(disk_key).encode()):
+            assert not [path for path in (*files, self.log) if key in path.read_bytes()]
         for path in files:
             name, start = os.path.relpath(path, self.data_dir), path.read_bytes()[: len(SQLITE_HEADER)]
             is_encrypted = start.startswith(PREFIX) or (DATABASE.fullmatch(name) and start != SQLITE_HEADER)
