@@ -23,8 +23,8 @@ from typing import Any
 
 import msgspec
 
+from dfs_core.autolock import encrypted_setting
 from dfs_core.autolock.disk_key import unlock_for_process
-from dfs_core.autolock.encrypted_setting import decrypted
 from dfs_core.cli.run import NodeSelector, connected, run_async
 from dfs_core.cli.terminal import out
 from dfs_core.errors import ConfigError, DfsError, InvalidInput
@@ -90,6 +90,8 @@ class _Service:
 
     async def _serve(self) -> None:
         settings, endpoint = self.settings, await asyncio.to_thread(self._endpoint)
+        if settings.events.startswith(encrypted_setting.PREFIX):  # the node could not decrypt it
+            raise ConfigError("the setting s3_events is damaged, or was encrypted by another node: write the URL again")
         async with await connected(self._where, moves=True) as client:
             if self._name == "drive":
                 await serve_drive(
@@ -101,7 +103,7 @@ class _Service:
                     endpoint,
                     self._on_ready,
                     domains=[settings.domain] if settings.domain else [],
-                    events=await asyncio.to_thread(self._webhook),
+                    events=settings.events,
                     allow_stale_reads=settings.stale_reads == "on",
                 )
 
@@ -115,14 +117,6 @@ class _Service:
             return Endpoint(host, port, certificate, names=self.settings.names)
         except (ConfigError, InvalidInput) as error:
             raise ConfigError(f"the setting {self._name}_certificate: {error}") from None
-
-    def _webhook(self) -> str:
-        """Return the URL for events, or "" for none. Raises ConfigError if it cannot be decrypted."""
-        assert self._where.data_dir is not None
-        url = decrypted(self._where.data_dir / "node.toml", self.settings.events)
-        if url is None:
-            raise ConfigError("the setting s3_events is damaged, or was encrypted by another node: write the URL again")
-        return url
 
     def _explained(self, error: DfsError | OSError) -> str:
         if isinstance(error, OSError) and (text := listen_error_text(error, self.settings.listen, "this setting")):

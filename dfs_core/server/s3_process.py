@@ -19,9 +19,10 @@ from dataclasses import replace
 from subprocess import PIPE
 
 from dfs_core.autolock.disk_key import key_in_use
+from dfs_core.autolock.encrypted_setting import decrypted
 from dfs_core.encoding.control_messages import RunningDrive
 from dfs_core.errors import ConfigError
-from dfs_core.server.config import NodeConfig
+from dfs_core.server.config import CONFIG_NAME, NodeConfig
 from dfs_core.util.child_python import python_command, python_environment
 
 _log = logging.getLogger(__name__)
@@ -49,8 +50,10 @@ class GatewayProcess:
         `set_alarm` is called with the reasons why services are not running, or with "" if all are.
         """
         self._set_alarm = set_alarm
+        # The plaintext is kept, because the node restarts with these settings after autolock was turned off.
+        events = decrypted(self.config.data_dir / CONFIG_NAME, self.config.s3_events)
         try:
-            await self._apply(self.config)
+            await self._apply(replace(self.config, s3_events=events or self.config.s3_events))
             yield
         finally:
             await self._stop()

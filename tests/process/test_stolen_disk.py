@@ -98,12 +98,11 @@ class Victim:
         await self.run("join", as_full, "--listen", f"127.0.0.1:{self.port}", "--capacity", "64M", *options)
         await self.run("join", as_vault, "--listen", f"127.0.0.1:{self.port + 1}", data_dir=self.vault)
 
-    async def use_gateway(self, client: Client) -> None:
+    async def use_gateway(self) -> None:
         """Upload through the drive over TLS, and wait until the S3 gateway has called its webhook."""
         self.hooks_called.clear()
-        key = await client.find_access("IMPORTED")
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=False)) as http:
-            drive = Visitor(http, f"https://127.0.0.1:{self.port + 3}", key)
+            drive = Visitor(http, f"https://127.0.0.1:{self.port + 3}", self.access_key)
 
             async def upload() -> bool:
                 try:
@@ -120,12 +119,14 @@ class Victim:
         async with self.running(self.vault), self.running(self.data_dir) as client:
             await eventually(lambda: client.store("bucket/first", b""))
             assert "installed a catalog snapshot" in self.log.read_text()
-            await client.create_access(marked("access-name"), key_id="IMPORTED", secret=marked("access-secret"))
+            self.access_key = await client.create_access(
+                marked("access-name"), key_id="IMPORTED", secret=marked("access-secret")
+            )
             await client.add_alert("webhook", f"{hook}/{marked('alert-token')}")
             await client.add_alert("mail", f"true {marked('mail-command')}")
             await client.try_alerts()
             assert marked("alert-token") in self.hooks_called
-            await self.use_gateway(client)
+            await self.use_gateway()
             await client.store(marked("purged-name"), b"")
             await client.remove(marked("purged-name"), purge=True)
             await client.free("deleted")
@@ -142,7 +143,7 @@ class Victim:
     async def restart(self) -> None:
         async with self.running(self.data_dir) as client:
             await eventually(lambda: client.retrieve(marked("early-name")))
-            await self.use_gateway(client)
+            await self.use_gateway()
         assert len(self.authorities) == 1
 
     def marks_in(self, *files: Path) -> set[bytes]:
@@ -204,8 +205,10 @@ async def test_turning_autolock_on_and_off_converts_every_kind_of_file(make_clus
         assert victim.marks_in(*filter(Path.is_file, files_below(victim.data_dir))) >= victim.readable
         await victim.run("autolock", "on", "--sheet", victim.sheet, "--key-file", victim.key_file, "--yes")
         victim.check_files()
-        await victim.restart()
-        await victim.run("autolock", "off", "--yes")
+        async with victim.running(victim.data_dir):
+            await victim.use_gateway()
+            await victim.run("autolock", "off", "--yes")
+            await victim.use_gateway()
         await victim.restart()
 
 
