@@ -18,14 +18,17 @@ from typing import Literal, TypeVar
 
 import msgspec
 
-from dfs_core.advice import STOP_AS, with_advice
-from dfs_core.errors import DfsError, NodeFailed
+from dfs_core.advice import STOP_AS, Explanation, with_advice
+from dfs_core.encoding.control_messages import GetStatus
+from dfs_core.errors import DfsError, NodeFailed, NodeLocked
 from dfs_core.limits import NODE_START_TIMEOUT_S, NODE_STOP_TIMEOUT_S
 from dfs_core.local import process, state
 from dfs_core.local.state import HOST, NodeRecord, choose_port, port_was_in_use
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.released_texts import WAS_REMOVED, child_error
 from dfs_core.store.data_dir import marker_of
+from dfs_core.transport.control_socket import find_control_socket
+from dfs_core.transport.link import connect_local
 from dfs_core.transport.sockets import owner_of, user_name
 from dfs_core.util.format import shell_word
 from dfs_core.util.shield import shield
@@ -33,6 +36,7 @@ from dfs_core.util.shield import shield
 Result = TypeVar("Result")
 
 _PORT_TRIES = 5  # attempts to start a node, each on another free port
+_UNLOCK_WAIT_S = 10.0  # for the keepers of a node with autolock
 
 OnProgress = Callable[[str, str], None]  # called with a node's name and a human-readable step
 
@@ -160,7 +164,8 @@ class NodeProcesses:
 
         try:
             async with asyncio.timeout(NODE_START_TIMEOUT_S):
-                ready = await process.wait_until(ready_line)
+                while (ready := await _within(_UNLOCK_WAIT_S, ready_line)) is None:
+                    await _raise_if_locked(self.plan(record))
         except TimeoutError:
             log = folder / process.LOG_NAME
             raise NodeFailed(record.name, f"not ready after {NODE_START_TIMEOUT_S:.0f} s; see {log}") from None
@@ -211,6 +216,28 @@ class NodeProcesses:
     def save(self, record: NodeRecord) -> None:
         """Write the node's record to cluster.json."""
         state.change(self._root, lambda known: known.with_node(record))
+
+
+async def _within(timeout_s: float, condition: Callable[[], Result | None]) -> Result | None:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            return await process.wait_until(condition)
+    return None
+
+
+async def _raise_if_locked(plan: process.NodePlan) -> None:
+    """Raise NodeLocked if the starting node waits for its key. It keeps running, so that it can be unlocked."""
+    try:
+        link = await connect_local(find_control_socket(plan.data_dir))
+        try:
+            await link.call(GetStatus(), timeout_s=_UNLOCK_WAIT_S)
+        finally:
+            await link.close()
+    except NodeLocked as error:
+        advice = f"Run 'dfs-core unlock --data-dir {shell_word(str(plan.data_dir))}'"
+        raise error.reword(Explanation(error.problem, advice, ". ")) from None
+    except DfsError:
+        return  # it does not listen yet
 
 
 def _member_in(data_dir: Path, record: NodeRecord) -> str:

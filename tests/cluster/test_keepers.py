@@ -1,0 +1,356 @@
+"""A node with autolock is unlocked by its keepers, under the four rules, or by its owner."""
+
+import asyncio
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+import pytest_asyncio
+from msgspec.structs import replace
+
+from dfs_core.autolock import disk_key
+from dfs_core.autolock.slots import KeySlots, read_slots
+from dfs_core.client import Client
+from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.errors import NodeLocked, NodeNotRunning, PeerUnreachable, Refused, StoreError
+from dfs_core.server import Node, NodeConfig
+from dfs_core.server.autolock import keeper, slot_renewal
+from dfs_core.server.autolock.kept_keys import KEPT_KEYS_NAME
+from dfs_core.server.autolock.locked_node import wait_until_unlocked
+from dfs_core.store.data_dir import DataDir
+from dfs_core.transport.control_socket import find_control_socket
+from tests.support.virtual_time import advance, advance_until
+from tests.world import World, back_up_running
+
+PASSPHRASE = "a long passphrase"
+
+
+class Machines:
+    """Nodes on machines of their own. The first one, n1, has no autolock, and only invites the others."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.waiting: dict[str, asyncio.Task[None]] = {}
+
+    def node(self, name: str) -> Node:
+        return next(node for node in self.world.nodes.values() if self.world.folders[node.node_id] == name)
+
+    def slots(self, name: str) -> KeySlots:
+        return read_slots(self.world.place / name)
+
+    async def join(self, role: str = "full", machine: str = "", **options) -> Node:
+        name = f"n{len(self.world.chunks) + 1}"
+        self.world.machines[name] = machine or name
+        node = await self.world.join(role, name=name, **({"autolock": True} if role == "full" else {}), **options)
+        self.listen_at(name, str(node.ready_line["listen"]))
+        return node
+
+    def listen_at(self, name: str, address: str) -> None:
+        """Give the node a fixed port, as on a real machine."""
+        path = self.world.place / name / "node.toml"
+        others = [line for line in path.read_text().splitlines() if not line.startswith("listen")]
+        path.write_text("\n".join([f'listen = "{address}"', *others, ""]))
+
+    async def has_keepers(self, name: str, *keepers: str) -> None:
+        wanted = sorted((self.node(each).node_id.digest, True) for each in keepers)
+        await advance(3)
+        await advance_until(lambda: sorted((s.keeper, s.is_rehearsed) for s in self.slots(name).keepers) == wanted)
+
+    async def switch_off(self, *names: str) -> None:
+        for name in names:
+            if task := self.waiting.pop(name, None):
+                task.cancel()
+                await asyncio.wait([task])
+            else:
+                await self.world.stop(self.node(name))
+        for name in names:
+            if slots := self.slots(name):
+                disk_key.forget(self.world.place / name, slots.key_id)
+
+    def switch_on(self, *names: str) -> None:
+        for name in names:
+            config = NodeConfig.load(self.world.place / name)
+            self.waiting[name] = asyncio.create_task(wait_until_unlocked(config, asyncio.Event()))
+
+    async def returns(self, *names: str) -> None:
+        for name in names:
+            await advance_until(self.waiting[name].done)
+            await self.waiting.pop(name)
+            await self.world.start(name)
+
+    async def stays_locked(self, name: str, **reasons: str) -> None:
+        """Wait until each keeper that is named has refused the node with these words."""
+
+        async def has_reasons() -> bool:
+            assert not self.waiting[name].done(), "it was unlocked"
+            try:
+                async with Client.connect(find_control_socket(self.world.place / name)) as client:
+                    await client.status()
+            except NodeLocked as error:
+                return all(words in error.reasons.get(each, "") for each, words in reasons.items())
+            except NodeNotRunning:
+                return False
+            raise AssertionError("a locked node has answered")
+
+        await advance(5)
+        await advance_until(has_reasons)
+
+    @asynccontextmanager
+    async def elsewhere(self, name: str) -> AsyncIterator[None]:
+        """Make the keepers see the requests of a stopped node come from 127.0.9.1, as through the internet."""
+
+        async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            while data := await reader.read(65536):
+                writer.write(data)
+            writer.close()
+
+        async def forward(address: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            far = await asyncio.open_connection(*address.split(":"), local_addr=("127.0.9.1", 0))
+            await asyncio.gather(copy(reader, far[1]), copy(far[0], writer), return_exceptions=True)
+
+        slots = self.slots(name).keepers
+        servers = [await asyncio.start_server(partial(forward, slot.addresses[0]), "127.0.0.1", 0) for slot in slots]
+        addresses = [f"127.0.0.1:{server.sockets[0].getsockname()[1]}" for server in servers]
+        moved = tuple(replace(slot, addresses=(address,)) for slot, address in zip(slots, addresses, strict=True))
+        with DataDir.open(self.world.place / name, even_if_locked=True) as directory:
+            directory.update_slots(lambda slots: replace(slots, keepers=moved))
+        try:
+            yield
+        finally:
+            for server in servers:
+                server.close()
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def machines(own_world: World) -> AsyncIterator[Machines]:
+    """n2 has autolock and a passphrase, and n1 is its keeper."""
+    made = Machines(own_world)
+    made.listen_at("n1", str(own_world.node.ready_line["listen"]))
+    await own_world.client.rename_node(str(own_world.node.node_id), "n1")
+    await made.join(passphrase=PASSPHRASE)
+    await made.has_keepers("n2", "n1")
+    yield made
+    await made.switch_off(*made.waiting)
+
+
+async def test_stolen_full_nodes_cannot_unlock_each_other_but_one_passphrase_unlocks_all(machines):
+    await machines.join()
+    await machines.has_keepers("n2", "n1", "n3")
+    await machines.has_keepers("n3", "n1", "n2")
+    await machines.switch_off("n1", "n2", "n3")
+    kept = (machines.world.place / "n2" / KEPT_KEYS_NAME).read_bytes()
+    assert not any(slot.open(kept[at : at + 32]) for slot in machines.slots("n3").keepers for at in range(len(kept) - 31))
+    machines.switch_on("n2", "n3")
+    await machines.stays_locked("n2", n3="cannot be reached")
+    await machines.stays_locked("n3", n2="cannot be reached")
+    with pytest.raises(StoreError, match="is in use"):
+        DataDir.open(machines.world.place / "n2", even_if_locked=True)
+
+    code, said = await machines.world.run("ls", folder="n2")
+    assert code == 18 and "is locked" in said and "'dfs-core unlock'" in said
+    async with Client.connect(find_control_socket(machines.world.place / "n2")) as client:
+        await client.unlock(PASSPHRASE)
+    await machines.returns("n2", "n3")
+
+
+@pytest.mark.parametrize("kind", ["vault", "witness"])
+async def test_all_return_from_a_long_power_cut_with(machines, kind):
+    await machines.world.client.change_setting("unlock_within", 30_000)
+    await machines.join(kind)
+    await machines.has_keepers("n2", "n1", "n3")
+    await machines.switch_off("n1", "n2", "n3")
+    machines.switch_on("n2")
+    await advance(60)
+    await machines.world.start("n3")
+    await machines.returns("n2")
+
+
+async def test_a_vault_on_the_same_machine_keeps_keys_only_for_others(machines):
+    await machines.join("vault", machine="n2")
+    await machines.join()
+    await machines.has_keepers("n4", "n1", "n2", "n3")
+    await machines.has_keepers("n2", "n1", "n4")
+
+    await machines.switch_off("n3")
+    machines.world.machines["n3"] = "n4"
+    await machines.world.start("n3")
+    await machines.has_keepers("n4", "n1", "n2")
+    await machines.has_keepers("n2", "n1", "n3", "n4")
+
+
+async def test_a_copy_gets_no_key_while_its_node_runs_nor_after_the_daily_renewal(machines):
+    place = machines.world.place
+    with patch.object(slot_renewal, "RENEW_S", 60.0):
+        await machines.switch_off("n2")
+        machines.switch_on("n2")
+        await machines.returns("n2")
+        await machines.has_keepers("n2", "n1")
+        back_up_running(place / "n2", place / "copy")
+        with patch("dfs_core.server.autolock.locked_node.available_key", return_value=None):  # both share a process
+            machines.switch_on("copy")
+            await machines.stays_locked("copy", n1="is still connected")
+            await advance(60)
+            await machines.switch_off("n2")
+            await machines.stays_locked("copy", n1="old copy")
+
+
+@pytest.mark.needs("linux")
+async def test_a_node_on_another_network_stays_locked_until_that_is_allowed_once(machines):
+    await machines.join("vault")
+    await machines.has_keepers("n2", "n1", "n3")
+    with pytest.raises(Refused, match="n2 is running"):
+        await machines.world.client.allow_unlock("n2")
+    await machines.switch_off("n2")
+    async with machines.elsewhere("n2"):
+        machines.switch_on("n2")
+        await machines.stays_locked("n2", n1="another network", n3="another network")
+        await machines.switch_off("n2")
+        assert await machines.world.run("unlock", "n2") == (
+            0,
+            "n1, n3 will unlock n2 when it next asks, within 15 minutes\n",
+        )
+        await machines.switch_off("n1")
+        machines.switch_on("n2")
+        await advance_until(machines.waiting["n2"].done)
+        await machines.switch_off("n2")
+        machines.switch_on("n2")
+        await machines.stays_locked("n2", n3="another network")
+
+
+@pytest.mark.needs("linux")
+async def test_a_vault_remembers_that_nodes_may_ask_from_anywhere(machines):
+    await machines.join("vault")
+    assert await machines.world.run("settings", "unlock_from", "anywhere") == (0, "anywhere\n")
+    await machines.has_keepers("n2", "n1", "n3")
+    await machines.switch_off("n1", "n2", "n3")
+    await machines.world.start("n3")
+    async with machines.elsewhere("n2"):
+        machines.switch_on("n2")
+        await machines.returns("n2")
+
+
+async def test_a_node_that_was_away_too_long_stays_locked_even_if_its_keeper_restarts(machines):
+    await machines.join("vault")
+    assert await machines.world.run("settings", "unlock_within", "30s") == (0, "30 s\n")
+    await machines.has_keepers("n2", "n1", "n3")
+    await machines.switch_off("n2")
+    await advance(24)
+    await machines.switch_off("n3")
+    await machines.world.start("n3")
+    await advance(12)
+    machines.switch_on("n2")
+    await machines.stays_locked("n2", n1="unlock_within", n3="unlock_within")
+    await machines.world.client.allow_unlock("n2")
+    await machines.returns("n2")
+
+
+async def test_remove_makes_each_keeper_delete_the_key_also_one_that_was_off(machines):
+    await machines.join()
+    await machines.join("vault")
+    await machines.has_keepers("n2", "n1", "n3", "n4")
+    removed = machines.node("n2").node_id
+    await machines.switch_off("n2", "n4")
+    assert removed.digest in (machines.world.place / "n4" / KEPT_KEYS_NAME).read_bytes()
+    await advance(10)
+    await machines.world.client.remove_member(str(removed), force=True)
+    machines.switch_on("n2")
+    await machines.world.start("n4")
+    await machines.stays_locked("n2", n1="removed", n3="removed", n4="removed")
+    for name in ("n1", "n4"):
+        assert removed.digest not in (machines.world.place / name / KEPT_KEYS_NAME).read_bytes()
+    await machines.has_keepers("n3", "n1", "n4")
+
+
+async def test_a_keeper_is_found_at_its_new_address_and_gets_a_new_key_if_it_has_lost_its_own(machines):
+    await machines.join("vault")
+    await machines.has_keepers("n2", "n1", "n3")
+    await machines.switch_off("n3")
+    machines.listen_at("n3", "127.0.0.1:0")
+    (machines.world.place / "n3" / KEPT_KEYS_NAME).write_bytes(b"damaged")
+    await machines.world.start("n3")
+    await advance(10)
+    await machines.switch_off("n1", "n2")
+    machines.switch_on("n2")
+    await machines.returns("n2")
+
+
+@pytest.mark.parametrize("step", ["slot", "rehearsal", "keeper's file", "reply", "old slot"])
+async def test_a_node_whose_renewals_are_cut_short_is_still_unlocked(machines, step):
+    """Each renewal ends before this step, as after a kill. In the last two cases the keeper has replaced its key."""
+    ask_keeper, update_slots, stops = slot_renewal.ask_keeper, DataDir.update_slots, []
+
+    def stop(*_):
+        stops.append(step)
+        raise StoreError("killed")
+
+    async def ask(slot, addresses):
+        if step == "reply" and not stops:  # later attempts must not displace the slot of this one
+            await ask_keeper(slot, addresses)
+        stops.append(step)
+        raise PeerUnreachable("n1", "killed")
+
+    def update(directory, change):
+        count = len(change(directory.slots).keepers)
+        if change(directory.slots) != directory.slots and count == (2 if step == "slot" else 1):
+            stop()
+        update_slots(directory, change)
+
+    fault = {
+        "rehearsal": patch.object(slot_renewal, "ask_keeper", ask),
+        "reply": patch.object(slot_renewal, "ask_keeper", ask),
+        "keeper's file": patch.object(keeper, "save_kept_keys", stop),
+    }.get(step, patch.object(DataDir, "update_slots", update))
+    await machines.world.stop(machines.node("n2"))
+    with fault:
+        await machines.world.start("n2")
+        await advance_until(lambda: len(stops) >= 4)
+        await machines.switch_off("n2")
+    assert len(machines.slots("n2").keepers) <= 2
+    machines.switch_on("n2")
+    await machines.returns("n2")
+    await machines.has_keepers("n2", "n1")
+
+
+async def test_the_old_sheet_unlocks_until_the_new_one_is_confirmed(machines, tmp_path: Path):
+    world = machines.world
+    old, new = tmp_path / "old.txt", tmp_path / "new.txt"
+    old.write_text(world.founded.recovery_sheet)
+    await world.client.confirm_recovery()
+    await world.client.rotate_secret()
+    await advance(10)
+    new.write_text(RecoverySheet(world.node.cluster, world.node.full.replica.keyring.secrets).text())
+
+    async def unlocks(*arguments, given="") -> bool:
+        disk_key.forget(world.place / "n2", machines.slots("n2").key_id)
+        code, said = await world.run("unlock", *map(str, arguments), folder="n2", given=given)
+        assert code in (0, 2), said
+        return disk_key.available_key(world.place / "n2", machines.slots("n2")) is not None
+
+    await machines.switch_off("n2")
+    assert await unlocks("--file", old) and await unlocks("--file", new)
+    await world.start("n2")
+    await advance(10)
+    await world.client.confirm_recovery()
+    await advance(10)
+    await machines.switch_off("n2")
+    assert not await unlocks("--file", old) and await unlocks("--file", new)
+    assert not await unlocks(given="wrong") and await unlocks(given=f"{PASSPHRASE}\n")
+
+
+async def test_a_key_file_unlocks_as_soon_as_its_disk_is_there(machines, tmp_path: Path):
+    key_file, away = tmp_path / "stick" / "key", tmp_path / "away"
+    key_file.parent.mkdir()
+    key_file.write_text("what the owner keeps on a stick")
+    await machines.join(key_file=key_file)
+    await machines.switch_off("n1", "n2", "n3")
+    shutil.move(key_file, away)
+    machines.switch_on("n3")
+    await machines.stays_locked("n3", **{"the key file": "cannot be read"})
+    key_file.write_text("another key")
+    await machines.stays_locked("n3", **{"the key file": "wrong key"})
+    shutil.move(away, key_file)
+    await machines.returns("n3")
