@@ -86,8 +86,8 @@ async def _unlock_running(where: NodeSelector, text: str) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(START_WAIT_S):
             while True:
-                with suppress(PeerUnreachable):
-                    if await _is_locked(NodeSelector(where.data_dir, None)) is False or where.control:
+                with suppress(NodeNotRunning, PeerUnreachable):
+                    if await _is_locked(where) is False:
                         return
                 await asyncio.sleep(POLL_S)
 

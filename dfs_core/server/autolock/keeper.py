@@ -254,7 +254,7 @@ class Keeper:
             # A kill loses the time since the last save. That is small beside both the limit and the absence so far.
             shortest_s = min((keys[node.digest].away_s for node in self._counted_at), default=math.inf)
             step_s = max(min(SAVE_EVERY_S, self._kept.rules.within_ms / 8000), shortest_s / 16)
-            has_removed = not all(self._is_member(NodeId(node)) for node in keys)
+            has_removed = any(map(self._is_removed, keys))
             if has_removed or was_away != set(self._counted_at) or now - saved_at >= step_s:
                 await self._save_members()
                 saved_at = now
@@ -264,7 +264,7 @@ class Keeper:
         try:
             async with self._changing:
                 await self._save(
-                    {each: kept for each, kept in self._kept.keys.items() if self._is_member(NodeId(each))}
+                    {each: kept for each, kept in self._kept.keys.items() if not self._is_removed(each)}
                 )
         except StoreError as error:
             _log.warning("cannot save the keys that this node keeps for others: %s", error)
@@ -281,6 +281,11 @@ class Keeper:
             else:
                 kept.away_s += now - counted_at.get(node, now)
                 self._counted_at[node] = now
+
+    def _is_removed(self, digest: bytes) -> bool:
+        """Return False for an unknown node, because this node may have lost its member list."""
+        member = self._context.members.member(NodeId(digest))
+        return member is not None and not member.listed
 
     def _is_member(self, node: NodeId) -> bool:
         member = self._context.members.member(node)

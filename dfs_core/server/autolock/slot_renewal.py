@@ -98,16 +98,16 @@ class SlotRenewal:
         self._disk_key = disk_key
         async with asyncio.TaskGroup() as group:
             while True:
+                now = self._context.clock.now()
                 try:
                     await self._follow_rotation()
                     await self._forget_removed()
+                    for node, circumstances in self._due(await read_rules(self._context)).items():
+                        self._running.add(node)
+                        group.create_task(self._attempt(node, circumstances))
                 except StoreError as error:
                     _log.warning("cannot update the ways to unlock this node: %s", error)
                     self._watch.check_soon()
-                for node, circumstances in self._due(await read_rules(self._context)).items():
-                    self._running.add(node)
-                    group.create_task(self._attempt(node, circumstances))
-                now = self._context.clock.now()
                 deadlines = (each.due_at for each in self._attempts.values() if each.due_at > now)
                 await self._watch.wait(min(deadlines, default=math.inf))
 
@@ -136,6 +136,8 @@ class SlotRenewal:
 
     async def _forget_removed(self) -> None:
         members = self._members()
+        if self._context.node not in members:  # it has lost its member list
+            return
         self._problems = {node: problem for node, problem in self._problems.items() if node in members}
         self._attempts = {node: attempt for node, attempt in self._attempts.items() if node in members}
         await self._update(
