@@ -201,7 +201,8 @@ async def build_node_parts(
 
     machine, slot_renewal = machine_digest(environment.kernel_id()), None
     kept_keys = await asyncio.to_thread(load_kept_keys, local.data_dir)
-    keeper = Keeper(context, local.data_dir, kept_keys, info.names, machine)
+    members_applied = full.apply_listener.members_applied if full else None
+    keeper = Keeper(context, local.data_dir, kept_keys, info.names, machine, members_applied)
     if replica is not None and local.data_dir.slots is not None:
         slot_renewal = SlotRenewal(replica.context, local.data_dir, replica.keyring.get, info.names, machine)
 

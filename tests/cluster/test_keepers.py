@@ -143,7 +143,9 @@ async def test_stolen_full_nodes_cannot_unlock_each_other_but_one_passphrase_unl
     await machines.has_keepers("n3", "n1", "n2")
     await machines.switch_off("n1", "n2", "n3")
     kept = (machines.world.place / "n2" / KEPT_KEYS_NAME).read_bytes()
-    assert not any(slot.open(kept[at : at + 32]) for slot in machines.slots("n3").keepers for at in range(len(kept) - 31))
+    assert not any(
+        slot.open(kept[at : at + 32]) for slot in machines.slots("n3").keepers for at in range(len(kept) - 31)
+    )
     machines.switch_on("n2", "n3")
     await machines.stays_locked("n2", n3="cannot be reached")
     await machines.stays_locked("n3", n2="cannot be reached")

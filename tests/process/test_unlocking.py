@@ -59,7 +59,9 @@ def test_a_power_cut_needs_one_passphrase_or_a_vault(make_cluster, tmp_path):
     assert cli.ok("cat", "note", node="n1") == b"secret"
 
     invitation = cli.ok("invite", "--role", "vault").decode().split()[0]
-    elsewhere.ok("join", invitation, "--name", "vault", "--listen", f"127.0.0.1:{draw_base_port()}", "--capacity", "99M")
+    elsewhere.ok(
+        "join", invitation, "--name", "vault", "--listen", f"127.0.0.1:{draw_base_port()}", "--capacity", "99M"
+    )
     with elsewhere.start("node") as vault:
         try:
             wait_for_keepers(first, "n2", "vault")

@@ -16,6 +16,7 @@ import ipaddress
 import logging
 import math
 import os
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -94,8 +95,16 @@ class Keeper:
     """The keeper of one node. Every node has one, whatever its role."""
 
     def __init__(
-        self, context: NodeContext, directory: DataDir, kept: KeptKeys, names: NameRegistry, machine: bytes
+        self,
+        context: NodeContext,
+        directory: DataDir,
+        kept: KeptKeys,
+        names: NameRegistry,
+        machine: bytes,
+        members_applied: Callable[[], Awaitable[None]] | None,
     ) -> None:
+        """`members_applied()` returns once the member list follows the catalog. It is None without a catalog."""
+        self._members_applied = members_applied
         self._context, self._directory, self._kept, self._names = context, directory, kept, names
         self._machine, self._clock = machine, context.clock
         self._saved = msgspec.msgpack.encode(kept)
@@ -178,9 +187,13 @@ class Keeper:
         """Apply the four rules, and return the key. Raises NotAllowed with the reason."""
         context = self._context
         await self._clock.sleep(max(0.0, context.started_at + STARTUP_S - self._clock.now()))
-        rules = await read_rules(context) if isinstance(context, FullContext) else self._kept.rules
-        owners = (NodeId(each) for each, kept in self._kept.keys.items() if kept.ticket_digest == digest)
-        node, alive = next(owners, None), context.peers.alive()
+        rules = self._kept.rules
+        if isinstance(context, FullContext) and self._members_applied and self._owner(digest) is not None:
+            if context.consensus.leader is not None:
+                await context.consensus.catch_up()  # `remove` may just have returned on another node
+            await self._members_applied()
+            rules = await read_rules(context)
+        node, alive = self._owner(digest), context.peers.alive()
         if node is None or not self._is_member(node):
             error = NotAllowed("has no key for it: the node was removed, or this is an old copy of its data directory")
             error.is_removed = True
@@ -198,6 +211,9 @@ class Keeper:
         self._refused.pop(node, None)
         context.events.record("info", f"unlocked {node.short}, which asked from {split_host_port(address)[0]}")
         return kept.key
+
+    def _owner(self, digest: bytes) -> NodeId | None:
+        return next((NodeId(node) for node, kept in self._kept.keys.items() if kept.ticket_digest == digest), None)
 
     def _record_refusal(self, refused: RefusedRequest) -> None:
         is_new = not any(each.node == refused.node and each.reason == refused.reason for each in self.asking())
@@ -263,9 +279,7 @@ class Keeper:
     async def _save_members(self) -> None:
         try:
             async with self._changing:
-                await self._save(
-                    {each: kept for each, kept in self._kept.keys.items() if not self._is_removed(each)}
-                )
+                await self._save({each: kept for each, kept in self._kept.keys.items() if not self._is_removed(each)})
         except StoreError as error:
             _log.warning("cannot save the keys that this node keeps for others: %s", error)
 
