@@ -15,7 +15,7 @@ def test_one_unlocked_node_unlocks_all_that_are_left(size, dead):
     nodes = sorted(NodeId(random.randbytes(32)) for _ in range(size))
     vault = NodeId(random.randbytes(32))
     roles = dict.fromkeys(nodes, "full") | {vault: "vault"}
-    members = [Member(node, b"", role, "", 1, "active", (), 1) for node, role in roles.items()]
+    members = [Member(node, b"", role, "", 1, "joined", (), 1) for node, role in roles.items()]
     keepers = {node: choose_keepers(node, members) for node in nodes[dead:]}
     assert all(vault in chosen and len(chosen) <= 12 for chosen in keepers.values())
     for first in keepers:
