@@ -146,8 +146,8 @@ class LeaderState:
         `slower` is the factor by which the wait for forwarded entries is extended on a slow network.
         """
         if commit_index >= self.first_index and self.reads.begin(commit_index):
-            for follower in self._followers.values():
-                follower.beat_due = True
+            for voter in self._followers.keys() & self._membership.current.voters:  # learners cannot confirm a read
+                self._followers[voter].beat_due = True
         messages: list[Envelope] = []
         fetches: list[Fetch] = []
         for follower in self._followers.values():

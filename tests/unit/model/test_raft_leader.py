@@ -230,6 +230,16 @@ def test_reads_gather_while_two_rounds_are_under_way():
     assert rounds.confirm(3) == [ReadIndex(3, 5), ReadIndex(4, 5)]
 
 
+def test_a_read_asks_only_the_voters():
+    log = RaftLog(LogStart(), SETTINGS.recent_bytes_max)
+    membership = Membership([(0, Configuration.of([A, B, C], [D]))])
+    leading = LeaderState(A, 1, log, membership, SETTINGS, now=0.0, chain=lambda nodes: ())
+    log.append([LogEntry(1, 1, COMMAND)])
+    assert {one.to for one in leading.collect(1)[0]} == {B, C, D}
+    leading.reads.add(7)
+    assert {one.to for one in leading.collect(1)[0]} == {B, C}
+
+
 def test_the_commit_index_alone_needs_no_answer(bench):
     bench.append(1)
     bench.sent()
