@@ -15,6 +15,7 @@ class AutolockPreview(Message, frozen=True, tag="autolock_preview"):
     has_key_file: bool
     other_full_nodes: int
     vaults: int
+    protocol = 16
 
 
 class PreviewAutolock(Message, frozen=True, tag="preview_autolock"):
@@ -30,6 +31,7 @@ class AutolockSwitched(Message, frozen=True, tag="autolock_switched"):
     """The response to SwitchAutolock. Unless `is_done`, the node now stops, converts its files and starts again."""
 
     is_done: bool
+    protocol = 16
 
 
 class SwitchAutolock(Message, frozen=True, tag="switch_autolock"):
