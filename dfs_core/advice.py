@@ -66,6 +66,16 @@ SEE_TWO_HISTORIES = Advice("keep all data directories, and follow 'Two histories
 RESTORE = Advice("if no full node is left, run 'dfs-core recovery restore' on a new machine to restore from the vaults")
 ALLOW_OFFLINE = Advice("let the node be offline for days: 'dfs-core layout set {node} --away 3d'")
 
+# a node is locked, or autolock leaves a gap
+UNLOCK = Advice(
+    "if the machine is in your hands, run 'dfs-core unlock {node}'; if it was stolen, 'dfs-core remove {node}'"
+)
+UNLOCK_EACH = Advice("'dfs-core autolock status' lists them; unlock those in your hands, and remove stolen ones")
+UNLOCK_HERE = Advice("run 'dfs-core unlock', and give the passphrase or the recovery sheet")
+TURN_ON_AUTOLOCK = Advice("run 'dfs-core autolock on' there")
+FIND_KEEPER = Advice("add a node on another machine, or start and upgrade the others, which then become keepers")
+ENCRYPT_SWAP = Advice("encrypt the swap space, or turn it off")
+
 # a node was rejected or removed, or runs another version of dfs
 REJOIN = Advice(
     "let that machine rejoin with its chunks ('dfs-core invite' on a full node, 'dfs-core recovery rejoin' on the"

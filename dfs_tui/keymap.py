@@ -163,6 +163,7 @@ ACTIONS: tuple[Action, ...] = (
         Action("drain", "D", "Drain", "move all data off the node, or stop draining it", _NODES, 27),
         Action("add", "A", "Add node", "create and start one more local node", _NODES, 20),
         Action("restart", "", "Restart", "restart the marked local nodes one by one", _NODES),
+        Action("unlock", "K", "Unlock", "unlock this machine, or let the keepers unlock the selected node"),
         Action("remove_node", "", "Remove", "remove the node from the cluster permanently", _NODES),
         ReadAction("node_log", "l", "Open log", "show the end of the node's own log", _NODES, 28),
         Action("actions", "a", "Actions", "list all actions for the selected nodes", _NODES, 34),

@@ -14,6 +14,7 @@ import msgspec
 
 from dfs_core.encoding.message_base import CLIENTS, LOCAL, RECOVERY, ClientRequest, Done, Message
 from dfs_core.encoding.space_messages import DataSize, HeldHere, Reservation, Room
+from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.health_finding import HealthFinding
@@ -665,6 +666,8 @@ class PeerStatus(msgspec.Struct, frozen=True):
     same_machine: list[str] = []  # these other nodes; empty without `proposed_zone`
     drives: list[RunningDrive] = []
     disks: list[DiskReport] = []  # as last reported; empty if it uses only its data directory
+    autolock: AutolockSetup | None = None  # None if it is offline, or if a vault or an older node responds
+    locked: UnlockRefusal | None = None  # set while it waits to be unlocked
 
 
 class Transfer(msgspec.Struct, frozen=True):

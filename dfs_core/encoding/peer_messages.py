@@ -15,6 +15,7 @@ from dfs_core.encoding.control_messages import Load, RunningDrive
 from dfs_core.encoding.job_messages import ClientActivity
 from dfs_core.encoding.message_base import FULL, JOINER, NODES, OPERATOR, RECOVERY, Done, Message
 from dfs_core.encoding.space_messages import LeftOver, Reservation
+from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.receipt import Receipt
 
@@ -633,6 +634,8 @@ class NodeReport(msgspec.Struct, frozen=True):
     disks: list[DiskReport] = []  # empty if it uses only its data directory; never sent to vaults
     wanted_capacity: int = 0  # the capacity that its changed disks call for, until the layout has it; otherwise 0
     activity: ClientActivity | None = None  # None from an older node; never sent to vaults
+    autolock: AutolockSetup | None = None  # None without autolock; never sent to vaults
+    unlock_refusals: list[UnlockRefusal] = []  # the locked nodes that are asking it in vain
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

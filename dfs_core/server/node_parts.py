@@ -33,6 +33,7 @@ from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.status import LinksApi, StatusSource
 from dfs_core.server.autolock.keeper import Keeper, machine_digest
 from dfs_core.server.autolock.kept_keys import load_kept_keys
+from dfs_core.server.autolock.own_report import own_refusals, own_setup
 from dfs_core.server.autolock.slot_renewal import SlotRenewal
 from dfs_core.server.db_repair import CatalogMissing, CatalogRenewal
 from dfs_core.server.disks_api import DisksApi
@@ -208,7 +209,7 @@ async def build_node_parts(
 
     links = LinksApi(context)
     alarms = [part.alarms for part in (rollback_check, chunk_service, hold, role, links) if part is not None]
-    status = _build_status(context, local, transfers, chunk_service, rollback_check, role, alarms)
+    status = _build_status(context, local, transfers, chunk_service, rollback_check, role, alarms, keeper, slot_renewal)
     stack.push_async_callback(status.close)
     activity = ActivitySharing(context, transfers, info.boot, status.report)
     heartbeat = Heartbeat(
@@ -312,6 +313,8 @@ def _build_status(
     rollback_check: RollbackCheck,
     role: _Role,
     alarms: Sequence[Callable[[], list[str]]],
+    keeper: Keeper,
+    slot_renewal: SlotRenewal | None,
 ) -> StatusSource:
     full = role if isinstance(role, FullParts) else None
     witness_role = role if isinstance(role, WitnessRole) else None
@@ -338,6 +341,8 @@ def _build_status(
         on_space_changed=chunk_service.disk_space.check_soon if chunk_service.disk_space else lambda: None,
         witnessed=witness_role.voters if witness_role else tuple,
         awaited_voters=voter.awaited_voters if (voter := full.consensus if full else witness_role) else tuple,
+        autolock=partial(own_setup, local.data_dir, slot_renewal),
+        unlock_refusals=partial(own_refusals, keeper),
     )
 
 

@@ -42,6 +42,7 @@ SYNONYMS: Mapping[str, str] = {
     "drain": "evacuate decommission",
     "add": "new create join server machine computer host disk",
     "restart": "reboot",
+    "unlock": "autolock locked keeper",
     "remove_node": "delete decommission",
     "actions": "menu more",
     "menu": "menu more",

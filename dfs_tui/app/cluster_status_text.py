@@ -10,6 +10,7 @@ from rich.cells import cell_len
 from dfs_core.name_lists import some_names
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.connect import is_path
+from dfs_tui.cluster.empty_view_placeholders import how_to_unlock
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, Connection
@@ -64,6 +65,8 @@ def _state(view_model: ViewModel) -> list[Cell]:
             return [((f"{glyphs.starting} {'STARTING' if view.can_run_nodes else 'CONNECTING'}", "accent"),)]
         case Connection.STOPPED:
             return [((f"{glyphs.stopped} STOPPED", "dim"),)]
+        case Connection.LOCKED:
+            return [((f"{glyphs.attention} LOCKED", "warn"),)]
         case Connection.FAILED:
             return [((f"{glyphs.down} NOT RUNNING", "bad"),)]
         case Connection.LOST:
@@ -206,6 +209,8 @@ def banner(view_model: ViewModel) -> Cell:
         case Connection.STOPPED:
             starts = "  S starts the selected one." if view_model.changeable else ""
             return ((f"{view_model.glyphs.stopped} All nodes are stopped.", "warn"), (starts, ""))
+        case Connection.LOCKED:
+            return ((f"{view_model.glyphs.attention} This machine is locked.  ", "warn"), *how_to_unlock(view_model))
         case Connection.FAILED:
             return ((f"{view_model.glyphs.down} {fmt.printable(view.failure)}", "bad"),)
         case Connection.LOST:
@@ -245,7 +250,9 @@ def unreachable_warning(view_model: ViewModel, *, in_nodes_view: bool) -> Cell:
     rows = node_rows(view)
     silent = [row.name for row in rows if row.state in UNRESPONSIVE]
     if not silent:
-        return ()
+        locked = [row.name for row in rows if row.state is NodeState.LOCKED]
+        text = f"{view_model.glyphs.attention} Locked: {fmt.printable(some_names(locked))}."
+        return ((text, "warn"), ("  K unlocks." * view_model.changeable, "dim")) if locked else ()
     verb = "does" if len(silent) == 1 else "do"
     named = some_names(silent)
     text = (

@@ -107,6 +107,7 @@ NODE_ACTIONS: Mapping[str, str] = {
     "kill": "kill",
     "drain": "drain",
     "undrain": "drain",
+    "unlock": "unlock",
     "log": "node_log",
     "remove": "remove_node",
     "rm": "remove_node",

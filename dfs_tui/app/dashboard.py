@@ -70,6 +70,7 @@ from dfs_tui.logs.actions import LogActions
 from dfs_tui.logs.view import LogsPane
 from dfs_tui.nodes.actions import NodeActions
 from dfs_tui.nodes.state import node_rows
+from dfs_tui.nodes.unlock_actions import UnlockActions
 from dfs_tui.peers.actions import PeerActions
 from dfs_tui.repair.actions import RepairActions
 from dfs_tui.space.actions import SpaceActions
@@ -152,6 +153,7 @@ class DfsApp(BaseApp):
         self.local_pane = LocalPaneActions(self)
         self.pane_copy = PaneCopy(self)
         self.nodes = NodeActions(self)
+        self.unlocking = UnlockActions(self)
         self.links = PeerActions(self)
         self.repair = RepairActions(self)
         self.logs = LogActions(self)
@@ -350,6 +352,7 @@ class DfsApp(BaseApp):
         self.space.poll_when_due()
         self.local_pane.reload_when_due()
         self.preferences.advance_guide()
+        self.unlocking.ask_when_locked()
 
     def refresh_now(self) -> None:
         """Schedule `pump` to run right after the current callback, so that an urgent event is shown immediately."""

@@ -53,6 +53,9 @@ class LazySource(Source):
     async def manage(self, operation: Callable[[Any], Awaitable[R]]) -> R:
         return await self._source.manage(operation)
 
+    async def unlock(self, secret: str) -> None:
+        await self._source.unlock(secret)
+
     @property
     def counts_on_request(self) -> bool:
         return self._source.counts_on_request

@@ -40,10 +40,19 @@ def why_empty(view_model: ViewModel, what: str) -> list[Cell]:
                 (),
                 _START if view_model.changeable else _READ_ONLY,
             ]
+        case Connection.LOCKED:
+            return [cell("This machine is locked. Nothing is damaged.", "warn"), (), how_to_unlock(view_model)]
         case Connection.LOST:
             return lost(view, view_model.now)
         case Connection.OPENING:
             return [opening(view), (), cell(f"{what} are shown as soon as a node answers.", "dim")]
+
+
+def how_to_unlock(view_model: ViewModel) -> Cell:
+    """Return the line that says how to unlock this machine."""
+    if view_model.changeable:
+        return _key_hint("K", " asks for the passphrase or the recovery sheet")
+    return _key_hint("dfs-core unlock", " unlocks it")
 
 
 def opening(view: ClusterView) -> Cell:
@@ -103,6 +112,8 @@ def brief(view: ClusterView, what: str) -> list[Cell]:
             return [cell(f"No cluster is open, so no {what.casefold()} are shown.", "dim")]
         case Connection.STOPPED:
             return [cell(f"All nodes are stopped, so no {what.casefold()} are shown.", "dim")]
+        case Connection.LOCKED:
+            return [cell(f"This machine is locked, so no {what.casefold()} are shown.", "dim")]
         case Connection.LOST:
             return [cell(f"No node answers; {what.casefold()} are shown as soon as one does.", "dim")]
         case Connection.OPENING:

@@ -57,6 +57,7 @@ class LinkLost(msgspec.Struct, frozen=True):
     denied: bool = False
     is_system_node: bool = False  # it is the node of this machine that refuses the user
     advised: bool = False  # `reason` ends with advice
+    locked: bool = False  # the node waits for its key
 
 
 class LinkDropped(msgspec.Struct, frozen=True):

@@ -138,6 +138,7 @@ class LiveSource(Source):
         self._poll_now = asyncio.Event()
         self._supervisor = Supervisor(cluster, self._poll_now.set, self._close_link) if cluster is not None else None
         self._start_task: asyncio.Task[None] | None = None
+        self._leaves_nodes = False
         self._links: dict[str, NodeLink] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._attached_name = ""
@@ -167,11 +168,12 @@ class LiveSource(Source):
             await self._poll_processes(group, self._supervisor)
 
     async def _bring_up(self, supervisor: Supervisor) -> None:
-        """Start the local cluster. If this is cancelled, stop the nodes that it has started."""
+        """Start the local cluster. If this is cancelled, stop the nodes that it has started, unless they may stay."""
         try:
             await supervisor.bring_up(self._nodes_wanted, self._base_port)
         except asyncio.CancelledError:
-            await supervisor.stop_started()
+            if not self._leaves_nodes:
+                await supervisor.stop_started()
             raise
         except SourceError as error:
             self._emit(events.Noted(Level.ERROR, f"The local cluster did not start completely: {error}"))
@@ -325,14 +327,27 @@ class LiveSource(Source):
             raise SourceError("this dashboard does not manage the nodes of this cluster")
         return await operation(self._supervisor)
 
+    async def unlock(self, secret: str) -> None:
+        if self._supervisor is not None:
+            await self._supervisor.unlock(secret)
+            return
+        assert self._dial is not None
+        try:
+            async with await self._dial() as client:
+                await client.unlock(secret)
+        except DfsError as error:
+            raise SourceError(str(error)) from error
+        self.refresh()
+
     @property
     def started_here(self) -> tuple[str, ...]:
         return self._supervisor.started_here if self._supervisor is not None else ()
 
     async def close(self, *, stop_nodes: bool) -> None:
-        # Let a start in progress finish if the nodes are to keep running.
+        # Let a start in progress finish if the nodes are to keep running. A locked node may wait forever.
+        self._leaves_nodes = not stop_nodes and self._supervisor is not None and bool(self._supervisor.locked)
         if self._start_task is not None and not self._start_task.done():
-            if stop_nodes:
+            if stop_nodes or self._leaves_nodes:
                 self._start_task.cancel()
             await asyncio.wait([self._start_task])
         for name in list(self._links):

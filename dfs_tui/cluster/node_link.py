@@ -19,6 +19,7 @@ from dfs_core.client import (
     EventRecorded,
     EventsDropped,
     KeyChanged,
+    NodeLocked,
     NodeStatus,
     NotAdmitted,
     NotAllowed,
@@ -105,7 +106,7 @@ class NodeLink:
         try:
             while True:
                 reason = why = "the node closed the connection"
-                was_up = denied = is_system_node = advised = False
+                was_up = denied = is_system_node = advised = locked = False
                 try:
                     async with await self._dial() as client:
                         self.client = client
@@ -115,6 +116,8 @@ class NodeLink:
                         backoff_s = BACKOFF_FIRST_S
                         self._retries_stopped.clear()
                         await self._watch(client)
+                except NodeLocked as error:
+                    reason, locked = error.problem, True
                 except DfsError as error:
                     reason, denied = str(error), isinstance(error, DENIED)
                     is_system_node, advised = isinstance(error, NotAllowed) and error.is_system_node, bool(error.advice)
@@ -124,13 +127,16 @@ class NodeLink:
                     reason = why = f"nothing received for {SILENCE_S:.0f} s"
                 finally:
                     self.client = None
-                self._emit(LinkLost(self.name, reason, self._clock.now() + backoff_s, denied, is_system_node, advised))
-                if was_up:
+                lost = LinkLost(
+                    self.name, reason, self._clock.now() + backoff_s, denied, is_system_node, advised, locked
+                )
+                self._emit(lost)
+                if was_up and not locked:
                     self._emit(Noted(Level.WARNING, f"does not answer any more: {why}", self.name))
                 self._nodes_changed()
                 await self._wait_for_retry(backoff_s)
                 if self._retries_stopped.is_set():
-                    self._emit(LinkLost(self.name, reason, NEVER, denied, is_system_node, advised))
+                    self._emit(replace(lost, retry_at=NEVER))
                     await self._retry_requested.wait()
                     self._retries_stopped.clear()
                     backoff_s = BACKOFF_FIRST_S

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
-from dfs_core.client import DfsError
+from dfs_core.autolock.slots import SLOTS_NAME
+from dfs_core.client import Client, DfsError, NodeLocked
 from dfs_core.local import LocalCluster, NodeFailed, NodeWish, local_root
 from dfs_core.local import LocalNode as CoreNode
 from dfs_core.local.state import free_bytes
@@ -21,6 +23,7 @@ from dfs_tui.cluster.source import SourceError
 
 R = TypeVar("R")
 JOINED, STARTING, READY = "joined", "starting", "ready"  # startup steps that `LocalCluster` reports
+PROBE_S = 2.0
 ACTION_S = 180.0  # a last resort: starting and stopping have their own timeouts
 _STATES = {
     "running": ProcessState.RUNNING,
@@ -46,6 +49,8 @@ class Supervisor:
         self._killed: set[str] = set()
         self._started: dict[str, int | None] = {}  # the pid of each node started here; None until it is ready
         self._failed: dict[str, tuple[NewNode, str]] = {}  # nodes that could not be created, with the reason
+        self.locked: dict[str, NodeLocked] = {}  # the nodes that wait for their keys
+        self._none_is_locked = asyncio.Event()
 
     @property
     def started_here(self) -> tuple[str, ...]:
@@ -69,6 +74,11 @@ class Supervisor:
         Raises SourceError if the cluster's directory cannot be read.
         """
         known = await self._with_timeout(asyncio.to_thread(self._cluster.nodes))
+        self.locked = {node.name: why for node in known if (why := await _why_waiting(node))}
+        if self.locked:
+            self._none_is_locked.clear()
+        else:
+            self._none_is_locked.set()
         made = {node.name for node in known}
         new = [
             LocalNode(name, "", ProcessState.STARTING, error=step)
@@ -100,6 +110,8 @@ class Supervisor:
                 state, error = ProcessState.STARTING, self._steps[node.name]
         elif state is ProcessState.STOPPED and node.name in self._steps:
             state, error = ProcessState.STARTING, self._steps[node.name]
+        elif node.name in self.locked:
+            state, error = ProcessState.LOCKED, "waits for its passphrase or the recovery sheet"
         return LocalNode(node.name, node.node_id, state, node.pid or 0, node.listen, error, node.control)
 
     # -- actions
@@ -109,8 +121,31 @@ class Supervisor:
 
         Without `nodes`, only a new cluster gets nodes. Raises SourceError, naming the node, if one fails.
         """
-        up = self._cluster.up(nodes, self._record_progress, base_port=base_port, replace_removed=False)
-        await self._run_action(up)
+        while True:
+            up = self._cluster.up(nodes, self._record_progress, base_port=base_port, replace_removed=False)
+            try:
+                await self._run_action(up)
+            except SourceError:
+                if not self.locked:
+                    raise
+                await self._none_is_locked.wait()  # a person may take longer than a start is allowed to
+                if not self._running_pids():
+                    return
+            else:
+                return
+
+    async def unlock(self, secret: str) -> None:
+        """Unlock the waiting nodes that `secret` opens. Raises SourceError if it opens none."""
+        waiting, errors = list(self.locked.values()), []
+        for node in waiting:
+            try:
+                async with await Client.connect(data_dir=Path(node.data_dir)) as client:
+                    await client.unlock(secret)
+            except DfsError as error:
+                errors.append(error)
+        self._changed()
+        if errors and len(errors) == len(waiting):
+            raise SourceError(str(errors[0])) from errors[0]
 
     async def start(self, name: str) -> None:
         """Start a node and wait until it is ready."""
@@ -241,6 +276,19 @@ class Supervisor:
             raise SourceError(f"{error.filename or 'the local cluster'}: {error.strerror or error}") from error
         except TimeoutError:
             raise SourceError(f"the operation on a local node timed out after {ACTION_S:.0f} s") from None
+
+
+async def _why_waiting(node: CoreNode) -> NodeLocked | None:
+    """Return the response of a node that waits for its key, or None if it does not."""
+    data_dir = Path(node.data_dir)
+    with suppress(DfsError, OSError):
+        if node.state == "starting" and await asyncio.to_thread((data_dir / SLOTS_NAME).exists):
+            try:
+                async with asyncio.timeout(PROBE_S), await Client.connect(data_dir=data_dir) as client:
+                    await client.status()
+            except NodeLocked as locked:
+                return locked
+    return None
 
 
 def _node_request(new: NewNode) -> NodeWish:

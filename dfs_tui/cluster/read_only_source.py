@@ -45,5 +45,8 @@ class ReadOnlySource(LazySource):
     async def manage(self, operation: Callable[[Any], Awaitable[R]]) -> R:
         return await super().manage(lambda nodes: operation(ReadOnlyProxy(nodes)))
 
+    async def unlock(self, secret: str) -> None:
+        raise SourceError(REFUSAL)
+
     async def close(self, *, stop_nodes: bool) -> None:
         await super().close(stop_nodes=False)

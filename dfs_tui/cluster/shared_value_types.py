@@ -46,6 +46,7 @@ class ProcessState(StrEnum):
     """The state of a local node's process."""
 
     STARTING = "starting"
+    LOCKED = "locked"  # it runs, and waits for its key
     RUNNING = "running"
     STOPPING = "stopping"
     STOPPED = "stopped"

@@ -92,6 +92,13 @@ class Source:
         """
         raise SourceError(self.refusal)
 
+    async def unlock(self, secret: str) -> None:
+        """Unlock the waiting nodes of this machine with a passphrase or a recovery sheet.
+
+        Raises SourceError if `secret` opens none of them.
+        """
+        raise SourceError(self.refusal)
+
     @property
     def counts_on_request(self) -> bool:
         """Whether the copies of files must be requested. A recording already contains them."""

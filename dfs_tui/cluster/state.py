@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import AccessEntry, NodeStatus, OperatorStatus, WorkerStatus
 from dfs_tui.cluster import events
-from dfs_tui.cluster.shared_value_types import NOT_RUNNING, DrainReport, LocalNode
+from dfs_tui.cluster.shared_value_types import NOT_RUNNING, DrainReport, LocalNode, ProcessState
 from dfs_tui.widgets import format as fmt
 
 SETTLED_S = 2.0  # seconds of draining before a remaining time is shown
@@ -121,6 +121,7 @@ class Connection(StrEnum):
     LIVE = "live"
     LOST = "lost"  # no node responds; any data is stale
     STOPPED = "stopped"  # all local nodes are stopped, so no response is expected
+    LOCKED = "locked"  # the nodes of this machine wait for their keys
     FAILED = "failed"  # the source has given up
 
 
@@ -132,6 +133,7 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
     can_run_nodes: bool = False
     attached: str = ""
     failure: str = ""
+    locked: str = ""  # why the attached node waits for its key; empty if it does not
     local: Mapping[str, LocalNode] = {}  # by name
     links: Mapping[str, Link] = {}
     reports: Mapping[str, ReceivedReport] = {}  # by link
@@ -202,8 +204,12 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
 
     @property
     def connection(self) -> Connection:
+        if self.locked:
+            return Connection.LOCKED
         if self.live:
             return Connection.LIVE
+        if {node.state for node in self.local.values()} - NOT_RUNNING == {ProcessState.LOCKED}:
+            return Connection.LOCKED
         if self.failure:
             return Connection.FAILED
         if self.local and all(node.state in NOT_RUNNING for node in self.local.values()):
@@ -222,6 +228,8 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
                 return None
             case Connection.STOPPED:
                 return "all its nodes are stopped"
+            case Connection.LOCKED:
+                return "this machine is locked"
         return self.failure or (link.reason if link is not None else "no node answers")
 
     def age_s(self, now: float) -> float:
@@ -264,7 +272,7 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
             tries = lost.tries + (event.retry_at >= 0)
             lost = replace(lost, reason=event.reason, retry_at=event.retry_at, tries=tries, denied=event.denied)
             lost = replace(lost, is_system_node=event.is_system_node, advised=event.advised)
-            return replace(view, links={**view.links, name: lost})
+            return replace(view, links={**view.links, name: lost}, locked=event.reason if event.locked else "")
         case events.LinkDropped(link=name):
             removed = bool(view.local) and name not in view.local  # unlike a stopped node, it loses its last report
             return replace(
@@ -279,6 +287,7 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
             )
             return replace(
                 view,
+                locked="",
                 requested_limit=RequestedLimit() if confirmed_or_expired else requested,
                 links=view.links if view.is_up(name) else {**view.links, name: Link(up=True)},
                 reports={**view.reports, name: ReceivedReport(event.report, now)},

@@ -125,6 +125,9 @@ def _in_files(view_model: ViewModel, report: NodeStatus, weak: UnderReplicatedKe
     findings = [
         replace(each, problem=reworded.get(each.kind, each.problem)).map(in_plain_words) for each in findings_of(report)
     ]
+    locked = {node for each in findings if each.kind == "locked" for node in each.nodes}
+    if locked and report.leader:  # they are named already, and are not down
+        findings = [each for each in findings if each.kind != "unreachable" or not locked.issuperset(each.nodes)]
     counts = [each for each in findings if each.kind == "copies"]
     is_down = health_tone(view_model) != "good"  # otherwise the nodes are only offline as expected
     down = next((each for each in findings if is_down and each.kind == "unreachable" and report.leader), None)
@@ -176,7 +179,12 @@ def _files_sentence(view_model: ViewModel, report: NodeStatus, weak: UnderReplic
 
 
 def _with_own_advice(finding: HealthFinding, view_model: ViewModel) -> HealthFinding:
-    """Return `finding` without the advice to check the network, if the missing nodes have ended on this machine."""
+    """Return `finding` without the advice to check the network, if the missing nodes have ended on this machine.
+
+    The advice for locked nodes names the dashboard's keys.
+    """
+    if finding.kind == "locked" and view_model.changeable:
+        return replace(finding, advice="K unlocks it")
     states = {row.state for row in node_rows(view_model.view)} & {*GONE, *UNRESPONSIVE, NodeState.STARTING}
     stopped_here = states and states <= {NodeState.KILLED, NodeState.STOPPED, NodeState.FAILED, NodeState.STARTING}
     return replace(finding, advice="") if stopped_here and finding.kind == "unreachable" else finding

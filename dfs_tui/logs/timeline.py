@@ -86,13 +86,14 @@ _SIGNS: dict[Level, tuple[str, Tone]] = {
 }  # fmt: skip
 STEPS_MAX = 200
 _EXITED = frozenset((NodeState.KILLED, NodeState.FAILED, NodeState.STOPPED))
-_AWAY = _EXITED | {NodeState.SUSPECT, NodeState.DOWN}
+_AWAY = _EXITED | {NodeState.SUSPECT, NodeState.DOWN, NodeState.LOCKED}
 _FIRST_STEP_TEXTS: dict[NodeState, tuple[str, Tone]] = {
     NodeState.KILLED: ("was killed (SIGKILL) by you", "bad"),
     NodeState.FAILED: ("exited unexpectedly", "bad"),
     NodeState.STOPPED: ("was stopped by you", "warn"),
     NodeState.SUSPECT: ("is not responding", "warn"),
     NodeState.DOWN: ("is down", "bad"),
+    NodeState.LOCKED: ("is locked", "warn"),
 }
 
 
@@ -199,6 +200,7 @@ class Timeline:
             if row.state is was or was is None:
                 continue
             is_explained = row.state in _EXITED and was not in _EXITED  # the connection can end before the exit is seen
+            is_explained |= row.state is NodeState.LOCKED
             if row.state in _AWAY and (was not in _AWAY or (is_explained and self.current is not None)):
                 if self.current is None:
                     self._begin(row.name)

@@ -33,7 +33,7 @@ from dfs_tui.nodes.render import (
     preview_line,
     preview_lines,
 )
-from dfs_tui.nodes.state import GONE, NodeRow, NodeState, count_writable, node_rows
+from dfs_tui.nodes.state import NodeRow, NodeState, count_writable, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell
@@ -80,7 +80,7 @@ class NodeActions(Controller):
         """
         found = self.selected() if among is None else among
         local = [row for row in found if row.local and row.wish is None and self.bridge.view.can_run_nodes]
-        matching = [row for row in local if gone is None or (row.state in GONE) is gone]
+        matching = [row for row in local if gone is None or row.has_ended is gone]
         one = len(found) == 1
         if found and all(row.wish is not None for row in found):
             was, what = "was" if one else "were", _it(found)
@@ -160,7 +160,7 @@ class NodeActions(Controller):
         """
         rows = node_rows(self.bridge.view)
         found = self.selected() if listed else [row for row in rows if row.id == self.app.views.node]
-        gone = [row for row in rows if row.local and row.wish is None and row.state in GONE]
+        gone = [row for row in rows if row.local and row.wish is None and row.has_ended]
         if len(found) != 1 or not found[0].local or found[0].wish is not None or found[0] in gone or not gone:
             return found
         if len(gone) == 1:

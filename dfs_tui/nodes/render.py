@@ -68,6 +68,7 @@ STATES: dict[NodeState, tuple[str, Tone]] = {  # the name of the state's glyph, 
     NodeState.FAILED: ("down", "bad"),
     NodeState.DRAINING: ("leaving", "warn"),
     NodeState.OUT: ("down", "bad"),
+    NodeState.LOCKED: ("attention", "warn"),
     NodeState.UNKNOWN: ("suspect", "warn"),
     NodeState.UNMADE: ("down", "bad"),
 }
@@ -234,6 +235,10 @@ def _report_lines(report: NodeStatus) -> list[Cell]:
 
 
 def _action_hints(row: NodeRow) -> list[Cell]:
+    if row.state is NodeState.LOCKED:
+        return [
+            (("          ", ""), ("K", "accent"), (" unlocks it, ", "dim"), ("a", "accent"), (" can remove it", "dim"))
+        ]
     if not row.local:
         return []
     if row.wish is not None:
@@ -301,10 +306,12 @@ def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[MenuItem
             MenuItem("remove_node", "Discard", "it was never created"),
         ]
     local = [row for row in rows if row.local and row.wish is None and can_run_nodes]
-    has_ended = any(row.state in GONE for row in local)
+    has_ended = any(row.has_ended for row in local)
     is_member = any(row.node for row in rows)
-    has_running = any(row.state not in GONE for row in local)
+    has_running = any(not row.has_ended for row in local)
+    is_locked = any(row.state is NodeState.LOCKED for row in rows)
     items = (
+        (is_locked, MenuItem("unlock", "Unlock", "only if its machine is in your hands")),
         (has_ended, MenuItem("start", "Start", "its process; its copies are available again")),
         (has_running, MenuItem("stop", "Stop", "cleanly; it keeps its data")),
         (has_running, MenuItem("restart", "Restart", "stop and start")),

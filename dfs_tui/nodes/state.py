@@ -32,6 +32,7 @@ class NodeState(StrEnum):
     FAILED = "failed"
     DRAINING = "draining"
     OUT = "out"
+    LOCKED = "locked"
     UNKNOWN = "unknown"
     UNMADE = "not made"
 
@@ -71,6 +72,12 @@ class NodeRow(msgspec.Struct, frozen=True):
     stale: bool = False
     wish: NewNode | None = None  # the requested settings, if creating the node failed
     failure: str = ""  # why the process of a local node has failed
+    is_refused: bool = False  # it is locked, and its keepers have the key but hold it back
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether its process does not run. A locked node is as absent as a stopped one, but it runs."""
+        return self.state in GONE and self.state is not NodeState.LOCKED
 
     @property
     def duty(self) -> str:
@@ -94,6 +101,7 @@ class NodeRow(msgspec.Struct, frozen=True):
 EDIT_HINT = "a edits it: "  # precedes the reason why creating a node failed, because the end of the row may be cut off
 _PROCESS_STATES = {
     ProcessState.STARTING: NodeState.STARTING,
+    ProcessState.LOCKED: NodeState.LOCKED,
     ProcessState.STOPPING: NodeState.STOPPING,
     ProcessState.STOPPED: NodeState.STOPPED,
     ProcessState.KILLED: NodeState.KILLED,
@@ -108,7 +116,9 @@ _LIVENESS = {
 }
 # Nodes in these states should be responding, but are not.
 UNRESPONSIVE = frozenset((NodeState.SUSPECT, NodeState.DOWN, NodeState.FAILED, NodeState.UNKNOWN))
-GONE = frozenset((NodeState.DOWN, NodeState.STOPPED, NodeState.KILLED, NodeState.FAILED, NodeState.OUT))
+GONE = frozenset(
+    (NodeState.DOWN, NodeState.STOPPED, NodeState.KILLED, NodeState.FAILED, NodeState.OUT, NodeState.LOCKED)
+)
 _SHARED_BELOW = 0.95  # the total is measured a moment apart from the nodes' own figures
 RESPONDING = (NodeState.UP, NodeState.DRAINING)
 _last: tuple[ClusterView | None, list[NodeRow]] = (None, [])  # cache: one redraw needs the same rows seven times
@@ -293,6 +303,8 @@ def _with_numbers(
     They come from the first of these that exists: the node's current report (`live`), a peer's report about the node,
     or the node's last report.
     """
+    if peer is not None and peer.locked is not None and (row.state is NodeState.LOCKED or not row.local):
+        row = replace(row, state=NodeState.LOCKED, note=peer.locked.text, is_refused=True)
     itself = next((p for p in live.report.peers if p.liveness == "self"), None) if live is not None else peer
     if itself is not None and itself.storage == "failed":
         row = replace(row, storage_failed=True, note=f"storage failed: {itself.storage_reason}")

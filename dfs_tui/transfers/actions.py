@@ -122,6 +122,8 @@ class TransferActions(Controller):
 
     def _how_to_get_a_majority(self) -> str:
         gone = [row for row in node_rows(self.bridge.view) if row.state in GONE]
+        if gone and not any(row.has_ended for row in gone):
+            return "Press K to unlock one."
         if self.bridge.view.can_run_nodes and any(row.local for row in gone):
             return "Press 2, then S, to start one."
         if gone:

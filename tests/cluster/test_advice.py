@@ -41,6 +41,7 @@ from dfs_core.limits import GIB
 from dfs_core.local import disk_checks, process, state
 from dfs_core.local.service import ServiceState
 from dfs_core.local.state import ClusterRecord, NodeRecord
+from dfs_core.model import locked_findings
 from dfs_core.model.health import STATES
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.paths import record_node
@@ -60,6 +61,7 @@ from dfs_tui.gateways.view import access_empty
 from dfs_tui.widgets.cells import text_of
 from tests.support.certificates import self_signed
 from tests.support.virtual_time import WITHIN_S, advance, advance_until, settle
+from tests.support.waiting_nodes import PASSPHRASE, join_with_autolock, switch_off, waiting_elsewhere
 from tests.tui.worlds import view_of
 from tests.world import CHUNK, World, back_up_running
 
@@ -1125,3 +1127,35 @@ async def test_removing_one_of_two_nodes_with_one_name_suggests_no_removal_of_a_
     assert code != 0
     assert "several machines are called" in output
     assert "dfs-core rm" not in output
+
+
+@covers(advice.UNLOCK, advice.UNLOCK_EACH, advice.UNLOCK_HERE)
+async def test_a_locked_node_is_unlocked_from_another_node_or_on_its_machine(own_world):
+    world, node = own_world, await join_with_autolock(own_world)
+    await switch_off(world, node)
+    assert "the node is locked" in (await world.run("doctor", node=node))[1]
+    async with waiting_elsewhere(node) as waiting:
+        unlock, _ = await until_advice(world, advice.UNLOCK)
+        with patch.object(locked_findings, "NAMES_MAX", 0):
+            await run_command(world, *await until_advice(world, advice.UNLOCK_EACH))
+        (unlock_here,) = await until_advice(world, advice.UNLOCK_HERE, "doctor", at=node)
+        output = (await world.run("doctor", node=node))[1]
+        assert "another network" in output
+        assert "damaged" not in output
+        await run_command(world, unlock)
+        await advance_until(waiting.done)
+    await switch_off(world, await world.start("n2"))
+    await run_command(world, unlock_here, node=node, given=PASSPHRASE)
+    await world.start("n2")
+
+
+@covers(advice.TURN_ON_AUTOLOCK, advice.FIND_KEEPER, advice.ENCRYPT_SWAP)
+async def test_doctor_names_the_gaps_only_in_a_cluster_that_has_chosen_autolock(own_world):
+    with patch("dfs_core.local.swap.unencrypted_swap", return_value=["/dev/sdz2"]):
+        assert "/dev/sdz2" not in (await own_world.run("doctor"))[1]
+        with patch("dfs_core.server.autolock.slot_renewal.choose_keepers", return_value=set()):
+            await own_world.join("full", autolock=True)
+            for step in (advice.TURN_ON_AUTOLOCK, advice.FIND_KEEPER, advice.ENCRYPT_SWAP):
+                await until_advice(own_world, step, "doctor")
+    await own_world.join("full")
+    await advance_until(lambda: own_world.run("doctor"), lambda result: advice.FIND_KEEPER() not in result[1])

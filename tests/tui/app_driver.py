@@ -20,6 +20,7 @@ from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import Clock
+from dfs_tui.cluster.state import Connection
 from dfs_tui.widgets.cells import UNICODE
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
 from tests.support.virtual_time import WITHIN_S
@@ -237,7 +238,11 @@ async def dashboard(
             drive = Drive(app, pilot, clock, cluster)
             await pilot.pause()
             if isinstance(source, LiveSource):  # a real node may list its keys first, and uploads need its report
-                await drive.until(lambda: app.bridge.view.freshest, seconds=0.01, what="the first report")
+                await drive.until(
+                    lambda: app.bridge.view.freshest or app.bridge.view.connection is Connection.LOCKED,
+                    seconds=0.01,
+                    what="the first report",
+                )
             else:
                 await drive.pass_time(1.0)
             yield drive

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from dfs_core.cli.commands.autolock_status import AutolockNode, AutolockStatus
 from dfs_core.cli.commands.du_diff import Difference
 from dfs_core.cli.commands.queue_uploads import Job
 from dfs_core.cli.mount_report import MountStatus
@@ -53,6 +54,8 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.space_messages import DataSize, FolderCopies, Freeable, FreeableFound, Room
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
+from dfs_core.model.autolock_assessment import Exposure, PowerCut
+from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.space_account import CATEGORIES, SpaceAccount
@@ -77,7 +80,7 @@ COMMON: dict[str, str] = {  # fields that have the same meaning in several objec
     "reasons": "texts that explain the health state",
     "findings": (
         "the `reasons` as objects with `problem`, `advice`, `kind` (`unreachable`, `storage_failed`, `copies`,"
-        " `counting`, `earlier`, `few_nodes` or empty) and"
+        " `counting`, `earlier`, `few_nodes`, `locked` or empty) and"
         " `nodes` (short ids); empty from a node older than 0.11.0"
     ),
     "capacity": "storage space that the node makes available to the cluster",
@@ -360,12 +363,51 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "storage_reason": "why the member's storage is not `working`",
         "proposed_zone": "the zone that `doctor` proposes because the member shares a machine; usually empty",
         "disks": "the node's disks, as in `disk list --json`; empty if it uses only its data directory",
+        "autolock": "the node's autolock (fields in a separate table); null if it is offline or a vault responds",
+        "locked": "null, unless the node waits for its key and a keeper refuses it (fields in a separate table)",
         "same_machine": "the ids of the other nodes on that machine; empty without `proposed_zone`",
         "name": "the member's name, which is unique in the cluster; the start of its id if it has none",
         "gateways": "addresses of the S3 gateways that use this member (`dfs-core serve s3`)",
         "drives": "the drives that use this member (fields in a separate table)",
         "via": "id of the node that relays the connection, if neither side can connect to the other directly",
         "load": "the load on the member's machine, rounded coarsely (fields in a separate table)",
+    },
+    AutolockSetup: {
+        "on": "whether the node has autolock",
+        "passphrase": "whether a passphrase unlocks it",
+        "key_file": "whether a key file unlocks it",
+        "keepers": "the nodes that have handed out its key in a rehearsal: short ids, or names in `autolock status`",
+        "unrehearsed": "other nodes that may hold a key for it",
+    },
+    UnlockRefusal: {
+        "node": "short id of the locked node",
+        "reason": "a text that says which keeper refuses it, and why",
+        "address": "the IP address from which it asks",
+    },
+    AutolockStatus: {
+        "nodes": "the full nodes (fields in a separate table)",
+        "exposure": "the nodes that would give away the files (fields in a separate table)",
+        "power_cut": "what a power cut requires (fields in a separate table)",
+    },
+    AutolockNode: {
+        "node": "id of the node",
+        "name": "name of the node",
+        "state": "`on`, `off`, `locked`, or `unknown` if it is offline",
+        "autolock": "as in `peers --json`",
+        "locked": "as in `peers --json`",
+    },
+    Exposure: {
+        "without_autolock": "names of the full nodes without autolock",
+        "with_key_file": "names of the full nodes that a key file unlocks",
+        "with_keeper": "for the name of each vault or witness, the other full nodes whose keys it keeps",
+        "unknown": "names of the full nodes that are offline or locked",
+    },
+    PowerCut: {
+        "needs": "`itself` (no person), `passphrase` (on one machine), `passphrases`, `sheet` or `unknown`",
+        "running_nodes_need": "the same without the nodes that are offline or locked; never `unknown`",
+        "passphrase_on": "where to enter a passphrase: on any of these nodes for `passphrase`, otherwise on each",
+        "sheet_on": "the nodes on which the recovery sheet must be entered",
+        "unknown": "the offline or locked nodes on which `needs` depends",
     },
     RunningDrive: {
         "url": "the address for browsers and WebDAV clients",

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 
+from dfs_core.cli.commands.autolock_status import AutolockNode, AutolockStatus
 from dfs_core.cli.commands.du_diff import Difference
 from dfs_core.cli.commands.queue_uploads import Job
 from dfs_core.cli.mount_report import MountStatus
@@ -58,6 +59,8 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.space_messages import DataSize, FolderCopies, Freeable, FreeableFound, Room
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
+from dfs_core.model.autolock_assessment import Exposure, PowerCut
+from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.space_account import SpaceAccount
@@ -122,6 +125,12 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`peers --json`: one object per member", PeerStatus, {}),
     ("`load` of `peers --json`", Load, {}),
     ("An item of `drives` in `peers --json`", RunningDrive, {}),
+    ("`autolock` of `peers --json`", AutolockSetup, {}),
+    ("`locked` of `peers --json`", UnlockRefusal, {}),
+    ("`autolock status --json`: one object", AutolockStatus, {}),
+    ("An item of `nodes` in `autolock status --json`", AutolockNode, {}),
+    ("`exposure` of `autolock status --json`", Exposure, {}),
+    ("`power_cut` of `autolock status --json`", PowerCut, {}),
     ("`peers --operators --json`: one object per operator", OperatorStatus, {}),
     ("`invite --json`: one object", Invited, {}),
     ("`settings --json`: one object per setting", SettingEntry, {}),

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from dfs_core.cli.autolock_input import UnlockOptions, unlock_options, warn_about_key_file, warn_if_key_is_not_kept
+from dfs_core.cli.commands.autolock_status import autolock_status
 from dfs_core.cli.options import PATH, json_option, local_options
 from dfs_core.cli.recovery_sheet_input import read_sheet, read_sheet_file
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector
@@ -121,3 +122,6 @@ def _report(found: AutolockPreview, is_on: bool, is_changed: bool, as_json: bool
         out("the new passphrase or key file is set; a previous one no longer unlocks this node")
     else:
         out(f"autolock was already {'on' if is_on else 'off'}")
+
+
+autolock.add_command(autolock_status)

@@ -277,7 +277,8 @@ async def _control_connection(client: Client, action: str, node: str, for_s: flo
 
 
 def _row(peer: PeerStatus) -> tuple[str, ...]:
-    state = peer.liveness if peer.member_state == "joined" else f"{peer.liveness}, {peer.member_state}"
+    liveness = "locked" if peer.locked else peer.liveness
+    state = liveness if peer.member_state == "joined" else f"{liveness}, {peer.member_state}"
     state += ", failed" if peer.storage == "failed" else ""
     seen = "never" if peer.seen_s < 0 else f"{format_duration(peer.seen_s)} ago"
     # A witness stores no chunks; it only votes
@@ -305,7 +306,8 @@ def _notes(peer: PeerStatus, names: Mapping[str, str]) -> list[str]:
     via = f"reached through {names.get(peer.via, short_id(peer.via))}" if peer.via else ""
     cut_off = some_names(names.get(node, short_id(node)) for node in peer.unheard_by)
     storage = f"storage {peer.storage}: {printable(peer.storage_reason)}" if peer.storage_reason else ""
-    return list(filter(None, (storage, banned, peer.error, via, f"not reachable from {cut_off}" if cut_off else "")))
+    error = peer.locked.text if peer.locked else peer.error
+    return list(filter(None, (storage, banned, error, via, f"not reachable from {cut_off}" if cut_off else "")))
 
 
 POLL_S = 1.0  # interval between progress updates of `drain`

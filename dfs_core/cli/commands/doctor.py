@@ -22,7 +22,9 @@ from dfs_core.advice import (
     ADD_WITNESS,
     ALLOW_OFFLINE,
     CONNECT_DISK,
+    ENCRYPT_SWAP,
     FASTER_DISK,
+    FIND_KEEPER,
     FIX_FOLDER,
     FREE_DISK,
     FREE_SPACE,
@@ -50,7 +52,9 @@ from dfs_core.advice import (
     SHARE_ZONE,
     START,
     STORE_AGAIN,
+    TURN_ON_AUTOLOCK,
     TURN_ON_COMPRESSION,
+    UNLOCK_HERE,
     UPGRADE,
     USE_DYNAMIC_DNS,
     USE_GROUPS,
@@ -64,8 +68,9 @@ from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable
 from dfs_core.client.texts.practice_cluster import needs_recovery_sheet
 from dfs_core.disk_advice import lost_disk_advice
-from dfs_core.errors import ConfigError, DfsError, NodeNotRunning, NotAdmitted, PeerError
+from dfs_core.errors import ConfigError, DfsError, NodeLocked, NodeNotRunning, NotAdmitted, PeerError
 from dfs_core.limits import RESERVE_BYTES_MIN
+from dfs_core.model.autolock_report import LOCKED
 from dfs_core.model.disk_report import DISK_LOST
 from dfs_core.model.fullness import is_full
 from dfs_core.model.health_finding import findings_of
@@ -87,7 +92,7 @@ if TYPE_CHECKING:
 
 State = Literal["ok", "note", "wrong"]
 
-_NOT_RUNNING = "the node is not running"
+_NOT_RUNNING, _LOCKED = "the node is not running", "the node is locked"
 
 # Tolerated clock skew. S3 requests only fail beyond 15 minutes, but the timestamps of versions become confusing much
 # earlier.
@@ -120,7 +125,7 @@ def doctor(as_json: bool, where: NodeSelector) -> int:
     connection and the node that responds are checked. The exit code is 1 if a problem is found.
     """
     findings = _check_operator() if where.is_default and where.is_remote else _findings(where)
-    is_stopped = any(finding.text == _NOT_RUNNING for finding in findings)
+    is_stopped = any(finding.text in (_NOT_RUNNING, _LOCKED) for finding in findings)
     findings += [*_check_queue(), *_check_synced_folders(), *_check_mounts(node_is_stopped=is_stopped)]
     for finding in findings:
         if as_json:
@@ -149,13 +154,16 @@ def _findings(where: NodeSelector) -> list[Finding]:
 
     try:
         status, members, settings, placement = with_client(where, query)
+    except NodeLocked as error:
+        return [*_check_locked_node(error), *_check_machine(Path(error.data_dir), None), *_check_swap()]
     except NodeNotRunning as error:
         return [Finding("node", "wrong", _NOT_RUNNING, str(error)), *_check_stopped_node(where)]
     findings = [*_check_node(status), *_check_members(status, members), *_check_compression(settings)]
-    findings += [*placement, *_check_drives(status)]
+    findings += [*placement, *_check_drives(status), *_check_autolock(status)]
     if where.is_remote:
         return [_about_remote_node(finding, status.name) for finding in findings]
     findings += _check_machine(Path(status.data_dir), status)
+    findings += _check_swap() if _uses_autolock(status) else ()
     for disk in (disk for peer in status.peers if peer.node == status.node for disk in peer.disks):
         if not (disk.is_data_dir or disk.is_lost):  # a failed disk could hang
             findings += _check_added_disk(Path(disk.path), disk.capacity)
@@ -201,7 +209,7 @@ def _check_operator() -> list[Finding]:
 
 def _check_node(status: NodeStatus) -> Iterator[Finding]:
     yield Finding("node", "ok", f"{status.name}, {status.role}, running for {format_duration(status.up_s)}")
-    found = [each for each in findings_of(status) if each.kind not in (DISK_LOST, SINGLE_COPIES)]  # named apart
+    found = [each for each in findings_of(status) if each.kind not in (DISK_LOST, SINGLE_COPIES, LOCKED)]  # named apart
     causes, steps = [each.problem for each in found], [each.advice for each in found if each.advice]
     if status.under_chunks and status.role == "full":
         steps.append(SEE_HEALTH_ITEMS())
@@ -249,6 +257,25 @@ def _check_drives(status: NodeStatus) -> Iterator[Finding]:
         for drive in peer.drives if peer.liveness in ("self", "up") else ():
             authority = f"; its certificate authority has the SHA-256 fingerprint {drive.fingerprint}"
             yield Finding("drive", "ok", f"{drive.url} on {peer.name}{authority * bool(drive.fingerprint)}")
+
+
+def _uses_autolock(status: NodeStatus) -> bool:
+    return any(peer.locked or (peer.autolock and peer.autolock.on) for peer in status.peers)
+
+
+def _check_autolock(status: NodeStatus) -> Iterator[Finding]:
+    """Yield the locked nodes and the gaps in the protection, unless the cluster has not chosen autolock."""
+    if not _uses_autolock(status):
+        return
+    found = [Finding("autolock", "wrong", each.problem, each.advice) for each in status.findings if each.kind == LOCKED]
+    setups = {peer.name: peer.autolock for peer in status.peers if peer.role == "full" and peer.autolock}
+    if exposed := [name for name, setup in setups.items() if not setup.on]:
+        text = f"off on {some_names(exposed)}: whoever takes such a machine can read all files"
+        found.append(Finding("autolock", "note", text, TURN_ON_AUTOLOCK()))
+    if alone := [name for name, setup in setups.items() if setup.on and not (setup.keepers or setup.key_file)]:
+        text = f"no node keeps a key for {some_names(alone)}, so a reboot needs the passphrase or the recovery sheet"
+        found.append(Finding("autolock", "note", text, FIND_KEEPER()))
+    yield from found or [Finding("autolock", "ok", "on for all running full nodes, and none needs a person to reboot")]
 
 
 def _check_disks(peer: PeerStatus) -> Iterator[Finding]:
@@ -320,6 +347,8 @@ def _check_members(status: NodeStatus, members: list[MemberExamined] | None) -> 
         for member in members
         if member.error and (not member.away_s or decode_refusal(member.error).is_permanent)
     ]
+    locked = {peer.node for peer in status.peers if peer.locked}  # `_check_autolock` names them
+    is_complete, offline = not offline, [member for member in offline if member.node not in locked]
     for member in offline[:NAMES_MAX]:
         usual = START(it="it") + (f"; {REPLACE(it='it')}" if status.leader else "")
         text = f"{member.name} cannot be reached: {decode_message(reworded(member.error)).problem}"
@@ -327,7 +356,7 @@ def _check_members(status: NodeStatus, members: list[MemberExamined] | None) -> 
     if others := offline[NAMES_MAX:]:
         text = f"{some_names(member.name for member in others)} cannot be reached either"
         yield Finding("links", "wrong", text, START(it=it(len(others))))
-    if not offline:
+    if is_complete:
         intermittent = [member.name for member in members if member.error]
         expected = f"; intermittent nodes that are offline: {some_names(intermittent)}" if intermittent else ""
         yield Finding("links", "ok", f"{counted(len(members) - len(intermittent), 'other node')} reachable{expected}")
@@ -435,6 +464,35 @@ def _check_clocks(status: NodeStatus, responders: list[MemberExamined]) -> Itera
 # -- this machine
 
 
+def _check_locked_node(error: NodeLocked) -> Iterator[Finding]:
+    yield Finding("node", "wrong", _LOCKED, UNLOCK_HERE())
+    keepers: dict[str, list[str]] = {}
+    for keeper, reason in sorted(error.reasons.items()):
+        keepers.setdefault(reason, []).append(keeper)
+    for reason, names in keepers.items():
+        yield Finding("autolock", "note", f"{some_names(names)}: {reason}")
+
+
+def _check_stopped_autolock(data_dir: Path) -> list[Finding]:
+    from dfs_core.autolock.disk_key import key_of
+
+    try:
+        return [] if key_of(data_dir) is None else [*_check_swap()]
+    except NodeLocked:
+        text = f"{_LOCKED}; when it starts, it asks the other nodes for its key"
+        return [Finding("autolock", "note", text, f"if none is running, {UNLOCK_HERE()}"), *_check_swap()]
+    except DfsError as error:
+        return [Finding("autolock", "wrong", str(error))] if os.path.lexists(data_dir / "autolock") else []
+
+
+def _check_swap() -> Iterator[Finding]:
+    from dfs_core.local.swap import unencrypted_swap
+
+    if found := unencrypted_swap():
+        text = f"{some_names(found)} is not encrypted, so keys and names may reach a disk despite autolock"
+        yield Finding("swap", "note", text, ENCRYPT_SWAP())
+
+
 def _check_stopped_node(where: NodeSelector) -> list[Finding]:
     """Run the checks that work while the node is stopped: disk, service and listening port."""
     from dfs_core.server.config import NodeConfig
@@ -449,7 +507,7 @@ def _check_stopped_node(where: NodeSelector) -> list[Finding]:
         return []
     if not os.path.lexists(data_dir / MARKER_NAME):  # the disk is missing, or this user cannot look into it
         return list(_check_services(data_dir)) if system_node_in(data_dir) else []
-    findings = _check_machine(data_dir.absolute(), None)
+    findings = [*_check_stopped_autolock(data_dir.absolute()), *_check_machine(data_dir.absolute(), None)]
     for disk in added_disks(data_dir):
         is_there = os.path.isdir(disk.directory(data_dir))  # noqa: PTH112 - an error counts as absence
         text, advice = ("is mounted", "") if is_there else ("is missing", MOUNT_DISK(path=shell_word(disk.path)))

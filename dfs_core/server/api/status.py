@@ -43,6 +43,7 @@ from dfs_core.encoding.peer_messages import CatalogDigest, Met, NodeReport, Oper
 from dfs_core.encoding.space_messages import DataSize, HeldHere, LeftOver, Reservation, Room
 from dfs_core.errors import InvalidInput, NotFound, Refused
 from dfs_core.limits import BAN_S_MAX
+from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DISKS_MAX, DiskReport, are_all_lost
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import ClusterId, NodeId
@@ -58,6 +59,7 @@ from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.api.data_size import DataSizeCache
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.file_transfers import Transfers
+from dfs_core.server.api.locked_nodes import locked_nodes
 from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.api.reserved_source import reported_reservations
 from dfs_core.server.api.settings import SharedSettings
@@ -150,6 +152,7 @@ class NodeInfo:
 _SUGGESTED_MAX = 3  # how many full nodes a redirection suggests
 GATEWAYS_MAX, ADDRESS_LENGTH_MAX, WAITING_MAX, OPERATORS_MAX = 256, 200, 32, 32  # limits for each node's report
 DRIVES_MAX = 16
+_NO_AUTOLOCK = AutolockSetup()
 
 
 def redirect_to_full_node(info: NodeInfo, members: MemberList, has_no_catalog: bool = False) -> str:
@@ -197,6 +200,8 @@ class StatusSource:
         on_space_changed: Callable[[], None] = lambda: None,
         witnessed: Callable[[], Sequence[NodeId]],
         awaited_voters: Callable[[], Sequence[NodeId]] = tuple,
+        autolock: Callable[[], AutolockSetup | None] = lambda: None,
+        unlock_refusals: Callable[[], list[UnlockRefusal]] = list,
     ) -> None:
         """Most arguments are callbacks that each supply one piece of the status.
 
@@ -210,8 +215,8 @@ class StatusSource:
         - `refuses_files()` is true while the log of a full node has no room for new files.
         - Each function in `alarms` returns the problems of one part of the node.
         - `abandoned_files()` returns, by node, the number of lost files that its old catalogs list.
-        - `met_voters`, `digests`, `coming`, `reservations`, `left_over`, `left_over_on` and `log_room` supply these
-          fields of NodeReport.
+        - `met_voters`, `digests`, `coming`, `reservations`, `left_over`, `left_over_on`, `log_room`, `autolock` and
+          `unlock_refusals` supply these fields of NodeReport.
         """
         self._mesh, self._members, self._clock = context.peers, context.members, context.clock
         self._zone_changes = zone_changes
@@ -229,6 +234,7 @@ class StatusSource:
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
         self._coming, self._left_over, self._abandoned_files = coming, left_over, abandoned_files
         self._left_over_on, self._log_room = left_over_on, log_room
+        self._autolock, self._unlock_refusals = autolock, unlock_refusals
         self._data_size = DataSizeCache(full.catalog, context.clock) if full else None
         self._awaited_voters, self._reservations, self._refuses_files = awaited_voters, reservations, refuses_files
 
@@ -333,6 +339,8 @@ class StatusSource:
             failed_s=storage.failed_s,
             disks=info.added_disks(),
             wanted_capacity=info.disks.wanted_capacity if info.disks else 0,
+            autolock=self._autolock(),
+            unlock_refusals=self._unlock_refusals(),
         )
         return info.own_report
 
@@ -357,6 +365,7 @@ class StatusSource:
             room = msgspec.structs.replace(room, free_bytes=0, beyond_vaults_bytes=0)
         crowded = crowded_nodes(reports)
         proposed = {change.node: change for change in self._zone_changes() if not change.is_automatic}
+        locked = locked_nodes(self._context, reports)
         health, missing, named = self._health(), self._broken_links(), info.names.in_text
         return NodeStatus(
             node=str(info.node),
@@ -391,7 +400,14 @@ class StatusSource:
             recovery_confirmed=info.recovery_confirmed,
             peers=[
                 _with_proposal(
-                    self._peer(member, usage, reports.get(member.node), missing, crowded=member.node in crowded),
+                    self._peer(
+                        member,
+                        usage,
+                        reports.get(member.node),
+                        missing,
+                        locked.get(member.node),
+                        crowded=member.node in crowded,
+                    ),
                     proposed.get(member.node),
                 )
                 for member in layout.members
@@ -445,7 +461,14 @@ class StatusSource:
         ]
 
     def _peer(
-        self, member: Member, usage: Usage, report: NodeReport | None, missing: list[BrokenLink], *, crowded: bool
+        self,
+        member: Member,
+        usage: Usage,
+        report: NodeReport | None,
+        missing: list[BrokenLink],
+        locked: UnlockRefusal | None,
+        *,
+        crowded: bool,
     ) -> PeerStatus:
         info, consensus = self._info, self._consensus
         own = member.node == info.node
@@ -502,7 +525,20 @@ class StatusSource:
             via=str(link.via or ""),
             load=info.load if own else report.load if report else Load(),
             disks=disks,
+            autolock=self._autolock_of(member.node, report),
+            locked=locked,
         )
+
+    def _autolock_of(self, node: NodeId, report: NodeReport | None) -> AutolockSetup | None:
+        """Return a node's setup, or None if it is unknown. It may have changed since an earlier start of the node."""
+        if self._info.role != "full":
+            return None
+        if node == self._info.node:
+            return self._autolock() or _NO_AUTOLOCK
+        link = self._mesh.link(node)
+        if report is None or link is None or link.hello.boot != report.boot:
+            return None
+        return report.autolock or _NO_AUTOLOCK
 
 
 def _with_proposal(peer: PeerStatus, change: ZoneChange | None) -> PeerStatus:

@@ -33,6 +33,7 @@ from dfs_core.replication.workers.repair_requests import RepairRequests
 from dfs_core.replication.workers.resync import ChunkMover, Rebalance, Resync, SurplusCopies
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
+from dfs_core.server.api.locked_nodes import locked_nodes
 from dfs_core.server.api.lost_disks import lost_disks
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.api.status import NodeInfo
@@ -101,6 +102,8 @@ class ChunkService:
             replica.consensus.why_unavailable if replica else None,
             voters_wait=self._why_voters_wait,
             lost_disks=lambda: lost_disks(info.all_reports(), context.members),
+            voters=(lambda: map(NodeId, replica.consensus.configuration.voters)) if replica else None,
+            locked=lambda: locked_nodes(context, info.all_reports()),
             basis=self.count_basis,
             is_sending=lambda: self.chunks.replications > 0,
         )

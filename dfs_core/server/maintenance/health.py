@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import datetime
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
@@ -16,6 +16,7 @@ from dfs_core.advice import INVITE, RESTORE, START, Explanation, explained
 from dfs_core.encoding.admin_messages import GetHealth, HealthChanged, HealthFound, HealthReport, ShareHealth
 from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover, VaultReceipt
 from dfs_core.limits import SHARE_PACKET_S
+from dfs_core.model.autolock_report import UnlockRefusal
 from dfs_core.model.count_basis import CountBasis
 from dfs_core.model.health import (
     DEGRADED,
@@ -33,6 +34,7 @@ from dfs_core.model.health import (
 )
 from dfs_core.model.health_finding import COUNTING, HealthFinding, as_finding, finding, findings_of
 from dfs_core.model.ids import NodeId
+from dfs_core.model.locked_findings import with_locked_nodes
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.storage_state import SLOW
 from dfs_core.model.surplus_copies import OLDER_LEADER_TEXT
@@ -71,6 +73,8 @@ class HealthBoard:
         *,
         voters_wait: Callable[[], Explanation] = Explanation,
         lost_disks: Callable[[], Mapping[NodeId, list[HealthFinding]]] = dict,
+        voters: Callable[[], Iterable[NodeId]] | None = None,
+        locked: Callable[[], Mapping[NodeId, UnlockRefusal]] = dict,
         basis: Callable[[], CountBasis] = CountBasis,
         is_sending: Callable[[], bool] = bool,
     ) -> None:
@@ -78,10 +82,12 @@ class HealthBoard:
 
         A vault passes None, and infers a missing leader from missing reports. `voters_wait()` then returns which voters
         wait for other nodes, if any do. `basis()` returns the circumstances that a report must include to be HEALTHY.
-        `is_sending()` returns whether uploads on this node are still sending copies.
+        `is_sending()` returns whether uploads on this node are still sending copies. A full node passes its
+        log's `voters`. `locked()` returns the nodes that wait for their keys.
         """
         self._context, self._clock, self._events = context, context.clock, context.events
         self._lost_disks, self._basis = lost_disks, basis
+        self._voters, self._locked = voters or (lambda: context.members.voters), locked
         self._report, self._received_at = HealthReport(), context.clock.now()
         self._is_sending, self._expected_until = is_sending, -math.inf
         self._shown = ""
@@ -111,6 +117,8 @@ class HealthBoard:
         if state == HEALTHY and self._is_overtaken(report):
             state, reasons = DEGRADED, [finding("copies are being counted again", kind=COUNTING), *reasons]
         reasons += [each for found in self._lost_disks().values() for each in found]
+        if locked := self._locked():
+            reasons = with_locked_nodes(reasons, list(locked.values()))
         reasons = [reason.map(self._events.name_nodes) for reason in reasons]
         if report.vaults.restorable and (why := self._why_vaults_are_unknown(age_s)):
             vaults = msgspec.structs.replace(
@@ -167,7 +175,7 @@ class HealthBoard:
             return None
         if why.kind != "unreachable":
             return as_finding(why)
-        absent = set(self._context.members.voters) - self._context.peers.alive() - {self._context.node}
+        absent = set(self._voters()) - self._context.peers.alive() - {self._context.node}
         return as_finding(why, sorted(absent))
 
     def _why_leaderless(self, silent_s: float) -> Explanation:

@@ -1,10 +1,12 @@
 """Every `:` command that the dashboard prints is accepted and carried out by its command line."""
 
 import re
+from unittest.mock import AsyncMock
 
 from dfs_tui.app.command_parser import parse_command
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.nodes import actions as nodes
+from dfs_tui.nodes.unlock_actions import approve_unlock
 from dfs_tui.peers import actions as peers
 from dfs_tui.peers.state import peer_links
 from dfs_tui.repair import actions as repair
@@ -17,7 +19,12 @@ KEY = "it's a/key"
 # The arguments of the commands that a sentence only names.
 ARGUMENTS = {":attach": " demo", ":theme": " nord", ":at": " 1h"}
 # Commands that are understood, but have nothing to act on here.
-NOTHING_TO_DO = {":open": "retrieved", ":redo": "nothing to redo", ":chaos stop": "No chaos run"}
+NOTHING_TO_DO = {
+    ":open": "retrieved",
+    ":redo": "nothing to redo",
+    ":chaos stop": "No chaos run",
+    ":node unlock n2": "No node is waiting",
+}
 
 
 async def _repeating_commands(drive, directory):
@@ -25,6 +32,7 @@ async def _repeating_commands(drive, directory):
     bridge = drive.app.bridge
     for key in (KEY, "gone"):
         drive.cluster.hold(key, 1, "")
+    drive.answer(allow_unlock=AsyncMock())
     for action in (
         bridge.files.verify([KEY]),
         bridge.files.set_copies(KEY, 2),
@@ -34,6 +42,7 @@ async def _repeating_commands(drive, directory):
         repair.scrub(bridge, [("n1", "n1")], everywhere=False),
         repair.set_workers(bridge, WorkerRequest("pause", "scrub", "n1"), [WorkerAt("n1", "n1", "scrub")]),
         peers.disconnect(bridge, peer_links(bridge.view)[0]),
+        approve_unlock(bridge, "n2", "n2"),
         nodes.run_node(bridge, "kill", "n5"),
         nodes.run_node(bridge, "start", "n5"),
     ):

@@ -1,0 +1,154 @@
+"""`dfs-core autolock status`: show which machines would give away the files, and what a power cut requires."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+import click
+import msgspec
+
+from dfs_core.cli.options import json_option, label_of, with_node
+from dfs_core.cli.output import out_json, out_table
+from dfs_core.cli.terminal import line_width, out, printable
+from dfs_core.errors import InvalidInput
+from dfs_core.model import autolock_assessment as assessment
+from dfs_core.model.autolock_assessment import AssessedNode, Exposure, PowerCut
+from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
+from dfs_core.name_lists import some_names
+from dfs_core.natural_order import natural_key, sorted_naturally
+from dfs_core.util.format import short_id
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client, PeerStatus
+
+
+class AutolockNode(msgspec.Struct, frozen=True):
+    """A full node. Its keepers are given by name."""
+
+    node: str
+    name: str
+    state: str  # on | off | locked | unknown
+    autolock: AutolockSetup | None
+    locked: UnlockRefusal | None
+
+
+class AutolockStatus(msgspec.Struct, frozen=True):
+    """The full nodes, and the answers to both questions, which give nodes by name."""
+
+    nodes: list[AutolockNode]
+    exposure: Exposure
+    power_cut: PowerCut
+
+
+@click.command("status")
+@json_option
+@with_node
+async def autolock_status(client: Client, as_json: bool) -> None:
+    """Show which machines would give away the files, and whether the cluster returns from a power cut.
+
+    Each full node is listed with its ways to unlock besides the recovery sheet. Its keepers are the nodes that have
+    handed out its key in a rehearsal. Nothing is assumed about a node that is offline.
+    """
+    status = await client.status()
+    if not any(peer.autolock for peer in status.peers):
+        why = "runs a dfs without autolock" if status.role == "full" else "is a vault"
+        advice = "upgrade it, or use another node" if status.role == "full" else "use a full node"
+        raise InvalidInput(f"{status.name} {why}, and does not know how nodes are protected: {advice}")
+    found = _assess(status.peers)
+    if as_json:
+        out_json(found)
+        return
+    out_table(
+        ("NODE", "AUTOLOCK", "OPENED BY", "KEEPERS"),
+        [_row(node) for node in found.nodes],
+        width=line_width(),
+        notes=[[node.locked.text] if node.locked else [] for node in found.nodes],
+    )
+    _answer("Which machines would give away the files if they were taken away?", _exposure_lines(found))
+    _answer("Does the cluster return from a power cut?", _power_cut_lines(found))
+
+
+def _assess(peers: Sequence[PeerStatus]) -> AutolockStatus:
+    members = sorted((peer for peer in peers if peer.member_state != "removed"), key=lambda p: natural_key(label_of(p)))
+    names = {short_id(peer.node): label_of(peer) for peer in members}
+
+    def named(nodes: list[str]) -> list[str]:
+        return sorted_naturally(names[node] for node in nodes if node in names)
+
+    nodes, assessed = [], []
+    for peer in members:
+        setup, state = peer.autolock, "locked" if peer.locked else "unknown"
+        if setup is not None:
+            setup = msgspec.structs.replace(setup, keepers=named(setup.keepers), unrehearsed=named(setup.unrehearsed))
+            state = "on" if setup.on else "off"
+        assessed.append(AssessedNode(label_of(peer), peer.role == "full", setup))
+        if peer.role == "full":
+            nodes.append(AutolockNode(peer.node, label_of(peer), state, setup, peer.locked))
+    return AutolockStatus(nodes, assessment.exposure(assessed), assessment.power_cut(assessed))
+
+
+def _row(node: AutolockNode) -> tuple[str, ...]:
+    setup = node.autolock
+    if setup is None or not setup.on:
+        return node.name, node.state, "", ""
+    ways = ["sheet", *["passphrase"] * setup.passphrase, *["key file"] * setup.key_file]
+    return node.name, node.state, ", ".join(ways), some_names(setup.keepers) or "none"
+
+
+def _answer(question: str, lines: Iterator[str]) -> None:
+    out(f"\n{question}")
+    for line in lines:
+        text = printable(line)
+        out(textwrap.fill(text, line_width(), initial_indent="  ", subsequent_indent="    ", break_on_hyphens=False))
+
+
+def _exposure_lines(status: AutolockStatus) -> Iterator[str]:
+    found = status.exposure
+    if found.without_autolock:
+        yield f"{_any_of(found.without_autolock, status)} alone: it has no autolock."
+    if found.with_key_file:
+        yield f"{_any_of(found.with_key_file, status)} alone, if its key file is on the same machine."
+    keepers_of: dict[tuple[str, ...], list[str]] = {}
+    for keeper, opened in found.with_keeper.items():
+        keepers_of.setdefault(tuple(opened), []).append(keeper)
+    for nodes, keepers in keepers_of.items():
+        yield f"{_any_of(nodes, status)} together with {_any_of(keepers, status)}, which keeps its key."
+    if not (found.without_autolock or found.with_key_file or found.with_keeper):
+        yield f"None{' of the running nodes' * bool(found.unknown)}, alone or together."
+    if found.unknown:
+        yield f"Unknown for {_absent(found.unknown)}."
+
+
+def _power_cut_lines(status: AutolockStatus) -> Iterator[str]:
+    found = status.power_cut
+    if found.unknown:
+        yield f"Unknown: that depends on {_absent(found.unknown)}."
+    subject = "The other nodes return" if found.unknown else "It returns"
+    match found.running_nodes_need:
+        case assessment.ITSELF:
+            yield f"{subject} without a person{', if the key files can be read' * bool(status.exposure.with_key_file)}."
+        case assessment.PASSPHRASE:
+            yield f"{subject} after one passphrase: run 'dfs-core unlock' on {_any_of(found.passphrase_on, status)}."
+        case assessment.PASSPHRASES:
+            yield f"{subject} after a passphrase on {_each_of(found.passphrase_on)}."
+        case assessment.SHEET:
+            also = f", and a passphrase on {_each_of(found.passphrase_on)}" if found.passphrase_on else ""
+            yield f"{subject} only with the recovery sheet: run 'dfs-core unlock' on {_each_of(found.sheet_on)}{also}."
+
+
+def _any_of(names: Sequence[str], status: AutolockStatus) -> str:
+    if len(names) == 1:
+        return names[0]
+    if list(names) == [node.name for node in status.nodes]:
+        return "any full node"
+    return f"any of {', '.join(names)}"
+
+
+def _each_of(names: Sequence[str]) -> str:
+    return names[0] if len(names) == 1 else f"each of {', '.join(names)}"
+
+
+def _absent(names: Sequence[str]) -> str:
+    return f"{some_names(names)}, which {'is' if len(names) == 1 else 'are'} offline or locked"

@@ -1,0 +1,33 @@
+"""What nodes report to each other about autolock: their own setup, and the locked nodes that they refuse to unlock."""
+
+from __future__ import annotations
+
+import msgspec
+
+LOCKED = "locked"  # the kind of a health finding
+
+
+class AutolockSetup(msgspec.Struct, frozen=True):
+    """Whether a node has autolock, and its ways to unlock besides the recovery sheet. Keepers are short ids."""
+
+    on: bool = False
+    passphrase: bool = False
+    key_file: bool = False
+    keepers: list[str] = []  # they have handed out the node's key in a rehearsal
+    unrehearsed: list[str] = []  # they may hold a key that opens the node, but must not be counted on
+
+
+class UnlockRefusal(msgspec.Struct, frozen=True):
+    """A keeper's refusal to unlock the waiting node with the short id `node`, which has asked from `address`.
+
+    In a keeper's own report, `reason` lacks its subject, which the receiver puts in front.
+    """
+
+    node: str
+    reason: str
+    address: str
+
+    @property
+    def text(self) -> str:
+        """The refusal as it follows the name of the node."""
+        return f"asks from {self.address}, and {self.reason}"

@@ -1,0 +1,30 @@
+"""Describe this node's autolock, and the locked nodes that it refuses, for its reports to other nodes."""
+
+from __future__ import annotations
+
+from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
+from dfs_core.model.ids import NodeId
+from dfs_core.model.member import split_host_port
+from dfs_core.server.autolock.keeper import Keeper
+from dfs_core.server.autolock.slot_renewal import SlotRenewal
+from dfs_core.store.data_dir import DataDir
+
+
+def own_setup(directory: DataDir, renewal: SlotRenewal | None) -> AutolockSetup | None:
+    """Return the ways to unlock this node, or None if it has no autolock."""
+    if (slots := directory.slots) is None:
+        return None
+    rehearsed = renewal.rehearsed_keepers() if renewal else []
+    others = {NodeId(slot.keeper) for slot in slots.keepers}.difference(rehearsed)
+    return AutolockSetup(
+        on=True,
+        passphrase=any(not slot.is_key_file for slot in slots.passphrases),
+        key_file=any(slot.is_key_file for slot in slots.passphrases),
+        keepers=[node.short for node in rehearsed],
+        unrehearsed=sorted(node.short for node in others),
+    )
+
+
+def own_refusals(keeper: Keeper) -> list[UnlockRefusal]:
+    """Return the keeper's refusals. They leave out the port, which would make every report urgent."""
+    return [UnlockRefusal(each.node.short, each.reason, split_host_port(each.address)[0]) for each in keeper.asking()]

@@ -1,0 +1,95 @@
+"""The dialog that takes the passphrase or the recovery sheet of a locked node.
+
+The secret goes only to the `unlock` function. It is no result of the dialog, and errors about it, which may quote a
+part of a sheet, are shown only here.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Sequence
+
+from textual import events
+from textual.app import ComposeResult
+from textual.widgets import Input
+
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Glyphs, cell
+from dfs_tui.widgets.dialog import Dialog, Prose
+from dfs_tui.widgets.fields import Field
+
+_SHEET = re.compile(r"dfs recovery sheet|dfsr1", re.IGNORECASE)
+
+
+class SecretField(Field):
+    """A masked field that takes all lines of pasted text."""
+
+    def __init__(self) -> None:
+        super().__init__(id="secret", compact=True, select_on_focus=False, password=True)
+
+    def on_paste(self, event: events.Paste) -> None:
+        event.stop()
+        event.prevent_default()
+        self.insert_text_at_cursor(" ".join(event.text.splitlines()))
+
+
+class UnlockDialog(Dialog[bool]):
+    """A prompt that stays open until `unlock(text)` returns no error message. Its result is then True."""
+
+    takes_text = True
+
+    def __init__(
+        self, title: str, text: Sequence[str | Cell], unlock: Callable[[str], Awaitable[str | None]], glyphs: Glyphs
+    ) -> None:
+        super().__init__(glyphs)
+        self.heading, self._unlock = title, unlock
+        self._above, self._below = Prose("answer-above", [*text, ""]), Prose("answer-below")
+        self._field = SecretField()
+        self._is_trying = False
+
+    def compose(self) -> ComposeResult:
+        yield self.frame(self.heading, self._above, self.field("secret", self._field), self._below)
+
+    def on_mount(self) -> None:
+        self._field.focus()
+        self._show(())
+
+    @property
+    def is_confirming(self) -> bool:
+        return self._is_trying
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing has been typed. Otherwise, closing the dialog would turn the rest of a secret into keys."""
+        return not self._field.value
+
+    def hide_secrets(self) -> None:
+        self._show(())
+
+    def _show(self, message: Cell) -> None:
+        self._below.set_lines([message, self.buttons([("enter", "Unlock"), ("ctrl+u", "Clear"), ("esc", "Cancel")])])
+
+    def on_input_changed(self, event: Input.Changed) -> None:
+        event.stop()
+
+    def on_input_submitted(self, event: Input.Submitted) -> None:
+        event.stop()
+        if self._field.value.strip() and not self._is_trying:
+            self._is_trying = True
+            self._show(cell("Unlocking ...", "accent"))
+            self.run_worker(self._try(), name="unlock", description="unlock", exit_on_error=False)
+
+    async def _try(self) -> None:
+        try:
+            error = await self._unlock(self._field.value)
+        finally:
+            self._is_trying = False
+        if error is None:
+            self._field.clear()
+            self.dismiss(True)
+            return
+        if _SHEET.search(self._field.value):  # a sheet is entered line by line
+            self._field.insert_text_at_cursor(" ")
+        else:
+            self._field.clear()
+        self._show(cell(fmt.printable(error), "warn"))
