@@ -142,10 +142,14 @@ class Keeper:
         await exchange.respond(UnlockKeyOffered(held.ticket_digest if held else b"", self._machine))
 
     async def _accept_rehearsal(self, digest: bytes, address: str) -> bytes | None:
-        """Replace a node's key by the one that it has offered with this ticket. Returns None if there is no offer."""
+        """Replace a node's key by the one that it has offered with this ticket. Returns None if there is no offer.
+
+        An offer ends with the connection of its node, which would otherwise be unlocked without any rule.
+        """
         async with self._changing:
             for node, offer in self._offers.items():
-                if hmac.compare_digest(offer.ticket_digest, digest) and self._clock.now() < offer.until:
+                is_open = self._clock.now() < offer.until and self._context.peers.link(node) is not None
+                if is_open and hmac.compare_digest(offer.ticket_digest, digest):
                     del self._offers[node]
                     await self._save(self._kept.keys | {node.digest: KeptKey(digest, offer.key, network_of(address))})
                     self._has_key.set()
