@@ -219,4 +219,7 @@ async def test_the_raw_image_of_a_disk_reveals_marks_only_without_autolock(make_
         async with busy_node(tmp_path, disk, make_cluster, has_autolock=has_autolock) as victim:
             pass
     marks = victim.marks_in(tmp_path / "image")
-    assert not marks if has_autolock else marks >= victim.readable
+    if has_autolock:
+        assert not marks
+    else:
+        assert marks >= victim.readable

@@ -25,7 +25,7 @@ from dfs_core.server.autolock.conversion import turn_off, turn_on
 from dfs_core.server.cluster_init import init
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.node_state import NodeState
+from dfs_core.store.node_state import NodeState, saved_incarnation
 
 MARK = b"a marked secret"
 
@@ -133,6 +133,7 @@ def test_a_missing_key_is_not_taken_for_damage(node):
     ):
         with pytest.raises(NodeLocked):
             use(node.path)
+    assert saved_incarnation(node.path) == 0
     assert {path: path.read_bytes() for path in files_below(node.path)} == files
     (node.path / "autolock").write_bytes(b"damaged")
     disk_key.unlock_for_process(read_slots(node.path).open_with_secrets(node.secrets.epochs))
