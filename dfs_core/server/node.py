@@ -90,7 +90,7 @@ class Node:
                 local, self._environment, self._stack, forwarded=self._forwarded, dispatcher=dispatcher
             )
             dispatcher.set(await build_dispatcher(parts, self._forwarded, self._gateway))
-            self._autolock_switch = AutolockSwitchApi(local, self._gateway)
+            self._autolock_switch = AutolockSwitchApi(local, can_restart=self._gateway is not None)
             dispatcher.get().add(self._autolock_switch)
             await self._go_online(parts, dispatcher.get(), host, port)
         except BaseException:

@@ -122,6 +122,7 @@ def node_id(output: str) -> str:
 def test_a_container_creates_its_node_once_and_never_by_accident(user, tmp_path):
     entrypoint, init = ROOT / "tools/container/entrypoint", ("init", "--listen", "127.0.0.1:0")
     assert "there is no node" in attempt(user, entrypoint, "node").stderr
+    assert "needs --key-file" in attempt(user, entrypoint, *init, "--autolock").stderr, "nobody would see the sheet"
     with container(user, *init) as first:
         sheet = run(user, "dfs-core", "recovery", "show").splitlines()
         assert not any(line in first for line in sheet if len(line) > 20)

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 
 _AFTERWARDS = (
     "the old files were overwritten, but the disk may keep remnants: run 'sudo fstrim --all'",
-    "once all full nodes have autolock, run 'dfs-core rotate' and confirm the new sheet, because a remnant of the old"
-    " secret would unlock them. Only a new disk gives certainty",
+    "once all full nodes have autolock, run 'dfs-core rotate' and 'dfs-core recovery show', because a remnant of"
+    " the old secret would unlock them. Only a new disk gives certainty",
 )
 _yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 

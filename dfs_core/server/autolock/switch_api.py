@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from dataclasses import replace
 from pathlib import Path
 
-from dfs_core.autolock.encrypted_setting import decrypted
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.autolock_switch_messages import AutolockSwitched, PreviewAutolock, SwitchAutolock
@@ -19,10 +17,8 @@ from dfs_core.errors import ConfigError, DfsError
 from dfs_core.replication.log.member_list import record_of
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.autolock.switch import AutolockChange, check_role, check_sheet, preview
-from dfs_core.server.config import CONFIG_NAME
 from dfs_core.server.db_repair import RestartRequired
 from dfs_core.server.open_data_dir import LocalState
-from dfs_core.server.s3_process import GatewayProcess
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.service_manager import notify_status
@@ -48,18 +44,11 @@ class _ConversionRequired(RestartRequired):
             _failures[self._request_id] = error
 
 
-def _decrypt_settings(gateway: GatewayProcess) -> None:
-    """Decrypt the settings that outlast the restart in memory, while there is still a key for them."""
-    config = gateway.config
-    if url := decrypted(config.data_dir / CONFIG_NAME, config.s3_events):
-        gateway.config = replace(config, s3_events=url)
-
-
 class AutolockSwitchApi:
-    """Handles the requests of `autolock on` and `off`. `gateway` is None if the node runs inside another program."""
+    """Handles the requests of `autolock on` and `off`. `can_restart` is false inside another program."""
 
-    def __init__(self, local: LocalState, gateway: GatewayProcess | None) -> None:
-        self._local, self._directory, self._gateway = local, local.data_dir, gateway
+    def __init__(self, local: LocalState, *, can_restart: bool) -> None:
+        self._local, self._directory, self._can_restart = local, local.data_dir, can_restart
         self._conversions: asyncio.Queue[_ConversionRequired] = asyncio.Queue()
         self._is_stopping = False
         self._changing = asyncio.Lock()
@@ -97,8 +86,7 @@ class AutolockSwitchApi:
             change = await asyncio.to_thread(AutolockChange.on, self._directory, self._secrets, *given)
         if not change.converts(self._directory):
             await asyncio.to_thread(change.apply, self._directory)
-        elif self._gateway is not None:
-            await asyncio.to_thread(_decrypt_settings, self._gateway)
+        elif self._can_restart:
             self._is_stopping = True
             self._conversions.put_nowait(_ConversionRequired(request.id, change))
         else:
