@@ -100,7 +100,7 @@ def _row(node: AutolockNode) -> tuple[str, ...]:
 def _answer(question: str, lines: Iterator[str]) -> None:
     out(f"\n{question}")
     for line in lines:
-        text = printable(line)
+        text = printable(f"A{line[1:]}" if line.startswith("any ") else line)  # a name keeps its case
         out(textwrap.fill(text, line_width(), initial_indent="  ", subsequent_indent="    ", break_on_hyphens=False))
 
 
