@@ -21,7 +21,7 @@ import apsw
 
 from dfs_core.autolock.disk_key import key_for
 from dfs_core.db import page_encryption, portable
-from dfs_core.db.wal_check import wal_checksum
+from dfs_core.db.wal_check import page_bytes_of, wal_checksum
 from dfs_core.disk import fsync
 
 _RESERVED_BYTES = 8  # reserving exactly this many bytes per page enables the extension
@@ -76,6 +76,9 @@ def connect(path: Path, *, mode: str, checked: bool = True) -> apsw.Connection:
     )
     if disk_key and path.suffix != portable.SUFFIX:
         page_encryption.set_key(connection, disk_key)
+        # A power cut may tear the file's header. The WAL then has that page, but the cipher must know its size first.
+        if page_bytes := page_bytes_of(path.with_name(f"{path.name}-wal")):
+            connection.execute(f"PRAGMA page_size = {page_bytes}")
     elif not disk_key and mode == "rw" and not MISSING and path.stat().st_size == 0:
         connection.reserve_bytes("main", _RESERVED_BYTES)
     connection.execute(f"PRAGMA temp_store = {'MEMORY' if disk_key else 'FILE'}")  # such files are never encrypted

@@ -38,6 +38,19 @@ def wal_checksum(data: bytes, before: tuple[int, int] = (0, 0), order: str = "<"
     return one, two
 
 
+def page_bytes_of(wal: Path) -> int | None:
+    """Return the page size that a WAL declares, or None if it has no intact header."""
+    try:
+        with os.fdopen(open_file(wal), "rb", buffering=0) as file:
+            header = file.read(_HEADER_BYTES)
+    except OSError:
+        return None
+    if len(header) < _HEADER_BYTES:
+        return None
+    is_intact = wal_checksum(header[:24], order=">" if header[3] & 1 else "<") == _pair(header[24:])
+    return (int.from_bytes(header[8:12], "big") or None) if is_intact else None
+
+
 class Wal:
     """A reader for a raw WAL file, of which SQLite accepts only the first `frames` frames. The caller must close it."""
 
