@@ -24,10 +24,14 @@ MEMORY_VARIABLE = "DFS_KEY_MEMORY"
 _MEMORY_DEFAULT = "/dev/shm"
 
 
+def _memory() -> Path:
+    return Path(os.environ.get(MEMORY_VARIABLE) or _MEMORY_DEFAULT)
+
+
 def _file(data_dir: Path, key_id: bytes) -> Path:
     found = data_dir.stat()
     name = derive(b"%d %d " % (found.st_dev, found.st_ino) + key_id, "file in memory")[:16].hex()
-    return Path(os.environ.get(MEMORY_VARIABLE) or _MEMORY_DEFAULT, f"dfs-keys-{found.st_uid}", name)
+    return _memory() / f"dfs-keys-{found.st_uid}" / name
 
 
 def save(data_dir: Path, disk_key: bytes) -> bool:
@@ -40,9 +44,14 @@ def save(data_dir: Path, disk_key: bytes) -> bool:
     return True
 
 
+def exists() -> bool:
+    """Return whether this machine has a place in memory through which processes can share a key."""
+    mount = mount_of(_memory())
+    return mount is not None and mount.kind in ("tmpfs", "ramfs")
+
+
 def _write(path: Path, owner: int, disk_key: bytes) -> None:
-    mount = mount_of(path.parent.parent)
-    if mount is None or mount.kind not in ("tmpfs", "ramfs"):
+    if not exists():
         raise OSError(f"{path.parent.parent} is not a tmpfs")
     with suppress(FileExistsError):
         path.parent.mkdir(mode=0o700)

@@ -151,6 +151,8 @@ class DirectoryVaultReader:
     def _recorded(self, read: Callable[[Path], list[Record]]) -> list[Record]:
         """Return what `read` finds in `held.sqlite`, or an empty list if that file cannot be read."""
         with suppress(StoreError), translate_os_errors(self._data_dir):
+            if not presence.exists(self._data_dir / HELD_NAME):  # a full node has none, and may be locked
+                return []
             check_file_type(self._data_dir / HELD_NAME)
             return read(self._data_dir / HELD_NAME)
         # SQLite may need to create files next to the database, which this disk may not allow, so read a copy.

@@ -112,7 +112,7 @@ class RecoveryCluster(SimCluster):
         chunks = SurvivingChunks([each.store.chunks for each in self.nodes if each.running or each is node])
         found, copy = {}, self._directory / "catalog copy.sqlite"
         for path in catalogs_in(node.data_dir):
-            copy_catalog(path, copy)
+            copy_catalog(path, copy, sheet)
             found |= await _read_files(copy, sheet, chunks, keys)
             delete_catalog(copy)
         return found

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import click
 
 from dfs_core.cli.commands.node import data_dir_option, how_to_start
-from dfs_core.cli.data_dir_access import enter_data_dir
+from dfs_core.cli.commands.unlock import enter_stopped_node
 from dfs_core.cli.options import json_option, label_of, with_node, yes_option
 from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
 from dfs_core.cli.terminal import confirm_with_yes, confirmed, out, printable, say
@@ -53,7 +53,7 @@ def force_majority(
     from dfs_core.server.force_quorum import force_quorum
 
     forced = force_quorum(
-        enter_data_dir(data_dir),
+        enter_stopped_node(data_dir),
         destroyed,
         agree=lambda plan: confirm_with_yes(_describe_plan(plan), yes=yes),
         last_voter=last_voter,

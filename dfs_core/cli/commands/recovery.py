@@ -384,6 +384,7 @@ def drill(
         sample=None if everything else files,
         rng=SystemRandom(),
         progress=PeriodicProgress("file", "compared"),
+        data_dirs=[where.data_dir] if where.data_dir else [],
     )
     found = _compare_with_cluster(found, sheet, where)
     snapshot = found.snapshot

@@ -23,7 +23,7 @@ from dfs_core.cli.commands.node import (
     start_option,
     zone_option,
 )
-from dfs_core.cli.data_dir_access import enter_data_dir
+from dfs_core.cli.commands.unlock import enter_stopped_node
 from dfs_core.cli.options import CAPACITY, PATH, json_option, with_node
 from dfs_core.cli.run import OK, PARTIAL
 from dfs_core.cli.terminal import StatusLine, confirm_with_yes, out, printable, say
@@ -71,7 +71,7 @@ def rejoin(
     """
     from dfs_core.server.recovery.rejoin import rejoin as rejoin_cluster
 
-    directory = enter_data_dir(data_dir)
+    directory = enter_stopped_node(data_dir)
     result = rejoin_cluster(
         invitation_line(invitation),
         directory,

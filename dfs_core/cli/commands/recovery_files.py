@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime
@@ -146,11 +145,12 @@ async def _run(
 ) -> int:
     from dfs_core.cli.commands.recovery_catalogs import examine_catalogs
     from dfs_core.cli.commands.recovery_comparison import compare_with_cluster
+    from dfs_core.server.recovery.directory_catalogs import data_dir_of
+    from dfs_core.server.recovery.locked_directories import work_directory
     from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 
-    with tempfile.TemporaryDirectory(prefix="dfs-past-") as name:
-        temp_dir = Path(name)
-        async with _open_vaults(sheet, names) as (places, catalogs, full_nodes):
+    async with _open_vaults(sheet, names) as (places, catalogs, full_nodes):
+        with work_directory("dfs-past-", map(data_dir_of, catalogs)) as temp_dir:
             chunks = VaultSources(places)
             snapshots = VaultSnapshots(sheet, chunks, temp_dir)
             for catalog in catalogs:

@@ -110,6 +110,22 @@ def _unlock_stopped(file: Path | None, where: NodeSelector) -> None:
         raise StoreError("this machine cannot keep the key in memory: start the node first, and then unlock it")
 
 
+def enter_stopped_node(given: Path | None) -> Path:
+    """Return the directory as `enter_data_dir` does, for a command that needs its key but takes no recovery sheet.
+
+    If the machine cannot keep a key in memory, as on macOS, `unlock` is of no use to the command, which then asks.
+    """
+    from dfs_core.autolock import disk_key, key_memory
+    from dfs_core.autolock.slots import read_slots
+    from dfs_core.server.autolock.typed_key import key_from_text
+
+    data_dir = enter_data_dir(given)
+    slots = read_slots(data_dir)
+    if slots is not None and not disk_key.available_key(data_dir, slots) and not key_memory.exists():
+        disk_key.unlock_for_process(key_from_text(slots, _read_text(None)))
+    return data_dir
+
+
 def _read_text(file: Path | None) -> str:
     """Return the passphrase or the sheet from `file`, a terminal or standard input."""
     if file is not None:

@@ -6,22 +6,29 @@ These may list files that the cluster no longer knows.
 
 from __future__ import annotations
 
+import re
 import shutil
+import tempfile
 from contextlib import closing, suppress
 from pathlib import Path
 
+from dfs_core.autolock.disk_key import key_for, using_key
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.given_up import GIVEN_UP_CATALOGS
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.untrusted_snapshot import check_untrusted, delete_catalog
+from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.db.connection import copy_content
 from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
 from dfs_core.rejection_mark import REJOINING_NAME
 from dfs_core.server.db_repair import CATALOG_NAME
-from dfs_core.server.recovery.rejoin import former_directories
+from dfs_core.server.recovery.locked_directories import key_from_sheet
+from dfs_core.server.recovery.rejoin import FORMER_PREFIX, former_directories
+from dfs_core.store.data_dir import LOCK_NAME
 
 _READ_BYTES = 4 * MIB
 
@@ -35,12 +42,35 @@ def catalogs_in(data_dir: Path) -> list[Path]:
     return found
 
 
-def copy_catalog(source: Path, target: Path) -> int:
+def data_dir_of(catalog: Path) -> Path:
+    """Return the data directory that contains a catalog, which may be among the files of a former member."""
+    place = catalog.absolute().parent
+    is_former = place.name == REJOINING_NAME or re.fullmatch(rf"{FORMER_PREFIX}\d+", place.name)
+    return place.parent if is_former and not presence.exists(place / LOCK_NAME) else place
+
+
+def copy_catalog(source: Path, target: Path, sheet: RecoverySheet) -> int:
     """Copy the catalog `source` to `target`, and apply the rest of its log. Does blocking I/O.
 
     Returns the time in milliseconds at which its newest version was stored, or 0 if it has none. Raises a DfsError if
-    the catalog is damaged or cannot be copied.
+    the catalog is damaged or cannot be copied, or if it is locked and `sheet` does not open it.
     """
+    disk_key = key_from_sheet(data_dir_of(source), sheet)
+    if disk_key == key_for(target):
+        _copy_with_log(source, target)
+    else:  # the copied bytes are readable only with the key of their origin
+        with (
+            translate_os_errors(target),
+            tempfile.TemporaryDirectory(dir=target.parent) as name,
+            using_key(Path(name), disk_key),
+        ):
+            _copy_with_log(source, Path(name, target.name))
+            copy_content(Path(name, target.name), target)
+    with closing(CatalogReader(target)) as reader:
+        return reader.newest_stored_ms()
+
+
+def _copy_with_log(source: Path, target: Path) -> None:
     with translate_os_errors(source):
         _copy_database(source, target)
     check_untrusted(target)
@@ -49,8 +79,6 @@ def copy_catalog(source: Path, target: Path) -> int:
         _copy_database(source.with_name(source.name.replace("catalog", "log")), log)
         _apply_rest(log, target)
     delete_catalog(log)
-    with closing(CatalogReader(target)) as reader:
-        return reader.newest_stored_ms()
 
 
 def _copy_database(source: Path, target: Path) -> None:

@@ -286,6 +286,8 @@ def replace_member(
     for file in (*_member_files(path), *(path / "secrets").iterdir()):  # from an interrupted call
         file.unlink()
     write_member_files(directory, identity, invitation, admitted, settings)
+    if directory.slots is not None:  # these keepers know only the former member
+        directory.update_slots(lambda slots: msgspec.structs.replace(slots, keepers=()))
     former_node = marker_of(partial).node
     if chunks := settings.get("chunks"):
         take_over_objects(str(chunks), str(identity.node_id), str(marker.cluster))

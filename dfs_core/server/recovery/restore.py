@@ -32,9 +32,8 @@ from typing import NamedTuple, Protocol
 import msgspec
 from blake3 import blake3
 
-from dfs_core.autolock.disk_key import using_key
+from dfs_core.autolock.disk_key import unlock
 from dfs_core.autolock.passphrases import Passphrases
-from dfs_core.autolock.slots import KEY_BYTES
 from dfs_core.catalog.missing_versions import drop_missing_versions
 from dfs_core.catalog.query import VERSION_MAX, CatalogReader
 from dfs_core.catalog.snapshot import (
@@ -48,7 +47,6 @@ from dfs_core.catalog.snapshot import (
 from dfs_core.catalog.untrusted_snapshot import delete_catalog, has_given_up
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.db import page_encryption
 from dfs_core.disk import presence
 from dfs_core.encoding.admin_messages import HealthItem
 from dfs_core.encoding.commands import (
@@ -93,10 +91,11 @@ from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.recovery.directory_catalogs import catalogs_in
 from dfs_core.server.recovery.earlier_versions import EarlierVersion, EarlierVersionSearch, Replacements
 from dfs_core.server.recovery.keyring import Keyring
+from dfs_core.server.recovery.locked_directories import key_from_sheet, work_directory
 from dfs_core.server.recovery.surviving_nodes import UNNAMED_TIMEOUT_S, Survivors
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources, overview_indexes
 from dfs_core.server.recovery.vault_sources import DirectVaultSource, MissingDisk, storage_named
-from dfs_core.store.data_dir import MARKER_NAME, DataDir, Marker
+from dfs_core.store.data_dir import MARKER_NAME, DataDir, Marker, marker_of
 from dfs_core.util.format import counted
 
 _log = logging.getLogger(__name__)
@@ -415,15 +414,20 @@ def create_restored_node(
 def restore_secrets(sheet: RecoverySheet, data_dir: Path) -> bool:
     """Write the recovery sheet's secrets into the data directory of a full node that has lost them.
 
-    Returns False if no secret was missing or damaged. Damaged files are moved to quarantine/. Raises InvalidInput if
-    the directory does not belong to a full node of the sheet's cluster, and StoreError if it is in use.
+    Returns False if no secret was missing or damaged. Damaged files are moved to quarantine/. A locked directory is
+    unlocked. Raises InvalidInput if it does not belong to a full node of the sheet's cluster, and StoreError if it is
+    in use.
     """
+    marker = marker_of(data_dir)
+    if marker.cluster != sheet.cluster or marker.role != "full":
+        raise InvalidInput(
+            f"{data_dir} belongs to a {marker.role} node of cluster {marker.cluster}, but this recovery sheet is for"
+            f" cluster {sheet.cluster}: choose a new or empty directory"
+        )
+    DataDir.open(data_dir, even_if_locked=True).close()  # finishes a conversion, which may bring or remove the slots
+    if disk_key := key_from_sheet(data_dir, sheet):
+        unlock(data_dir, disk_key)
     with DataDir.open(data_dir) as directory:
-        if directory.marker.cluster != sheet.cluster or directory.marker.role != "full":
-            raise InvalidInput(
-                f"{data_dir} belongs to a {directory.marker.role} node of cluster {directory.marker.cluster}, but this"
-                f" recovery sheet is for cluster {sheet.cluster}: choose a new or empty directory"
-            )
         damaged = [name for name in directory.secret_names("secrets") if _is_damaged(directory, name)]
         for name in damaged:
             directory.quarantine_secret("secrets", name)
@@ -811,19 +815,19 @@ def drill(
     sample: int | None,
     rng: Random,
     progress: Callable[[int, int], None] = lambda done, files: None,
+    data_dirs: Sequence[Path] = (),
 ) -> DrillResult:
     """Test whether the vaults and the recovery sheet could restore everything. Nothing changes on any node.
 
     In a temporary directory, this installs the newest snapshot as `restore` would, checks that the vaults have every
     chunk in it, then reads files and verifies their hashes. `addresses` lists vaults, or nodes that know the vaults.
     `sample` is the number of files to read, or None for all. `progress(done, files)` is called after each file.
+    `data_dirs` are nodes of this machine besides the default one; see `work_directory`.
 
     Raises PeerUnreachable if no node responds, and NotFound if there is no vault or no usable snapshot.
     """
-    # The catalog's names must not stay behind on the disk of a machine with autolock.
-    key = random_bytes.token_bytes(KEY_BYTES) if page_encryption.is_supported() else None
-    with tempfile.TemporaryDirectory(prefix="dfs-drill-") as directory, using_key(Path(directory), key):
-        return asyncio.run(drill_in(sheet, addresses, Path(directory), sample, rng, progress))
+    with work_directory("dfs-drill-", data_dirs) as directory:
+        return asyncio.run(drill_in(sheet, addresses, directory, sample, rng, progress))
 
 
 async def drill_in(

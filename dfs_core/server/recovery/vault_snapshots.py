@@ -176,7 +176,7 @@ class VaultSnapshots:
         """
         root = Address.of(bytes(source))
         path = self._work_dir / f"catalog-{len(self._copied)}-{root.short}.sqlite"
-        if since_ms := await asyncio.to_thread(copy_catalog, source, path):
+        if since_ms := await asyncio.to_thread(copy_catalog, source, path, self._sheet):
             self._copied[VaultSnapshot(root, 0, 0, 0, since_ms, since_ms, str(source))] = path
 
     @property
