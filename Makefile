@@ -25,9 +25,9 @@ CORE := $(addprefix tests/, \
 	$(addprefix unit/, autolock catalog crypto drive encoding gateway model replication store transport) \
 	$(addprefix unit/, cli/test_transcripts.py client/test_three_way_sync.py client/test_watch.py) \
 	$(addprefix unit/server/, test_file_transfers.py test_key_operations.py test_node.py))
-ONLY_PYTHON := -m 'not integration and not model'
+ONLY_PYTHON := -m 'not integration and not model and not autolock'
 
-.PHONY: help build packages test-packages run test scenarios integration models search quick check newest lowest lint docs moving emergencies systemd simulate recoveries vaults months dashboards space ablation mutants thrash thrash-long bench screenshots wheel clean
+.PHONY: help build packages test-packages run test scenarios integration models search quick check newest lowest lint docs moving emergencies autolock systemd simulate recoveries vaults months dashboards space ablation mutants thrash thrash-long bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
@@ -48,6 +48,7 @@ help:
 	@echo "make moving       test importing and verifying buckets from real MinIO, Garage and SeaweedFS servers;"
 	@echo "                  SEEDS=50 runs more seeds of its random operations (half a minute each)"
 	@echo "make emergencies  follow every procedure of docs/emergencies.md on four real nodes (some minutes)"
+	@echo "make autolock     repeat the tests of power cuts, damage, full disks and emergencies with autolock on"
 	@echo "make systemd      install, upgrade and remove the .deb as the manual says, on Debian machines with a real systemd;"
 	@echo "                  needs root and debootstrap; DEB=FILE tests that package instead of building one"
 	@echo "make simulate     simulate SEEDS=1000 clusters in virtual time: crashes, network cuts, data loss, bad disks;"
@@ -141,10 +142,10 @@ scenarios: $(INSTALLED_DEV)
 	@$(PYTEST) $(ONLY_PYTHON) $(addprefix --ignore=,$(CORE))
 
 integration: $(INSTALLED_DEV)
-	$(PYTEST) -m 'integration and not model'
+	$(PYTEST) -m 'integration and not model and not autolock'
 
 models: $(INSTALLED_DEV)
-	$(PYTEST) -m model
+	$(PYTEST) -m 'model and not autolock'
 
 search: $(INSTALLED_DEV)
 	DFS_TEST_SEARCH=1 $(PYTEST) --timeout 600 -m hypothesis
@@ -179,7 +180,10 @@ moving: $(INSTALLED_DEV)
 	DFS_MOVING_SEEDS=$(if $(filter file,$(origin SEEDS)),,1-$(SEEDS)) $(BIN)/python -m pytest --timeout 600 tests/moving
 
 emergencies: $(INSTALLED_DEV)
-	$(PYTEST) --timeout 300 tests/process/test_emergencies.py tests/emergencies
+	$(PYTEST) --timeout 300 -m 'not autolock' tests/process/test_emergencies.py tests/emergencies
+
+autolock: $(INSTALLED_DEV)
+	$(PYTEST) --timeout 300 -m autolock $(addprefix tests/,cluster emergencies process simulation unit)
 
 systemd: $(INSTALLED_DEV)
 	@$(BIN)/python -m tests.systemd.machines

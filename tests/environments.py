@@ -68,7 +68,7 @@ def main() -> None:
         python = create_environment(Path(directory), options.python or version, resolution)
         run(python, "--version")
         parallel = ("-n", options.workers, "--dist", "loadgroup", "--max-worker-restart", "0")
-        run(python, "-m", "pytest", *parallel, "-m", "not model", *options.tests)
+        run(python, "-m", "pytest", *parallel, "-m", "not model and not autolock", *options.tests)
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ from dfs_core.server.force_quorum import NEXT_LOG_NAME, force_quorum
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
 from tests.simulation.simulation import restore_from, snapshot_catalog, storing_vaults
+from tests.support.autolock import also_with_encrypted_nodes
 
 from .test_repair import all_are, all_chunks_placed
 
@@ -48,6 +49,7 @@ async def check_restorable(cluster: SimCluster, files: set[str]) -> None:
         assert set(await restore_from(cluster, [each for each in vaults if each is not lost])) == files
 
 
+@also_with_encrypted_nodes
 def test_all_vaults_but_one_restore_everything_after_changes_of_vaults_zones_and_secret(tmp_path):
     async def work(cluster: SimCluster) -> None:
         first = cluster.nodes[0]
@@ -112,6 +114,7 @@ async def until_alarm(node: SimNode, what: str) -> None:
     raise AssertionError(await alarms(node))
 
 
+@also_with_encrypted_nodes
 def test_a_forced_survivor_keeps_acknowledged_data_and_refuses_the_old_side(tmp_path):
     async def scenario(cluster: SimCluster) -> None:
         survivor, second, third, vault = cluster.nodes
@@ -189,6 +192,7 @@ def test_a_witness_stays_a_member_of_the_forced_generation_with_its_chunks_and_v
     run_scenario(6, tmp_path, scenario, vaults=1, nodes=2)
 
 
+@also_with_encrypted_nodes
 def test_a_single_voter_that_lost_its_log_can_be_forced_to_continue_without_a_lost_laptop(tmp_path):
     async def work(cluster: SimCluster) -> None:
         one, laptop = cluster.nodes
@@ -256,6 +260,7 @@ def test_a_vault_that_meets_two_forced_survivors_stops_both(tmp_path):
 
 
 @pytest.mark.parametrize("decided", [False, True])
+@also_with_encrypted_nodes
 def test_an_interrupted_force_did_nothing_or_is_completed_by_the_next(tmp_path, decided, monkeypatch):
     def cut(*_: object) -> None:
         raise InterruptedError
@@ -285,6 +290,7 @@ def test_an_interrupted_force_did_nothing_or_is_completed_by_the_next(tmp_path, 
 CONTENT = Random("cold start").randbytes(200_000)
 
 
+@also_with_encrypted_nodes
 def test_five_nodes_restart_in_any_order_after_a_power_cut(tmp_path):
     async def work(cluster: SimCluster) -> None:
         await cluster.ask(cluster.nodes[0], cluster.nodes[0].ready.store("key", CONTENT))
@@ -310,6 +316,7 @@ def test_five_nodes_restart_in_any_order_after_a_power_cut(tmp_path):
 
 
 @pytest.mark.parametrize("laptops", [0, 1])
+@also_with_encrypted_nodes
 def test_a_single_voter_rebuilds_its_catalog_from_a_stored_snapshot(tmp_path, laptops):
     """The start of its log is compacted, and no other node has a catalog that reaches that index."""
 

@@ -11,6 +11,7 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.snapshot import write_snapshot
 from dfs_core.catalog.untrusted_snapshot import delete_catalog
+from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.encoding.commands import GrantAccess, Remove, RevokeAccess, SetMember
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.model.raft_types import NOOP, LogEntry
@@ -18,8 +19,11 @@ from dfs_core.server import force_quorum, quorum_survey
 from dfs_core.server.members import abandoned_log
 from dfs_core.server.quorum_survey import QuorumSurvey
 from dfs_core.server.recovery.directory_catalogs import catalogs_in, copy_catalog
+from dfs_core.server.recovery.keyring import Keyring
+from dfs_core.store.data_dir import ReadOnlyDataDir, marker_of
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
+from tests.support.autolock import also_with_encrypted_nodes
 
 from .test_disaster import alarms, until_alarm
 from .test_repair import all_chunks_placed
@@ -101,6 +105,7 @@ def append_uncommitted(node: SimNode, entries: int) -> None:
     log.close()
 
 
+@also_with_encrypted_nodes
 def test_survivors_rejoin_with_their_chunks_and_the_newest_catalog_continues(tmp_path):
     run_scenario(1, tmp_path, no_file_is_lost, nodes=4)
 
@@ -180,6 +185,7 @@ def test_force_quorum_does_not_warn_of_a_survivor_that_restarts_to_rejoin(tmp_pa
     run_scenario(3, tmp_path, scenario, nodes=5)
 
 
+@also_with_encrypted_nodes
 def test_a_survivor_that_was_offline_rejoins_later_and_keeps_lost_files_safe_until_lift(tmp_path):
     """It misses two forced recoveries and a lift. Files that were deleted on purpose since then raise no alarm."""
 
@@ -220,7 +226,7 @@ def test_a_survivor_that_was_offline_rejoins_later_and_keeps_lost_files_safe_unt
 
 async def store_only_in_log(cluster: SimCluster, node: SimNode, *others: SimNode) -> None:
     """Store LATE and cut the power of `others` and `node`, whose catalog has not reached the disk yet."""
-    catalog, early = node.data_dir / "catalog.sqlite", node.data_dir.parent / "early.sqlite"
+    catalog, early = node.data_dir / "catalog.sqlite", node.data_dir / "tmp/early.sqlite"
     write_snapshot(catalog, early)
     await store(cluster, node, LATE)
     await kill(cluster, node, *others)
@@ -231,8 +237,9 @@ async def store_only_in_log(cluster: SimCluster, node: SimNode, *others: SimNode
 def recoverable(node: SimNode) -> set[str]:
     """Return the keys that `recovery files` finds in the catalogs that `node` has set aside."""
     found, copy = set(), node.data_dir.parent / "copy.sqlite"
+    sheet = RecoverySheet(marker_of(node.data_dir).cluster, Keyring(ReadOnlyDataDir(node.data_dir)).secrets)
     for path in catalogs_in(node.data_dir)[:-1]:
-        copy_catalog(path, copy)
+        copy_catalog(path, copy, sheet)
         with closing(CatalogReader(copy)) as catalog:
             found |= {version.key for version in catalog.list()}
         delete_catalog(copy)
@@ -261,6 +268,7 @@ def test_a_file_that_is_only_in_the_log_of_a_survivor_is_reported_once_and_can_b
     run_scenario(1, tmp_path, scenario, nodes=4)
 
 
+@also_with_encrypted_nodes
 def test_a_forced_node_that_adopts_another_history_keeps_the_files_that_are_only_in_its_log(tmp_path):
     async def scenario(cluster: SimCluster) -> None:
         (voter,), (left, other) = await filled(cluster)
@@ -285,6 +293,7 @@ def test_a_forced_node_that_adopts_another_history_keeps_the_files_that_are_only
 
 
 @pytest.mark.parametrize("moved", [1, 2])
+@also_with_encrypted_nodes
 def test_a_survivor_that_crashes_while_it_moves_its_files_aside_still_rejoins(tmp_path, monkeypatch, moved):
     move_aside, calls = abandoned_log.move_aside, []
 

@@ -24,6 +24,7 @@ from dfs_core.server.recovery.abandoned_files import DOCUMENT
 from dfs_core.server.recovery.rejoin import rejoin
 from dfs_core.store.data_dir import DataDir, marker_of
 from dfs_core.store.pack_format import ID_BYTES, RECORD_BYTES
+from tests.support.autolock import also_with_encrypted_nodes
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World, back_up_running
 
@@ -106,6 +107,7 @@ class Interrupted(BaseException):
     pass
 
 
+@also_with_encrypted_nodes
 async def test_an_interrupted_rejoin_never_starts_half_done_and_is_finished_by_another_invitation(own_world):
     """The command is interrupted before each of its renames in turn."""
     world, directory = own_world, own_world.place / "n2"
@@ -261,6 +263,7 @@ async def test_recovery_files_waits_for_an_election(own_world, monkeypatch, name
     assert code == 0 and "no running cluster" not in output and not Path("back/kept").exists(), output
 
 
+@also_with_encrypted_nodes
 async def test_the_catalog_with_the_lost_files_is_suggested_and_not_one_from_an_earlier_rejoin(own_world, monkeypatch):
     world, no_sockets = own_world, shutil.ignore_patterns("*.sock")
     monkeypatch.chdir(world.place)
@@ -288,6 +291,7 @@ async def test_the_catalog_with_the_lost_files_is_suggested_and_not_one_from_an_
     assert re.findall("so repeat it: (.*)", output) == ["deleted"]
 
 
+@also_with_encrypted_nodes
 async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmation(own_world):
     world = own_world
     other = await world.join("full")

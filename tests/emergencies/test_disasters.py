@@ -6,8 +6,11 @@ import time
 
 from dfs_core.client.connections.operator_connection import Operator
 from dfs_core.server.maintenance.catalog_check import COMPARE_INTERVAL_S
+from tests.support.autolock import also_with_autolock
 from tests.support.emergencies import FILM, advised, await_connected, content, follows, invitation_in
 from tests.support.waiting import eventually_sync
+
+pytestmark = also_with_autolock
 
 FORCE = "Most voters are lost, and at least one is left"
 ALL_THAT_IS_LEFT = "If the rejected directory is all that is left of the cluster"

@@ -4,8 +4,11 @@ import shutil
 from pathlib import Path
 
 from dfs_core.limits import CHUNK_BYTES_MIN
+from tests.support.autolock import also_with_autolock
 from tests.support.emergencies import FILM, Machine, follows, invitation_in
 from tests.support.waiting import eventually_sync
+
+pytestmark = also_with_autolock
 
 DIED = "The system disk has died"
 ONLY_FULL_NODE = "If it was the only full node"

@@ -3,8 +3,11 @@
 import re
 import shutil
 
+from tests.support.autolock import also_with_autolock
 from tests.support.emergencies import FILM, await_connected, follows, invitation_in
 from tests.support.waiting import eventually_sync
+
+pytestmark = also_with_autolock
 
 
 @follows("A machine is unreachable")

@@ -3,8 +3,11 @@
 import json
 import time
 
+from tests.support.autolock import also_with_autolock
 from tests.support.emergencies import PROCEDURES, follows, invitation_in
 from tests.support.waiting import eventually_sync
+
+pytestmark = also_with_autolock
 
 THEFT = "If a machine is stolen or taken over"
 LOCKED_OUT = "If the thief has locked you out of a vault"

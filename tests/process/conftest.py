@@ -16,6 +16,7 @@ import pytest
 
 from dfs_core.client import Client
 from dfs_core.local import LocalCluster
+from tests.support.autolock import encrypt_stopped_nodes
 from tests.support.cli import Cli, draw_base_port
 from tests.support.emergencies import site
 from tests.support.fork_server import forked_clusters
@@ -45,18 +46,22 @@ def nodes_start_quickly() -> Iterator[None]:
         yield
 
 
-def _up(root: Path, nodes: int, **environment: str) -> LocalCluster:
+def _up(root: Path, nodes: int, *, autolock: bool = False, **environment: str) -> LocalCluster:
     cluster = LocalCluster(root, environment=environment)
-    asyncio.run(_bring_up(cluster, nodes))
+    asyncio.run(_bring_up(cluster, nodes, autolock))
     return cluster
 
 
-async def _bring_up(cluster: LocalCluster, nodes: int) -> None:
+async def _bring_up(cluster: LocalCluster, nodes: int, autolock: bool) -> None:
     """Start the nodes and pause their snapshot workers, because tests count chunks.
 
     `workers resume snapshot` starts the workers again.
     """
     await cluster.up(nodes, base_port=draw_base_port())
+    if autolock:
+        await cluster.down()
+        encrypt_stopped_nodes(Path(node.data_dir) for node in cluster.nodes())
+        await cluster.up(nodes)
     for node in cluster.nodes():
         async with await Client.connect(node.control) as client:
             await client.set_worker("snapshot", "pause")
@@ -83,7 +88,7 @@ def make_cluster(tmp_path: Path) -> Iterator[Callable[..., LocalCluster]]:
 
 
 @pytest.fixture(scope="module")
-def home(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Iterator[Path]:
+def home(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest, autolock: bool) -> Iterator[Path]:
     """The DFS_HOME of a module's shared cluster. It may use up memory, so it is kept only if a test has failed."""
     folder = tmp_path_factory.mktemp("home")
     yield folder
@@ -92,10 +97,10 @@ def home(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureReques
 
 
 @pytest.fixture(scope="module")
-def cluster(home: Path, request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
+def cluster(home: Path, request: pytest.FixtureRequest, autolock: bool) -> Iterator[LocalCluster]:
     """A running cluster that the module's tests share: nodes n1, n2 and n3, or as many as the module's NODES."""
     try:
-        yield _up(home / "local", getattr(request.module, "NODES", 3))
+        yield _up(home / "local", getattr(request.module, "NODES", 3), autolock=autolock)
     finally:
         asyncio.run(LocalCluster(home / "local").down())
 

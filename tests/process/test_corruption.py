@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import sqlite3
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -11,11 +10,13 @@ import pytest
 
 from dfs_core.cli.run import EXIT_CODES
 from dfs_core.client import IntegrityError, NotFound
+from dfs_core.db import page_checksums
 from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster
 from dfs_core.model.ids import Address
 from dfs_core.store.disk_list import store_directories
+from tests.support.autolock import also_with_autolock
 from tests.support.waiting import eventually
 
 from .helpers import (
@@ -31,7 +32,7 @@ from .helpers import (
     keys_of,
 )
 
-pytestmark = pytest.mark.xdist_group("corruption")
+pytestmark = [pytest.mark.xdist_group("corruption"), also_with_autolock]
 
 CHUNK = 2 * MIB  # smaller chunks would be stored in packs
 
@@ -197,8 +198,10 @@ async def test_a_node_rebuilds_its_damaged_catalog(cluster, cli):
         return []
 
     await eventually(sizes, lambda found: found == [1 * MIB])  # n3 has applied the upload
-    with contextlib.closing(sqlite3.connect(catalog, timeout=30)) as rows, rows:
-        assert rows.execute("UPDATE version SET size = size + 1 WHERE key = 'rows'").rowcount == 1
+    with contextlib.closing(page_checksums.connect(catalog, mode="rw", checked=False)) as rows:
+        rows.set_busy_timeout(30_000)
+        rows.execute("UPDATE version SET size = size + 1 WHERE key = 'rows'")
+        assert rows.changes() == 1
     cli.run("scrub", "--now", node="n3")  # the node restarts during this command, so it may fail
     await eventually(sizes, lambda found: found == [1 * MIB])
     assert any(name.startswith("catalog") for name in quarantined(cluster, "n3"))

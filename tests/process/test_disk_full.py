@@ -16,6 +16,7 @@ from dfs_core.model.ids import Address
 from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
 from dfs_core.store.local_backend import FileChunkStore
+from tests.support.autolock import also_with_encrypted_nodes
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.virtual_time import advance_until
 from tests.support.waiting import eventually
@@ -43,6 +44,7 @@ async def store_small_files_until_refused(client: Client) -> None:
         await store_small_files(client, f"mail{number % 2}", 250, 4000)
 
 
+@also_with_encrypted_nodes
 async def test_small_files_leave_space_for_every_way_of_deleting(mount, tmp_path):
     """Takes several seconds, because thousands of files fill the first half of the reserve."""
     disk = mount(106)
@@ -73,6 +75,7 @@ async def test_small_files_leave_space_for_every_way_of_deleting(mount, tmp_path
         await client.store("a", b"x")
 
 
+@also_with_encrypted_nodes
 async def test_the_space_of_small_files_is_promised_and_then_holds_a_large_file(mount):
     """Takes several seconds, because thousands of files fill the disk."""
     disk = mount(120)
@@ -94,6 +97,7 @@ async def test_the_space_of_small_files_is_promised_and_then_holds_a_large_file(
         await client.store("film", content("film", 20 * MIB))
 
 
+@also_with_encrypted_nodes
 async def test_an_emptied_cluster_gets_nearly_all_its_space_back(mount):
     """Takes several seconds, because the log must become quiet."""
     disk = mount(150)
@@ -128,6 +132,7 @@ def greedy_program(disk: Path) -> Iterator[None]:
         thread.join()
 
 
+@also_with_encrypted_nodes
 async def test_files_are_deleted_although_another_program_takes_every_free_byte(mount):
     """Takes several seconds, because it stores and deletes thousands of files."""
     disk = mount(120)
@@ -146,6 +151,7 @@ async def test_files_are_deleted_although_another_program_takes_every_free_byte(
     assert (disk / "node" / "catalog.sqlite-wal").stat().st_size > MIB, "the next start needs this space"
 
 
+@also_with_encrypted_nodes
 async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_space(mount, tmp_path):
     disk, old, new = mount(150), content("old", 4 * MIB), content("new", 4 * MIB)
     async with AsyncExitStack() as running:

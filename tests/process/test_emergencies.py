@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.autolock import also_with_autolock
 from tests.support.emergencies import FOLLOWED, PROCEDURES, advised, follows
 from tests.support.waiting import eventually_sync
 
@@ -23,6 +24,7 @@ def test_every_procedure_and_console_block_of_the_page_has_a_test():
 @follows("Most voters are lost, and at least one is left", blocks=1)
 @follows("A node that was offline during `force-quorum`")
 @pytest.mark.timeout(300)
+@also_with_autolock
 def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
     """Takes some seconds, because real nodes must notice that others are gone."""
     desk, attic, cellar, shed = site.cluster()

@@ -19,6 +19,7 @@ from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
 from tests.process.gateways.conftest import Endpoint
+from tests.support.autolock import also_with_encrypted_nodes
 from tests.support.cli import Cli
 from tests.support.waiting import eventually
 
@@ -112,6 +113,7 @@ FAILING_UPLOADS: tuple[Callable[[Client, int, Path], Awaitable[None]], ...] = (
 
 
 @pytest.mark.timeout(300)  # it writes hundreds of MiB through three nodes
+@also_with_encrypted_nodes
 async def test_reported_free_space_is_accurate_even_after_failed_uploads(mount, tmp_path):
     """Uses three disks of different sizes. One belongs to a vault, which has a deletion hold."""
     folders = [mount(size) / "node" for size in (115, 130, 145)]

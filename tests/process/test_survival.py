@@ -11,6 +11,7 @@ from dfs_core.client import DfsError
 from dfs_core.errors import NodeFailed
 from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster
+from tests.support.autolock import also_with_autolock
 from tests.support.waiting import eventually
 from tests.thrash.nodes import may_read_proc
 from tests.thrash.storm import FILLED, REQUIRED_EVENTS, Thrash
@@ -48,6 +49,7 @@ async def test_with_two_of_three_nodes_down_reads_go_on_and_are_marked_stale(clu
 
 
 @pytest.mark.smoke
+@also_with_autolock
 async def test_acknowledged_uploads_survive_a_power_cut_of_all_nodes(cluster):
     acknowledged: dict[str, bytes] = {}
 
@@ -82,6 +84,7 @@ async def test_acknowledged_uploads_survive_a_power_cut_of_all_nodes(cluster):
             assert await clients[number % 3].retrieve(key) == data
 
 
+@also_with_autolock
 async def test_a_node_killed_while_it_starts_can_be_started(cluster):
     await cluster.stop("n2")
     for _ in range(3):

@@ -16,6 +16,7 @@ from dfs_core.server.api.catching_up import catch_up_with_retries
 from tests.simulation.cluster import NodeDied, SimCluster
 from tests.simulation.loop import OWNER, Deadlock, Livelock, RealWorldRefused, VirtualLoop
 from tests.simulation.scenarios import run_scenario
+from tests.support.autolock import also_with_encrypted_nodes
 
 CONTENT = Random(1).randbytes(205_000)  # four chunks
 
@@ -69,6 +70,7 @@ def test_a_request_to_a_killed_node_raises_an_error(tmp_path):
     run_scenario(5, tmp_path, work)
 
 
+@also_with_encrypted_nodes
 def test_a_read_waits_for_the_next_leader_if_the_last_one_loses_power(tmp_path):
     async def work(cluster: SimCluster) -> None:
         (leader,) = (node for node in cluster.nodes if node.ready.full.consensus.leads)

@@ -29,6 +29,7 @@ class Cli:
         """`home` becomes DFS_HOME, so commands find the cluster in `home`/local."""
         self.home = home
         kept = {name: value for name, value in os.environ.items() if not name.startswith("DFS_")}
+        kept |= {name: os.environ[name] for name in os.environ.keys() & {"DFS_KEY_MEMORY"}}  # see isolation.py
         path = os.pathsep.join(filter(None, (str(_SOURCE), kept.get("PYTHONPATH"))))
         self.environment = {**kept, "DFS_HOME": str(home), "PYTHONPATH": path, **(environment or {})}
 

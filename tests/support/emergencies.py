@@ -2,6 +2,8 @@
 
 A procedure is a row of the page's table, a section, or a part of a section that begins with bold text. Tests name
 procedures with `follows`, and take their commands from the page. A test fails unless it has run all of them.
+
+With autolock, a full node is locked whenever it stops, and nothing but the first recovery sheet unlocks it.
 """
 
 import asyncio
@@ -21,6 +23,9 @@ import psutil
 import pytest
 
 from dfs_core.limits import CHUNK_BYTES_MIN
+from dfs_core.server.cluster_init import recovery_sheet_of
+from dfs_core.store.data_dir import marker_of
+from tests.support.autolock import assert_encrypted, encrypt_stopped_nodes, reboot
 from tests.support.cli import BLOCK, Cli, draw_base_port
 from tests.support.keyboard import answering_yes
 from tests.support.real_disks import add_two_disks
@@ -31,6 +36,8 @@ from tests.support.waiting import DEADLINE_S, eventually_sync
 PAGES = [Path(__file__).parents[2] / "docs" / name for name in ("emergencies.md", "reference/recovery-cases.md")]
 _ROLLBACKS = "## Older copies of a node's files"  # explains behaviour that tests/cluster/test_rollback.py checks
 FILM = "photos/film"  # the key of the file that every cluster has
+_CREATES_NODE = re.compile(r"dfs-core (init|join|recovery restore) ")
+_NEEDS_KEY = re.compile(r"systemctl start|dfs-core (node|service install|recovery (rejoin|force-quorum))")
 
 
 @dataclass(frozen=True)
@@ -96,6 +103,27 @@ class Machine:
 
     def attempt(self, command: str, **variables: object) -> tuple[int, str]:
         """Run a shell command, answer its questions with yes, and return its exit code and output."""
+        if _NEEDS_KEY.search(command) and self._needs_autolock():
+            self._reboot()
+            assert_encrypted(self.data_dir)
+            self.run(f"dfs-core unlock < {self.site.folder / 'first-sheet.txt'}")
+        result = self._execute(command, variables)
+        if _CREATES_NODE.search(command) and self._needs_autolock():
+            encrypt_stopped_nodes([self.data_dir])
+            if "dfs-core init" in command:
+                (self.site.folder / "first-sheet.txt").write_text(recovery_sheet_of(self.data_dir))
+        if "systemctl stop" in command:
+            self._reboot()
+        return result
+
+    def _needs_autolock(self) -> bool:
+        return self.site.autolock and (self.data_dir / "marker").exists() and marker_of(self.data_dir).role == "full"
+
+    def _reboot(self) -> None:
+        if self._needs_autolock():
+            reboot(self.data_dir)
+
+    def _execute(self, command: str, variables: dict[str, object]) -> tuple[int, str]:
         with answering_yes() as terminal:
             done = subprocess.run(
                 ["sh", "-uc", command],
@@ -173,6 +201,7 @@ class Machine:
         process.kill()
         eventually_sync(lambda: not process.is_running())
         (self.home / "pid.dfs.service").unlink()
+        self._reboot()
 
     def join(self, invitation: str, *, three_disks: bool = False) -> None:
         self.run(f"dfs-core join {invitation.strip()} --name {self.name} --capacity 1G")
@@ -201,8 +230,8 @@ def await_connected(*machines: Machine) -> None:
 class Site:
     """All machines of one test."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, folder: Path, *, autolock: bool) -> None:
+        self.folder, self.autolock = folder, autolock
         self.machines: list[Machine] = []
         self.titles: list[str] = []  # the procedures that the test follows
         self.executed: set[str] = set()  # the commands that it has taken from the page
@@ -245,13 +274,13 @@ class Site:
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
+def site(tmp_path: Path, autolock: bool) -> Iterator[Site]:
     (tmp_path / "bin").mkdir()
     install_systemd(tmp_path / "bin")
     (tmp_path / "bin/sudo").write_text('#!/bin/sh\nexec "$@"\n')  # tests/systemd has the real one
     (tmp_path / "bin/sudo").chmod(0o755)
     with shim(tmp_path / "bin/dfs-core"):
-        made = Site(tmp_path)
+        made = Site(tmp_path, autolock=autolock)
         try:
             yield made
         finally:

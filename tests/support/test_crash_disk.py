@@ -5,6 +5,8 @@ from pathlib import Path
 import apsw
 import pytest
 
+from dfs_core.autolock.disk_key import using_key
+from dfs_core.db import page_checksums
 from tests.support.crash_disk import Step, Tree, on_disk, power_cuts, recorded_sqlite, states_after
 
 
@@ -86,4 +88,17 @@ def test_a_power_cut_loses_commits_that_were_not_flushed(root, tmp_path, synchro
         found.add(after.execute("SELECT count(*) FROM tea").fetchone()[0])
         after.close()
     assert found == kept
+    connection.close()
+
+
+def test_an_encrypted_database_is_recorded_as_it_is_on_the_disk(root):
+    (root / "a.sqlite").touch()
+    start, steps = on_disk(root), list[Step]()
+    with using_key(root, bytes(32)), recorded_sqlite(steps):
+        connection = page_checksums.connect(root / "a.sqlite", mode="rw")
+        connection.execute("PRAGMA journal_mode = WAL").fetchall()
+        connection.execute("CREATE TABLE tea (leaf); INSERT INTO tea VALUES ('darjeeling')")
+    assert on_disk(root) in list(states_after(root, start, steps))
+    assert {"write", "sync"} <= {step.kind for step in steps}
+    assert not any(b"darjeeling" in step.data for step in steps)
     connection.close()

@@ -17,7 +17,10 @@ from dfs_core.catalog.snapshot import write_snapshot
 from dfs_core.db.connection import open_readonly, snapshot
 from dfs_core.model.raft_types import NOOP, HardState, LogEntry
 from dfs_core.store.node_state import NodeState
+from tests.support.autolock import also_with_encrypted_databases
 from tests.support.crash_disk import Step, make_tree, moved, on_disk, power_cuts, recorded_sqlite
+
+pytestmark = also_with_encrypted_databases
 
 VOTE = HardState(5, b"v" * 32)
 

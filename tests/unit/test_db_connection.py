@@ -13,6 +13,7 @@ import pytest
 from dfs_core.db.connection import fsync_directory, open_readonly, open_writable, transaction, translate_errors
 from dfs_core.disk import fsync
 from dfs_core.errors import DfsError, FileDamaged, StoreError, StoreFull
+from tests.support.autolock import also_with_encrypted_databases
 
 SCHEMA = ("CREATE TABLE tea (leaf INTEGER PRIMARY KEY) STRICT",)
 
@@ -35,6 +36,7 @@ def test_a_database_is_created_once_and_opened_again(path):
     again.close()
 
 
+@also_with_encrypted_databases
 def test_a_file_that_lacks_its_end_is_damaged(path):
     make(path).close()
     with path.open("r+b") as file:
@@ -43,6 +45,7 @@ def test_a_file_that_lacks_its_end_is_damaged(path):
         make(path)
 
 
+@also_with_encrypted_databases
 def test_a_format_that_sqlite_never_had_is_damage(path):
     with pytest.raises(FileDamaged), translate_errors(path):
         raise apsw.SQLError("unsupported file format")
@@ -111,6 +114,7 @@ def test_a_transaction_that_raises_changes_nothing(path):
     connection.close()
 
 
+@also_with_encrypted_databases
 def test_a_large_transaction_writes_nothing_before_it_commits(path):
     connection = make(path, schema=("CREATE TABLE tea (leaf INTEGER PRIMARY KEY, taste BLOB) STRICT",))
     log = path.with_name(f"{path.name}-wal")
@@ -151,6 +155,7 @@ BROKEN = OSError(errno.EIO, "Input/output error")
         (apsw.SQLITE_IOERR_READ, FULL, FileDamaged),  # a full disk can be read
     ],
 )
+@also_with_encrypted_databases
 def test_a_full_disk_is_distinguished_from_a_broken_one(path, monkeypatch, code, when_written, kind):
     """SQLite keeps the system's error to itself, so a little is written to see what the system says."""
 
@@ -167,6 +172,7 @@ def test_a_full_disk_is_distinguished_from_a_broken_one(path, monkeypatch, code,
     assert list(path.parent.iterdir()) == []
 
 
+@also_with_encrypted_databases
 def test_an_fsync_without_space_is_reported_as_a_full_disk(path, monkeypatch):
     def sync(_):
         raise QUOTA

@@ -9,7 +9,10 @@ from dfs_core.db import unused_space
 from dfs_core.db.connection import check_pages, open_readonly, open_writable, snapshot
 from dfs_core.db.unused_space import WAL_KEPT_BYTES, UnusedSpace
 from dfs_core.limits import MIB
+from tests.support.autolock import also_with_encrypted_databases
 from tests.support.crash_disk import on_disk, power_cuts, recorded_sqlite
+
+pytestmark = also_with_encrypted_databases
 
 KIND = {"marker": 1, "schema_version": 1}
 ROWS = "SELECT count(*), total(length(content)) FROM file"

@@ -20,12 +20,14 @@ from dfs_core.catalog.snapshot import check_snapshot, write_snapshot
 from dfs_core.catalog.untrusted_snapshot import adopt_snapshot
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.db.portable import portable_path
+from dfs_core.disk import fsync
 from dfs_core.errors import NodeLocked, StoreError
 from dfs_core.server.autolock.conversion import turn_off, turn_on
 from dfs_core.server.cluster_init import init
-from dfs_core.store.data_dir import DataDir
+from dfs_core.store.data_dir import DataDir, marker_of
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.node_state import NodeState, saved_incarnation
+from tests.support.crash_disk import RecordingDisk, Step, make_tree, read_tree, states_after
 
 MARK = b"a marked secret"
 
@@ -109,6 +111,51 @@ def test_a_kill_at_any_step_leaves_the_whole_content_either_hidden_or_clear(node
             assert (read_slots(path) is not None) == is_on
         assert states == {True, False}
         assert is_on == (convert == node.turn_on)
+
+
+class Erasing(RecordingDisk):
+    """Also records that a file was overwritten before its deletion, which does not go through a `Disk`."""
+
+    def unlink(self, path):
+        if (data := Path(path).read_bytes()) and not any(data):
+            self.steps += [Step("write", path, data=data, at=0), Step("sync", path)]
+        super().unlink(path)
+
+
+def power_cuts_during(convert, path, monkeypatch):
+    """Return the trees that a power cut can leave from the moment at which the converted copies are flushed."""
+    disk, start, fsync_tree = Erasing(), {}, fsync.fsync_tree
+
+    def flushed(staging):
+        fsync_tree(staging)
+        start.update(read_tree(path))
+        del start[str(staging)]  # its name is not durable yet
+        disk.steps[:] = [Step("make_folder", str(staging))]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(fsync, "fsync_tree", flushed)
+        convert(disk)
+    cuts = (states_after(path, start, disk.steps[:end]) for end in range(1, len(disk.steps) + 1))
+    return [dict(tree) for tree in dict.fromkeys(frozenset(tree.items()) for trees in cuts for tree in trees)]
+
+
+@pytest.mark.autolock
+@pytest.mark.parametrize("turns_on", [True, False], ids=["on", "off"])
+def test_a_power_cut_at_any_step_leaves_the_whole_content_either_hidden_or_clear(node, tmp_path, monkeypatch, turns_on):
+    before, after, states = content(node.path), tmp_path / "after", set()
+    if not turns_on:
+        node.turn_on()
+    for tree in power_cuts_during(node.turn_on if turns_on else node.turn_off, node.path, monkeypatch):
+        disk_key.unlock_for_process(node.key)
+        make_tree(tree, node.path, after)
+        for file in files_below(after):
+            file.chmod(0o600)
+        assert content(after) == before
+        states.add(is_on := marker_of(after).has_autolock)
+        assert node.marks_in(after) == (set() if is_on else set(node.marks))
+        assert (read_slots(after) is not None) == is_on
+        shutil.rmtree(after)
+    assert states == {True, False}
 
 
 def test_a_damaged_catalog_stops_the_conversion_before_anything_changes(node):

@@ -12,6 +12,7 @@ from dfs_core.encoding.commands import Tick, encode_batch, encode_command
 from dfs_core.errors import CatalogHalted, StoreError, StoreFull
 from dfs_core.model.ids import partition_of, split_addresses
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry
+from tests.support.autolock import also_with_encrypted_databases
 
 from .conftest import rows_of
 
@@ -150,6 +151,7 @@ def test_all_commands_of_an_entry_have_its_log_time(ledger, drafts):
     assert [version.log_ms for version in ledger.reader.list()] == [1_000, 1_000]
 
 
+@also_with_encrypted_databases
 def test_on_a_full_disk_nothing_is_applied_and_the_entries_can_be_applied_later(ledger, drafts, opened):
     ledger.reopen()
     connection, before = opened[0], rows_of(ledger.path)
@@ -207,6 +209,7 @@ def test_partitions_with_changed_references_are_reported_once(ledger, drafts):
     assert ledger.applier.take_touched() == touched
 
 
+@also_with_encrypted_databases
 def test_a_long_write_ahead_log_is_copied_back_by_a_thread(ledger, drafts, monkeypatch):
     """The event loop applies only what is short, and copying 64 MiB is not."""
     monkeypatch.setattr(apply_module, "CHECKPOINT_PAGES", 64)

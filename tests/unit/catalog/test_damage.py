@@ -24,6 +24,7 @@ from dfs_core.model.raft_types import NOOP, HardState, LogEntry
 from dfs_core.store import node_state
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.object_index import Entry, ObjectIndex
+from tests.support.autolock import also_with_encrypted_databases
 
 SECTOR = 4096
 CHANGES, SEEDS = 40, 42
@@ -163,6 +164,7 @@ def damaged_reads(kind: Kind, name: str, killed: bool, tmp_path: Path) -> tuple[
     return found, wrong
 
 
+@also_with_encrypted_databases
 @pytest.mark.parametrize("killed", [False, True], ids=["stopped", "killed"])
 @pytest.mark.parametrize("name", ["log", "catalog", "state", "objects"])
 def test_damage_is_noticed_or_does_no_harm(kinds, tmp_path, name, killed):

@@ -21,6 +21,7 @@ from dfs_core.model.placement import holders
 from dfs_core.replication.chunks import expected_summaries, expected_summary_file
 from dfs_core.replication.chunks.expected_summaries import ExpectedSummaries
 from dfs_core.replication.chunks.expected_summary_file import EXPECTED_NAME
+from tests.support.autolock import also_with_encrypted_databases
 from tests.support.crash_disk import RecordingDisk, states_after
 
 from .conftest import Ledger
@@ -150,6 +151,7 @@ def test_changes_that_overflow_the_journal_or_leave_no_trace_are_noticed(saved, 
     assert_right(summaries, saved)
 
 
+@also_with_encrypted_databases
 def test_a_crash_at_any_write_leaves_summaries_that_fit_the_catalog(saved, drafts, monkeypatch, tmp_path_factory, read):
     """A power cut may also undo the newest transactions of the catalog."""
     path, older, disk = saved.path.with_name(EXPECTED_NAME), tmp_path_factory.mktemp("older"), RecordingDisk()

@@ -13,6 +13,7 @@ from dfs_core.encoding.commands import RaiseLevel
 from dfs_core.errors import StoreFull
 from dfs_core.model.layout import LEVEL_HEAD_ROWID
 from dfs_core.server import catalog_migration
+from tests.support.autolock import also_with_encrypted_databases
 from tests.support.crash_disk import on_disk, power_cuts, recorded_sqlite
 from tests.support.lost_cluster import LostCluster
 from tests.support.virtual_time import advance, advance_until
@@ -81,6 +82,7 @@ def test_a_snapshot_of_any_stage_is_accepted_and_its_receiver_finishes(begun, tm
     assert rows_of(tmp_path / "receiver") == rows_of(begun.path)
 
 
+@also_with_encrypted_databases
 def test_a_full_disk_only_delays_it(opened, begun):
     expected = rows_of(begun.path)
     writer = opened[0]
@@ -93,6 +95,7 @@ def test_a_full_disk_only_delays_it(opened, begun):
     assert has_rowid(begun.path) and rows_of(begun.path) == expected
 
 
+@also_with_encrypted_databases
 def test_it_continues_after_a_kill_or_a_power_cut(begun, tmp_path, tmp_path_factory):
     expected = rows_of(begun.path)
     begun.close()

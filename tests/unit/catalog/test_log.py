@@ -20,7 +20,10 @@ from dfs_core.model.raft_types import (
     LogStart,
     SnapshotPlace,
 )
+from tests.support.autolock import also_with_encrypted_databases
 from tests.support.crash_disk import recorded_sqlite
+
+pytestmark = also_with_encrypted_databases
 
 ALICE, BOB, CAROL = (bytes([name]) * 32 for name in b"abc")
 FOUNDING = Configuration.of([ALICE])

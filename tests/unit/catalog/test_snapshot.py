@@ -13,6 +13,7 @@ from random import Random
 import apsw
 import pytest
 
+from dfs_core.autolock.disk_key import key_for
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
@@ -35,6 +36,7 @@ from dfs_core.errors import StoreError
 from dfs_core.model.ids import PARTITION_COUNT
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
+from tests.support.autolock import also_with_encrypted_databases
 
 from .conftest import rows_of
 
@@ -183,14 +185,17 @@ def test_a_damaged_or_truncated_snapshot_is_refused(snapshot, tmp_path):
 INSTALL = """
 import sys, time
 from pathlib import Path
+from dfs_core.autolock.disk_key import using_key
 from dfs_core.catalog.apply import Applier
-applier = Applier(sys.argv[2])
-print("ready", flush=True)
-sys.stdin.readline()
-applier.install(Path(sys.argv[1]))
+with using_key(Path(sys.argv[2]).parent, bytes.fromhex(sys.argv[3]) or None):
+    applier = Applier(sys.argv[2])
+    print("ready", flush=True)
+    sys.stdin.readline()
+    applier.install(Path(sys.argv[1]))
 """
 
 
+@also_with_encrypted_databases
 def test_a_crash_while_installing_leaves_the_old_catalog_or_the_new_one(busy, drafts, tmp_path):
     for _ in range(30):
         busy.apply(drafts.commit("large", [drafts.page(addresses=1024)]))
@@ -205,8 +210,11 @@ def test_a_crash_while_installing_leaves_the_old_catalog_or_the_new_one(busy, dr
     for number in (0, 2, 4):
         path = tmp_path / f"crashed {number}.sqlite"
         shutil.copy(old, path)
+        key = (key_for(path) or b"").hex()
         process = subprocess.Popen(
-            [sys.executable, "-c", INSTALL, str(snapshot), str(path)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+            [sys.executable, "-c", INSTALL, str(snapshot), str(path), key],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
         )
         process.stdout.readline()
         process.stdin.write(b"\n")

@@ -5,10 +5,12 @@ from random import Random
 from unittest.mock import patch
 
 from dfs_core.store.durable_io import Disk
+from tests.support.autolock import also_with_encrypted_nodes
 from tests.support.virtual_time import advance_until
 from tests.world import World
 
 
+@also_with_encrypted_nodes
 async def test_a_chunk_whose_deletion_could_not_be_recorded_does_not_come_back_as_zeros(tmp_path):
     """On a copy-on-write file system, even writing a preallocated slot of `packs/deleted` needs space."""
     purged, kept, no_space = Random(1).randbytes(40_000), Random(2).randbytes(40_000), OSError(errno.ENOSPC, "full")

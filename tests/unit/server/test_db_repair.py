@@ -9,11 +9,13 @@ from unittest.mock import Mock
 
 import pytest
 
+from dfs_core.autolock.disk_key import key_for
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.schema import PAGE_BYTES
 from dfs_core.clock import SystemClock
+from dfs_core.db.page_encryption import decrypt_page
 from dfs_core.db.wal_check import was_open_at_power_cut
 from dfs_core.encoding.commands import Found, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import CatalogDigest, MemberRecord
@@ -34,11 +36,14 @@ from dfs_core.server.db_repair import (
 from dfs_core.server.maintenance import catalog_check
 from dfs_core.server.maintenance.catalog_check import REBUILD_INTERVAL_S, SCAN_INTERVAL_S, CatalogComparison
 from dfs_core.store.node_state import NodeState
+from tests.support.autolock import also_with_encrypted_databases
 from tests.support.clock import ManualClock
 from tests.support.context import context
 from tests.support.virtual_time import advance
 from tests.unit.catalog.drafts import Drafts
 from tests.unit.replication.chunk_world import beside
+
+pytestmark = also_with_encrypted_databases
 
 ME, OTHER, THIRD = (NodeId(letter * 32) for letter in (b"m", b"o", b"t"))
 VOTERS = Configuration.of([ME.digest, OTHER.digest])
@@ -268,7 +273,10 @@ async def test_pages_that_only_the_digest_shows_to_be_wrong_are_noticed_at_the_s
     applier.apply([LogEntry(index, 1, COMMAND, batch) for index, batch in enumerate(batches, 1)])
     applier.close()
     whole = path.read_bytes()
-    ends = [at for at in range(0, len(whole), PAGE_BYTES) if whole[at : at + 4] == bytes(4) != whole[at + 4 : at + 8]]
+    pages = {at: whole[at : at + PAGE_BYTES] for at in range(0, len(whole), PAGE_BYTES)}
+    if key := key_for(path):
+        pages = {at: decrypt_page(key, at // PAGE_BYTES + 1, page)[0] for at, page in pages.items()}
+    ends = [at for at, page in pages.items() if page[:4] == bytes(4) != page[4:8]]
     assert ends, "of rows that go on in other pages"
     path.write_bytes(whole[: ends[0]] + bytes(PAGE_BYTES) + whole[ends[0] + PAGE_BYTES :])
     applier, catalog = Applier(path), CatalogReader(path)

@@ -11,6 +11,7 @@ from dfs_core.limits import GIB
 from dfs_core.server import Node, NodeConfig, process
 from dfs_core.server.cluster_init import init
 from dfs_core.store.durable_io import RESERVE_NAME
+from tests.support.autolock import also_with_encrypted_nodes
 from tests.support.cli import Cli
 
 
@@ -48,6 +49,7 @@ def test_a_repeated_warning_is_logged_every_ten_minutes_and_each_event():
 
 
 @pytest.mark.parametrize("is_stopped", [False, True])
+@also_with_encrypted_nodes
 def test_on_a_full_disk_a_starting_node_uses_its_reserve_and_then_waits_for_free_space_or_a_stop(
     tmp_path, monkeypatch, capfd, is_stopped
 ):

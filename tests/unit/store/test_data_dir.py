@@ -10,18 +10,25 @@ from pathlib import Path
 
 import pytest
 
+from dfs_core.autolock.disk_key import unlock_for_process
+from dfs_core.autolock.passphrases import Passphrases
+from dfs_core.autolock.slots import read_slots
 from dfs_core.catalog.log_end_marker import LogPosition
+from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.replication.log.stamp_file import StampFile
+from dfs_core.server.locked_creation import begin_locked, give_sheet_slot
 from dfs_core.store import data_dir as module
 from dfs_core.store.data_dir import DataDir, Marker
+from tests.support.autolock import also_with_autolock, reboot
 from tests.support.crash_disk import RecordingDisk, make_tree, states_after
 from tests.support.odd_files import KINDS, lengthen, make_odd
 
 from .disks import FailingDisk
 
 MARKER = Marker(ClusterId(b"c" * 16), NodeId(b"n" * 32), "full", 5_000_000_000)
+SECRETS = ClusterSecrets({1: b"s" * 32}, 1)
 
 
 @pytest.fixture
@@ -186,9 +193,11 @@ def test_a_process_that_waited_for_an_undone_creation_does_not_lock_a_deleted_fi
         DataDir.create(path)
 
 
-def make(path: Path, disk: RecordingDisk) -> tuple[bytes, int]:
+def make(path: Path, disk: RecordingDisk, autolock: bool) -> tuple[bytes, int]:
     """What a joiner does. Returns the key with which it redeems its invitation, and after how many steps."""
     with DataDir.create(path, disk=disk) as folder:
+        begin_locked(folder, autolock, Passphrases(), SECRETS)
+        give_sheet_slot(folder, SECRETS, 1)
         if not folder.has_secret("identity", "node.pem"):
             folder.write_secret("identity", "node.pem", os.urandom(8))
         redeemed = folder.read_secret("identity", "node.pem"), len(disk.steps)
@@ -196,25 +205,30 @@ def make(path: Path, disk: RecordingDisk) -> tuple[bytes, int]:
     return redeemed
 
 
-def test_a_creation_interrupted_at_any_step_can_be_finished_with_the_same_key(tmp_path):
+@also_with_autolock
+def test_a_creation_interrupted_at_any_step_can_be_finished_with_the_same_key(tmp_path, autolock):
     """Whatever a power cut at that step leaves: so each file is synced before the next one says that it is there."""
     disk, root = RecordingDisk(), tmp_path / "disk"
     root.mkdir()
-    key, redeemed_after = make(root / "node", disk)
+    key, redeemed_after = make(root / "node", disk, autolock)
+    assert (key in (root / "node/identity/node.pem").read_bytes()) != autolock
     for length in range(len(disk.steps) + 1):
         for number, tree in enumerate(states_after(root, {}, disk.steps[:length])):
             path = tmp_path / f"{length}-{number}" / "node"
             make_tree(tree, root, path.parent)
             for each in path.parent.rglob("*"):
                 each.chmod(0o700 if each.is_dir() else 0o600)
+            reboot(path)
+            if (slots := read_slots(path)) and (disk_key := slots.open_with_secrets(SECRETS.epochs)):
+                unlock_for_process(disk_key)
             try:
                 DataDir.open(path).close()  # the marker was there already
             except StoreError:
                 assert length < len(disk.steps), "what is committed stays"
-                make(path, RecordingDisk())
+                make(path, RecordingDisk(), autolock)
             with DataDir.open(path) as folder:
                 assert folder.read_secret("identity", "node.pem") == key or length < redeemed_after
-                assert folder.marker == MARKER
+                assert folder.marker == MARKER.with_autolock(autolock)
             assert not (path / "unfinished").exists()
             assert list((path / "tmp").iterdir()) == []
 
