@@ -12,6 +12,12 @@ from .machines import SHARE, Machine, Network, on_each
 PASSPHRASE = "a long passphrase"
 REHEARSED_SLOTS = r"LC_ALL=C grep -ao $'is_rehearsed\xc3' /var/lib/dfs/autolock | wc -l"  # 0xc3 is true in msgpack
 
+# The machines share a kernel, and the sandbox of a service shows its real boot id. The witness would get no key.
+OWN_KERNEL = r"""
+printf '[Manager]\nDefaultEnvironment=DFS_TEST_MACHINE=%s\n' "$HOSTNAME" >/etc/systemd/system.conf.d/machine.conf
+systemctl daemon-reexec
+"""
+
 
 class Cluster(NamedTuple):
     server: Machine
@@ -20,13 +26,14 @@ class Cluster(NamedTuple):
 
     def wait_until_readable(self) -> None:
         for machine in (self.server, self.nas):
-            assert machine.soon("dfs-core health >/dev/null; dfs-core cat note.txt") == "a secret note"
+            assert machine.soon("dfs-core cat note.txt") == "a secret note"
             machine.soon(f"test $({REHEARSED_SLOTS}) = 2")
 
 
 @pytest.fixture(scope="module")
 def cluster(network: Network) -> Cluster:
-    cluster = Cluster(*(network.boot(name, DEBIAN_12) for name in Cluster._fields))
+    cluster = Cluster(*(network.boot(name, DEBIAN_12) for name in ("server", "nas", "witness")))
+    on_each(cluster, lambda machine: machine.run(OWN_KERNEL))
     on_each(cluster, lambda machine: machine.login(f"cd {SHARE}\n{manual.INSTALL}"))
     cluster.server.run(f"echo {PASSPHRASE} | dfs-core init --system --autolock --passphrase-file /dev/stdin")
     for machine, role in ((cluster.nas, "full"), (cluster.witness, "witness")):
