@@ -82,7 +82,7 @@ async def cancelled_upload(client: Client, free_bytes: int, _: Path) -> None:
 
 async def sync_of_small_files(client: Client, free_bytes: int, folder: Path) -> None:
     """Overfill the cluster with `sync`. The files that fit are committed, so the user has to delete them."""
-    for number in range(2 * free_bytes // MIB):
+    for number in range(3 * free_bytes // MIB):  # the two larger disks alone can take twice as much
         (folder / str(number)).write_bytes(os.urandom(MIB))
     control = (await client.status()).control
     done = await asyncio.to_thread(Cli(folder.parent).run, "sync", folder, "folder", "--control", control)
