@@ -25,7 +25,7 @@ from typing import Any, Protocol, Self, TypeVar
 import apsw
 
 from dfs_core.autolock.disk_key import key_for
-from dfs_core.db import page_checksums
+from dfs_core.db import page_checksums, page_encryption
 from dfs_core.db.wal_check import Wal, written_since_boot
 from dfs_core.disk import fsync, presence
 from dfs_core.disk.io_error_classification import NO_ROOM, translate_os_errors
@@ -38,6 +38,7 @@ _log = logging.getLogger(__name__)
 Value = TypeVar("Value")
 
 APSW_OLDEST = (3, 53)  # as in pyproject.toml; older releases reject the checkpoint mode that `_check_wal` needs
+APSW_FAULTY = "3.54.0.0"  # it leaks cursors, which keep their connection reading an old state (its issue 641)
 _BUSY_TIMEOUT_MS = 10_000  # the node's lock file keeps other processes out
 _LOCK_PAGE_OFFSET = 1 << 30  # offset of SQLite's lock-byte page, which is never written
 _HEADROOM_BYTES = 64 * MIB  # must remain free after a database is copied to add checksums
@@ -199,7 +200,6 @@ def open_writable(
             _check_length(connection, path)
             if not blank and not key_for(path):
                 connection = _with_checksums(connection, path)
-            connection.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)  # or SQLite 3.54 compiles joins again for each value
             connection.execute(f"PRAGMA page_size = {page_bytes}")
             if blank and shrinkable:
                 connection.execute("PRAGMA auto_vacuum = INCREMENTAL")
@@ -226,14 +226,17 @@ def open_writable(
 
 
 def _check_apsw() -> None:
-    """Raise StoreError if the installed apsw is too old. Its own errors would look like those of a failing disk."""
-    version = apsw.apsw_version()
+    """Raise StoreError if the installed apsw is unfit. Its own errors would look like those of a failing disk."""
+    version, oldest = apsw.apsw_version(), ".".join(map(str, APSW_OLDEST))
     if tuple(map(int, version.split(".")[:2])) < APSW_OLDEST:
-        wanted = ".".join(map(str, APSW_OLDEST))
-        raise StoreError(
-            f"the Python package apsw {version} in {Path(apsw.__file__).parent} is too old: dfs needs "
-            f"{wanted} or newer: {how_to_install(f'apsw-sqlite3mc>={wanted}')}"
-        )
+        problem = f"is too old: dfs needs {oldest} or newer"
+    elif version == APSW_FAULTY:
+        problem = "has a fault that makes dfs read outdated data"
+    else:
+        return
+    package = "apsw-sqlite3mc" if page_encryption.HAS_WHEEL else "apsw"
+    advice = how_to_install(f"{package}>={oldest},!={APSW_FAULTY}")
+    raise StoreError(f"the Python package apsw {version} in {Path(apsw.__file__).parent} {problem}: {advice}")
 
 
 def close_writable(connection: Connection, path: Path) -> None:

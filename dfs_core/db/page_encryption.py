@@ -10,6 +10,7 @@ Decision 0120 says why this library was chosen.
 from __future__ import annotations
 
 import struct
+import sys
 from pathlib import Path
 
 import apsw
@@ -22,6 +23,7 @@ from dfs_core.autolock.slots import derive
 from dfs_core.errors import StoreError
 from dfs_core.util.installation import how_to_install
 
+HAS_WHEEL = sys.version_info < (3, 15)  # as in pyproject.toml
 VFS = "multipleciphers-unix"
 SQLITE_HEADER = b"SQLite format 3\0"
 _CLEAR_BYTES = 24  # at the start of page 1
@@ -34,11 +36,14 @@ def is_supported() -> bool:
 
 def require_support() -> None:
     """Raise StoreError unless SQLite can encrypt. One that cannot would silently ignore the key."""
-    if not is_supported():
-        raise StoreError(
-            f"autolock needs the Python package apsw-sqlite3mc, but the package apsw has replaced its files in"
-            f" {Path(apsw.__file__).parent}. Uninstall both, then {how_to_install('apsw-sqlite3mc')}"
-        )
+    if is_supported():
+        return
+    if not HAS_WHEEL:
+        raise StoreError("autolock needs Python 3.11 to 3.14: install dfs with one of these, or from its package")
+    raise StoreError(
+        f"autolock needs the Python package apsw-sqlite3mc, but the package apsw has replaced its files in"
+        f" {Path(apsw.__file__).parent}. Uninstall both, then {how_to_install('apsw-sqlite3mc!=3.54.0.0')}"
+    )
 
 
 def _page_key(disk_key: bytes) -> bytes:

@@ -1129,6 +1129,7 @@ async def test_removing_one_of_two_nodes_with_one_name_suggests_no_removal_of_a_
     assert "dfs-core rm" not in output
 
 
+@pytest.mark.needs("sqlite3mc")
 @covers(advice.UNLOCK, advice.UNLOCK_EACH, advice.UNLOCK_HERE)
 async def test_a_locked_node_is_unlocked_from_another_node_or_on_its_machine(own_world):
     world, node = own_world, await join_with_autolock(own_world)
@@ -1149,6 +1150,7 @@ async def test_a_locked_node_is_unlocked_from_another_node_or_on_its_machine(own
     await world.start("n2")
 
 
+@pytest.mark.needs("sqlite3mc")
 @covers(advice.TURN_ON_AUTOLOCK, advice.FIND_KEEPER, advice.ENCRYPT_SWAP)
 async def test_doctor_names_the_gaps_only_in_a_cluster_that_has_chosen_autolock(own_world):
     with patch("dfs_core.local.swap.unencrypted_swap", return_value=["/dev/sdz2"]):

@@ -2,8 +2,12 @@
 
 import json
 
+import pytest
+
 from tests.support.virtual_time import advance_until
 from tests.support.waiting_nodes import join_with_autolock, switch_off, waiting_elsewhere
+
+pytestmark = pytest.mark.needs("sqlite3mc")
 
 
 async def output_with(world, text, *command, **where):

@@ -26,6 +26,8 @@ from dfs_core.transport.control_socket import find_control_socket
 from tests.support.virtual_time import advance, advance_until
 from tests.world import World, back_up_running
 
+pytestmark = pytest.mark.needs("sqlite3mc")
+
 PASSPHRASE = "a long passphrase"
 
 

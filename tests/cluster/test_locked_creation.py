@@ -19,6 +19,8 @@ from dfs_core.store.durable_io import Disk
 from tests.support.lost_cluster import LostCluster
 from tests.world import own_world
 
+pytestmark = pytest.mark.needs("sqlite3mc")
+
 __all__ = ["own_world"]
 
 PASSPHRASE = "correct horse battery"

@@ -22,6 +22,8 @@ from tests.support.autolock import assert_encrypted, encrypt_stopped_nodes, rebo
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World
 
+pytestmark = pytest.mark.needs("sqlite3mc")
+
 KEY, DATA = "a marked name", Random(1).randbytes(3 * CHUNK)
 
 

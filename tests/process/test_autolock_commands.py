@@ -18,7 +18,7 @@ from tests.support.cli import Cli
 from tests.support.terminal import Terminal
 from tests.support.waiting import DEADLINE_S, eventually_sync
 
-pytestmark = pytest.mark.needs("tmpfs", "linux")
+pytestmark = pytest.mark.needs("sqlite3mc", "tmpfs", "linux")
 
 NAME, CONTENT, PASSPHRASE = "a marked name", b"some content", "correct horse battery"
 

@@ -28,6 +28,8 @@ from tests.support.waiting import eventually
 
 from .helpers import clients_of, content
 
+pytestmark = pytest.mark.needs("sqlite3mc")
+
 # The files that may be readable. A kind of file that is added to this list must reveal no content, name or secret.
 HARMLESS = re.compile(
     r"(identity/)?(marker|autolock|node\.toml)|node\.(lock|start|end|stamp)|log\.end|reserve|control\.path"

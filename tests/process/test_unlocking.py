@@ -4,6 +4,8 @@ import asyncio
 import os
 from pathlib import Path
 
+import pytest
+
 from dfs_core.autolock import disk_key
 from dfs_core.autolock.key_memory import MEMORY_VARIABLE
 from dfs_core.autolock.slots import KeySlots, PassphraseSlot, id_of, read_slots
@@ -12,6 +14,8 @@ from dfs_core.server.autolock.conversion import turn_on
 from dfs_core.store.data_dir import DataDir
 from tests.support.cli import Cli, draw_base_port
 from tests.support.waiting import eventually_sync
+
+pytestmark = pytest.mark.needs("sqlite3mc")
 
 PASSPHRASE = "a long passphrase"
 

@@ -18,7 +18,7 @@ from .make_locked import FILES, KEY_FILE, PASSPHRASE
 from .program import TWELFTH_COMMIT, extract
 from .program import program as released
 
-pytestmark = pytest.mark.needs("tmpfs")
+pytestmark = pytest.mark.needs("sqlite3mc", "tmpfs")
 
 
 def memory() -> dict[str, str]:

@@ -11,6 +11,8 @@ from ..process.test_unlocking import cut_power, turn_on_autolock, wait_for_keepe
 from .program import RELEASES, run
 from .program import program as released
 
+pytestmark = pytest.mark.needs("sqlite3mc")
+
 
 @pytest.mark.parametrize("release", ["0.12.0"])
 def test_only_upgraded_nodes_keep_keys(tmp_path, release):

@@ -17,6 +17,8 @@ from typing import Any
 
 import pytest
 
+from dfs_core.db import page_encryption
+
 PROGRAMS = {  # what a test may need: how to get it
     "history": "run the tests in a full clone; 'git fetch --unshallow' completes a shallow one",
     "root": "run the tests as root",
@@ -54,6 +56,7 @@ PROGRAMS = {  # what a test may need: how to get it
     "setpriv": "apt install util-linux",
     "mkfs.ext4": "apt install e2fsprogs",
     "mount": "permission to mount file systems",
+    "sqlite3mc": "use Python 3.11 to 3.14, for which dfs installs apsw-sqlite3mc",
     "tmpfs": "a writable /dev/shm",
     "linux": "they use inotify, /proc, systemd or GNU programs",
 }
@@ -66,6 +69,8 @@ _FIRST_RELEASE = "c49915cb2f4a93cd9a064b662b6861593df71c37"
 @cache
 def found(program: str) -> str:
     """Return the path of a program, or an empty string if it is missing or cannot be used here."""
+    if program == "sqlite3mc":
+        return program if page_encryption.is_supported() else ""
     if program == "tmpfs":
         return program if os.access("/dev/shm", os.W_OK) else ""
     if program == "linux":

@@ -16,7 +16,7 @@ from tests.support.fork_server import forked_clusters
 from tests.support.waiting_nodes import PASSPHRASE, join_with_autolock, switch_off, waiting_elsewhere
 from tests.tui.app_driver import dashboard
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.real_time, pytest.mark.needs("sqlite3mc")]
 
 
 def attached_to(node):

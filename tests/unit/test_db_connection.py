@@ -1,6 +1,7 @@
 """dfs databases are recognised, other files are rejected, and all SQLite errors are translated."""
 
 import errno
+import re
 import sqlite3
 import tempfile
 import tomllib
@@ -193,10 +194,23 @@ def test_on_macos_commits_flush_the_cache_of_the_drive(path):
 
 def test_an_apsw_older_than_the_project_requires_is_named_before_a_file_is_created(path, monkeypatch):
     project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
-    (oldest,) = [each.partition(">=")[2] for each in project["dependencies"] if each.startswith("apsw")]
+    (wanted,) = [each for each in project["dependencies"] if each.startswith("apsw-sqlite3mc")]
+    oldest, faulty = re.findall(r"[>!]=([\d.]+)", wanted)
+    monkeypatch.setattr(apsw, "apsw_version", lambda: faulty)
+    with pytest.raises(StoreError, match="outdated data"):
+        make(path)
     monkeypatch.setattr(apsw, "apsw_version", lambda: "3.51.3.0")
     with pytest.raises(StoreError, match=f"apsw 3.51.3.0 in .* is too old: dfs needs {oldest} or newer"):
         make(path)
     assert not path.exists()
     monkeypatch.setattr(apsw, "apsw_version", lambda: f"{oldest}.0.0")
     make(path).close()
+
+
+def test_a_query_that_is_left_early_does_not_keep_its_connection_in_the_past(path):
+    """Some release of apsw has leaked the cursor of such a query."""
+    with closing(make(path)) as connection:
+        for _ in connection.execute("SELECT 1 FROM sqlite_schema UNION ALL SELECT 2"):
+            connection.execute("SELECT 1").fetchone()
+            break
+        assert connection.txn_state() == apsw.SQLITE_TXN_NONE

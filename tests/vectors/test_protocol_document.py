@@ -78,7 +78,7 @@ def test_the_states_are_drawn_as_they_are():
         ("within 20 seconds", limits.FRAME_TIMEOUT_S == 20),
         ("within 5 seconds", limits.HELLO_TIMEOUT_S == 5),
         ("ten seconds of silence", limits.LINK_SILENT_S == 10),
-        ("heard nothing for just over a second", limits.PING_INTERVAL_S == 1),
+        ("heard nothing for about two seconds", limits.PING_INTERVAL_S == 1),
         ("0.2 to 10 seconds", (limits.DIAL_BACKOFF_S_MIN, limits.DIAL_BACKOFF_S_MAX) == (0.2, 10)),
         ("2,097,152", limits.STREAM_CREDIT_BYTES == 2_097_152),
         (

@@ -14,6 +14,7 @@ import msgspec
 from dfs_core.encoding import (
     admin_messages,
     alert_messages,
+    autolock_messages,
     autolock_switch_messages,
     batch_lookup_messages,
     control_messages,
@@ -47,6 +48,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "Sync checkpoints": declared_in(sync_checkpoint_messages),
     "Delta uploads": declared_in(delta_messages),
     "Jobs": declared_in(job_messages),
+    "Unlocking": declared_in(autolock_messages),
     "Turning autolock on and off": declared_in(autolock_switch_messages),
     "Disks": declared_in(disk_messages),
 }

@@ -29,6 +29,8 @@ from dfs_core.store.durable_io import Disk
 from dfs_core.store.node_state import NodeState, saved_incarnation
 from tests.support.crash_disk import RecordingDisk, Step, make_tree, read_tree, states_after
 
+pytestmark = pytest.mark.needs("sqlite3mc")
+
 MARK = b"a marked secret"
 
 

@@ -11,6 +11,8 @@ from dfs_core.catalog.log_salvage import readable_entries
 from dfs_core.errors import FileDamaged
 from dfs_core.model.raft_types import COMMAND, HardState, LogEntry
 
+pytestmark = pytest.mark.needs("sqlite3mc")
+
 
 def test_entries_after_damage_in_the_wal_are_salvaged(tmp_path):
     entries = [LogEntry(index, 1, COMMAND, b"entry %d" % index) for index in range(1, 21)]
