@@ -6,12 +6,10 @@ No other setting is secret: credentials for object storage come from the environ
 from __future__ import annotations
 
 import logging
-import os
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
-from dfs_core.autolock.conversion_commit import erase
 from dfs_core.autolock.encrypted_setting import decrypted, encrypted
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, StoreError
@@ -24,7 +22,6 @@ from dfs_core.server.config import (
     with_setting,
 )
 from dfs_core.store.data_dir import DataDir
-from dfs_core.store.durable_io import Disk
 from dfs_core.util.typed_text import TypingMistake, decode
 from dfs_core.util.typed_toml import parse_toml
 
@@ -35,7 +32,7 @@ _SECRET_SETTING = "s3_events"
 def save_config(directory: DataDir, text: str) -> bytes:
     """Durably replace node.toml, and return its content. Raises StoreError on failure."""
     content = _protected(directory, text.encode())
-    with _erasing_replaced(directory, CONFIG_NAME):
+    with directory.erasing_replaced(CONFIG_NAME):
         directory.replace_document(CONFIG_NAME, content)
     return content
 
@@ -52,12 +49,12 @@ def back_up_config(directory: DataDir) -> None:
     settings = _protected(directory, lost or content)
     try:
         if settings and _differs(path, content, settings):
-            with _erasing_replaced(directory, CONFIG_NAME):
+            with directory.erasing_replaced(CONFIG_NAME):
                 directory.replace_document(CONFIG_NAME, settings)
         if settings and _differs(directory.path / CONFIG_BACKUP, copied, settings):
-            with _erasing_replaced(directory, CONFIG_BACKUP):
+            with directory.erasing_replaced(CONFIG_BACKUP):
                 directory.write_backup_copy(CONFIG_NAME, settings)
-        with _erasing_replaced(directory, LEGACY_BACKUP_NAME):
+        with directory.erasing_replaced(LEGACY_BACKUP_NAME):
             (directory.path / LEGACY_BACKUP_NAME).unlink(missing_ok=True)
     except (OSError, StoreError) as error:
         _log.warning("could not update node.toml or its backup: %s", error)
@@ -87,19 +84,3 @@ def _converted(path: Path, content: bytes, convert: Callable[[Path, str], str | 
         if isinstance(value, str) and (converted := convert(path, value)) and converted != value:
             return with_setting(path, text, _SECRET_SETTING, converted).encode()
     return content
-
-
-@contextmanager
-def _erasing_replaced(directory: DataDir, name: str) -> Iterator[None]:
-    """With autolock, overwrite the file that the block replaces. A second link keeps its blocks until then."""
-    link = directory.path / "tmp/replaced.toml"
-    if directory.slots is None:
-        yield
-        return
-    with suppress(OSError):  # the file is missing, or the file system has no links
-        os.link(directory.path / name, link, follow_symlinks=False)
-    try:
-        yield
-    finally:
-        with suppress(OSError):
-            erase(link, Disk())  # it only unlinks a file that was not replaced

@@ -29,7 +29,7 @@ import shutil
 import stat
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from types import TracebackType
@@ -297,11 +297,27 @@ class DataDir:
         with self._changing:
             assert self._slots is not None
             slots = change(self._slots)
-            for path in (self._path / SLOTS_COPY, self._path / SLOTS_NAME):
-                with translate_os_errors(path):
+            for name in (SLOTS_COPY, SLOTS_NAME):
+                with translate_os_errors(path := self._path / name):
                     if not presence.exists(path) or read_or_empty(path) != slots.encode():
-                        self._write_atomically(path, slots.encode())
+                        with self.erasing_replaced(name):  # a remnant of an old slot has the same disk key
+                            self._write_atomically(path, slots.encode())
             self._slots = slots
+
+    @contextlib.contextmanager
+    def erasing_replaced(self, name: str) -> Iterator[None]:
+        """With autolock, overwrite the file that the block replaces. A second link keeps its blocks until then."""
+        if self._slots is None:
+            yield
+            return
+        link = self._path / "tmp" / f"{name.replace('/', '+')}.replaced"
+        with contextlib.suppress(OSError):  # the file is missing, or the file system has no links
+            os.link(self._path / name, link, follow_symlinks=False)
+        try:
+            yield
+        finally:
+            with contextlib.suppress(OSError):
+                conversion_commit.erase(link, Disk())  # it only unlinks a file that was not replaced
 
     def commit_conversion(self, *, has_autolock: bool) -> None:
         """Replace the directory's files by the converted ones that are staged. `open` finishes this after a crash."""

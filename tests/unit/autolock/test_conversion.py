@@ -195,6 +195,16 @@ def test_a_missing_key_is_not_taken_for_damage(node):
         DataDir.open(node.path)
 
 
+def test_replaced_slots_are_overwritten_unless_a_backup_links_to_them(node, tmp_path):
+    """A remnant would let a former passphrase, sheet or keeper unlock the disk."""
+    node.turn_on()
+    os.link(node.path / "identity/autolock", tmp_path / "backup")
+    with DataDir.open(node.path) as directory, (node.path / "autolock").open("rb") as replaced:
+        directory.update_slots(lambda slots: KeySlots(slots.key_id))
+        assert replaced.read() == bytes(len(node.slots.encode()))
+    assert (tmp_path / "backup").read_bytes() == node.slots.encode()
+
+
 @pytest.mark.needs("tmpfs")
 def test_the_key_in_memory_does_not_open_a_copy_of_the_directory(node, tmp_path, monkeypatch):
     assert key_memory.save(node.path, node.key)
