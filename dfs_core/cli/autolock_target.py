@@ -20,7 +20,7 @@ from dfs_core.encoding.autolock_switch_messages import (
     SwitchAutolock,
 )
 from dfs_core.encoding.message_base import Message
-from dfs_core.errors import InvalidInput, NodeNotRunning, OutcomeUnknown, PeerError
+from dfs_core.errors import InvalidInput, NodeLocked, NodeNotRunning, OutcomeUnknown, PeerError
 from dfs_core.local.process import start_mark
 from dfs_core.server.autolock import switch
 from dfs_core.store.data_dir import DataDir, marker_of
@@ -90,8 +90,8 @@ def target_node(where: NodeSelector, sheet: RecoverySheet | None) -> Iterator[Ru
         raise InvalidInput("autolock can only be changed on the machine of a full node: run this command there")
     try:
         running = RunningNode(where)
-    except NodeNotRunning:
-        if where.control:
+    except NodeNotRunning as error:
+        if where.control or isinstance(error, NodeLocked):
             raise
     else:
         yield running

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.errors import InvalidInput, NotAllowed
+from dfs_core.errors import InvalidInput, NodeLocked, NotAllowed
 from dfs_core.system_node import is_administrator, system_node_in
 
 if TYPE_CHECKING:
@@ -31,13 +33,25 @@ async def read_recovery_sheet(client: Client) -> RecoverySheet:
     files get them. Raises StoreError or NotAllowed if this user cannot read them, and InvalidInput if the node lacks a
     secret.
     """
+    build = await sheet_builder(client)
+    try:
+        return await asyncio.to_thread(build)
+    except NodeLocked as error:
+        raise NotAllowed(
+            "only the node's process has the key to its files: run 'dfs-core recovery show', which asks for the"
+            " passphrase or an earlier sheet"
+        ) from error
+
+
+async def sheet_builder(client: Client) -> Callable[[], RecoverySheet]:
+    """Return a blocking function that builds the sheet. It raises NodeLocked if this process lacks the disk key."""
     from dfs_core.catalog.query import SecretEpochRecord
 
     status, listed = await client.status(), await client.secret_epochs()
     epochs = [
         SecretEpochRecord(epoch.number, bytes.fromhex(epoch.hash), b"", epoch.confirmed, 0) for epoch in listed.epochs
     ]
-    return await asyncio.to_thread(_read, status.cluster, Path(status.data_dir), epochs)
+    return partial(_read, status.cluster, Path(status.data_dir), epochs)
 
 
 def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochRecord]) -> RecoverySheet:

@@ -154,8 +154,9 @@ async def test_stolen_full_nodes_cannot_unlock_each_other_but_one_passphrase_unl
     with pytest.raises(StoreError, match="is in use"):
         DataDir.open(machines.world.place / "n2", even_if_locked=True)
 
-    code, said = await machines.world.run("ls", folder="n2")
-    assert code == 18 and "is locked" in said and "'dfs-core unlock'" in said
+    for command in (("ls",), ("autolock", "off"), ("recovery", "show")):
+        code, said = await machines.world.run(*command, folder="n2")
+        assert code == 18 and "is locked" in said and "'dfs-core unlock'" in said
     async with Client.connect(find_control_socket(machines.world.place / "n2")) as client:
         await client.unlock(PASSPHRASE)
     await machines.returns("n2", "n3")
@@ -338,7 +339,12 @@ async def test_the_old_sheet_unlocks_until_the_new_one_is_confirmed(machines, tm
     assert await unlocks("--file", old) and await unlocks("--file", new)
     await world.start("n2")
     await advance(10)
-    await world.client.confirm_recovery()
+    with pytest.raises(Refused, match="earlier sheets"):  # nobody may have printed the new one
+        await world.client.confirm_recovery()
+    code, said = await world.run("recovery", "confirm", given=old.read_text())
+    assert code and "earlier sheets" in said
+    assert not (await world.client.status()).recovery_confirmed
+    assert (await world.run("recovery", "confirm", given=new.read_text()))[0] == 0
     await advance(10)
     await machines.switch_off("n2")
     assert not await unlocks("--file", old) and await unlocks("--file", new)

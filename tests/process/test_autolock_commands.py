@@ -114,6 +114,17 @@ def test_on_changes_the_passphrase_and_the_key_file_separately(machine, tmp_path
     assert "key_file" not in (machine.path / "node.toml").read_text(), "an older release would refuse the setting"
 
 
+def test_the_new_sheet_can_be_printed_if_only_the_nodes_process_has_the_key(machine):
+    """That is so on macOS, and after logind has emptied /dev/shm."""
+    cli = machine.cli
+    cli.ok(*machine.on)
+    forget(machine.path, read_slots(machine.path).key_id)
+    cli.ok("rotate")
+    assert b"has no passphrase" in cli.run("recovery", "show", given=b"a wrong passphrase").stderr
+    printed = cli.ok("recovery", "show", given=machine.sheet.read_bytes())
+    assert b"including the current one" in cli.ok("recovery", "check", given=printed)
+
+
 def test_the_commands_of_the_guide(machine, tmp_path):
     (tmp_path / "shell").mkdir()
     with manual.shell_environment(tmp_path / "shell") as shell:

@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     from dfs_core.encoding.autolock_switch_messages import AutolockPreview
 
 _AFTERWARDS = (
-    "the old files were overwritten, but the disk may keep remnants: run 'sudo fstrim --all'",
-    "once all full nodes have autolock, run 'dfs-core rotate' and 'dfs-core recovery show', because a remnant of"
-    " the old secret would unlock them. Only a new disk gives certainty",
+    "the old files were overwritten, but the disk may keep remnants, and one of the secret would unlock the nodes",
+    "once all full nodes have autolock, run 'dfs-core rotate' and 'dfs-core recovery show', and then"
+    " 'sudo fstrim --all' on each. Only a new disk gives certainty",
 )
 _yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 

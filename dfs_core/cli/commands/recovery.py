@@ -11,7 +11,7 @@ import json
 import os
 import sys
 import zlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -36,6 +36,7 @@ from dfs_core.cli.commands.recovery_files import (
     restore_point_text,
     undecrypted_text,
 )
+from dfs_core.cli.commands.unlock import ask_for_key
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import (
     PATH,
@@ -52,8 +53,18 @@ from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import EXIT_CODES, NodeSelector, with_client
 from dfs_core.cli.terminal import confirm_with_yes, out, printable, read_answer, say
-from dfs_core.errors import DfsError, FileUnusable, InvalidInput, KeyNotFound, NotAllowed, NotFound, VersionNotFound
-from dfs_core.local.recovery_sheet_builder import BYTES_MAX, QUIET_ZONE, qr_code, qr_matrix, read_recovery_sheet
+from dfs_core.errors import (
+    DfsError,
+    FileUnusable,
+    InvalidInput,
+    KeyNotFound,
+    NodeLocked,
+    NotAllowed,
+    NotFound,
+    Refused,
+    VersionNotFound,
+)
+from dfs_core.local.recovery_sheet_builder import BYTES_MAX, QUIET_ZONE, qr_code, qr_matrix, sheet_builder
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
@@ -102,15 +113,24 @@ def show(confirmed: bool, where: NodeSelector) -> int:
     if terminal:
         _show_qr_code(sheet.qr_text())
     if confirmed or (terminal and sys.stdin.isatty() and read_answer(_SHEET_PROMPT) in ("yes", "y")):
-        _confirm(where)
+        _confirm(where, sheet.code())
     return 0
 
 
 @recovery.command()
 @local_options
 def confirm(where: NodeSelector) -> int:
-    """Confirm that the recovery sheet is in a safe place. This ends the reminder in 'dfs-core status' on all nodes."""
-    _confirm(where)
+    """Confirm that the recovery sheet is in a safe place. This ends the reminder in 'dfs-core status' on all nodes.
+
+    With autolock, earlier sheets then no longer unlock the nodes. After 'rotate', the command therefore reads the new
+    sheet from standard input.
+    """
+    try:
+        _confirm(where)
+    except Refused as error:
+        if error.reason != "sheet":
+            raise
+        _confirm(where, read_sheet(()).code())
     return 0
 
 
@@ -540,9 +560,9 @@ def _describe_snapshot(found: SnapshotSummary) -> list[str]:
     return lines
 
 
-def _confirm(where: NodeSelector) -> None:
+def _confirm(where: NodeSelector, sheet: str = "") -> None:
     async def run(client: Client) -> None:
-        await with_wait_notice(client, client.confirm_recovery())
+        await with_wait_notice(client, client.confirm_recovery(sheet))
 
     with_client(where, run)
     out("confirmed: the recovery sheet is in a safe place")
@@ -586,7 +606,12 @@ def _sheet_of(where: NodeSelector) -> RecoverySheet:
     """
     if where.is_remote:  # the node's data directory is on the other machine
         raise NotAllowed("the recovery sheet is built from a full node's data directory, so run this on that machine")
-    return with_client(where, read_recovery_sheet)
+    build: Callable[[], RecoverySheet] = with_client(where, sheet_builder)
+    try:
+        return build()
+    except NodeLocked as error:  # the node runs, but its machine keeps no key in memory, as on macOS
+        ask_for_key(Path(error.data_dir))
+        return build()
 
 
 _PNG_END = b"\0\0\0\0IEND"

@@ -115,15 +115,23 @@ def enter_stopped_node(given: Path | None) -> Path:
 
     If the machine cannot keep a key in memory, as on macOS, `unlock` is of no use to the command, which then asks.
     """
-    from dfs_core.autolock import disk_key, key_memory
+    from dfs_core.autolock import key_memory
+
+    data_dir = enter_data_dir(given)
+    if not key_memory.exists():
+        ask_for_key(data_dir)
+    return data_dir
+
+
+def ask_for_key(data_dir: Path) -> None:
+    """Ask for the passphrase or a sheet if this process lacks the directory's disk key. Other processes get nothing."""
+    from dfs_core.autolock import disk_key
     from dfs_core.autolock.slots import read_slots
     from dfs_core.server.autolock.typed_key import key_from_text
 
-    data_dir = enter_data_dir(given)
     slots = read_slots(data_dir)
-    if slots is not None and not disk_key.available_key(data_dir, slots) and not key_memory.exists():
+    if slots is not None and not disk_key.available_key(data_dir, slots):
         disk_key.unlock_for_process(key_from_text(slots, _read_text(None)))
-    return data_dir
 
 
 def _read_text(file: Path | None) -> str:

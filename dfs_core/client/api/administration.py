@@ -20,6 +20,8 @@ from dfs_core.encoding.control_messages import (
     KeyEntry,
     KeyPage,
     ListKeys,
+    ListPeers,
+    PeersListed,
     RunningDrive,
     StatKey,
 )
@@ -562,11 +564,21 @@ class AdministrationCalls(Calls):
 
     # -- recovery
 
-    async def confirm_recovery(self) -> None:
+    async def confirm_recovery(self, sheet: str = "") -> None:
         """Record that the recovery sheet (the printout of the cluster's secrets) is in a safe place.
 
-        This ends the reminder in `status` on all nodes.
+        This ends the reminder in `status` on all nodes. With autolock, earlier sheets then no longer unlock the nodes.
+        After a rotation, this therefore raises Refused unless `sheet` is the text of the new sheet, which is not sent.
         """
+        epochs = (await self.secret_epochs()).epochs
+        if len(epochs) > 1 and not epochs[-1].confirmed and not _is_on_sheet(epochs[-1], sheet):
+            peers = (await self._call(ListPeers(), PeersListed)).peers
+            if any(peer.autolock and peer.autolock.on for peer in peers):
+                raise Refused(
+                    "sheet",
+                    "earlier sheets would no longer unlock the nodes, so the current one is needed: print and confirm"
+                    " it with 'dfs-core recovery show'",
+                )
         await self._call(ConfirmRecovery(), Done)
 
     async def record_drill(self, files: int, read: int, remark: str = "") -> None:
@@ -602,3 +614,12 @@ class AdministrationCalls(Calls):
 
 def _ignore(text: str) -> None:
     return
+
+
+def _is_on_sheet(epoch: messages.SecretEpochEntry, sheet: str) -> bool:
+    from dfs_core.crypto.recovery import RecoverySheet  # most programs never need it
+
+    if not sheet:
+        return False
+    secrets = RecoverySheet.parse(sheet).secrets
+    return epoch.number in secrets.epochs and secrets.hash(epoch.number).hex() == epoch.hash
