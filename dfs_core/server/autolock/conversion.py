@@ -34,7 +34,7 @@ _FORMER = r"(former[-.]\w+/)?"
 _DATABASE = re.compile(_FORMER + r"([\w.-]+\.sqlite|snapshot\.incoming)")
 _OTHER_SECRET = re.compile(
     _FORMER + r"(state\.copy|kept-keys|identity/[\w-]+\.pem|secrets/.+|quarantine/(?![0-9a-f]{64}\b).+|snapshot\.part)"
-    r"|certificates/(\d+|tmp\w+)/(signer\.pem|server\.pem|tmp\w+)"
+    r"|former[-.]\w+/[\w.-]+\.new|certificates/(\d+|tmp\w+)/(signer\.pem|server\.pem|tmp\w+)"
 )
 _SEARCHED = ("identity", "secrets", "certificates", "quarantine", "former[-.]*")
 _LEFTOVERS = ("tmp/*", "snapshot.part", "snapshot.whole*", "state.new", "*.sqlite.new")  # nothing needs them
@@ -91,7 +91,7 @@ def _secret_files(data_dir: Path) -> Iterator[Path]:
     inner = (path for name in _SEARCHED for top in presence.matching(data_dir, name) for path in files_below(top))
     for path in (*sorted(presence.matching(data_dir, "*")), *inner):
         name = path.relative_to(data_dir).as_posix()
-        if not (_DATABASE.fullmatch(name) or _OTHER_SECRET.fullmatch(name)):
+        if not (_DATABASE.fullmatch(name) or _OTHER_SECRET.fullmatch(name) or _has_lost_database(data_dir, name)):
             continue
         found = path.lstat()
         if stat.S_ISLNK(found.st_mode) or found.st_dev != data_dir.stat().st_dev:
@@ -100,6 +100,12 @@ def _secret_files(data_dir: Path) -> Iterator[Path]:
             raise StoreError(f"{path} is a link or on another file system: move it into {data_dir}, and try again")
         if stat.S_ISREG(found.st_mode):
             yield path
+
+
+def _has_lost_database(data_dir: Path, name: str) -> bool:
+    """Return whether `name` is a write-ahead log or journal that a crash has left without its database."""
+    database, _, kind = name.rpartition("-")
+    return f"-{kind}" in COMPANIONS and bool(_DATABASE.fullmatch(database)) and not presence.exists(data_dir / database)
 
 
 def _new_file(path: Path) -> Path:

@@ -48,7 +48,9 @@ class Stopped:
             state.put("name", MARK)
             state.next_boot()
         keep_copy(path / "catalog.sqlite")
-        (path / "quarantine/catalog.sqlite.1f").write_bytes(MARK)
+        (path / "former-1").mkdir()
+        for name in ("quarantine/catalog.sqlite.1f", "former-1/log.sqlite-wal", "former-1/state.new"):
+            (path / name).write_bytes(MARK)
         self.marks = (MARK, b"PRIVATE KEY", b"CREATE TABLE", self.secrets.epochs[epoch])
 
     def turn_on(self, disk=None):
