@@ -12,6 +12,7 @@ from typing import Any
 import click
 
 from dfs_core.cli.options import PATH
+from dfs_core.cli.secret_prompt import ask_hidden
 from dfs_core.cli.terminal import say
 from dfs_core.errors import FileUnusable, InvalidInput
 
@@ -90,7 +91,9 @@ def _ask_for_passphrase() -> str:
 
 
 def _hidden(question: str) -> str:
-    answer: str = click.prompt(question, default="", show_default=False, hide_input=True, err=True)
+    answer = ask_hidden(f"{question}: ")
+    if not answer:
+        raise click.Abort
     return answer.strip()
 
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dfs_core.cli.secret_prompt import ask_for_sheet
 from dfs_core.cli.terminal import say
 from dfs_core.disk import presence
 from dfs_core.errors import FileUnusable, InvalidInput
@@ -37,11 +38,12 @@ def read_sheet(words: Sequence[str]) -> RecoverySheet:
 
     if not words or list(words) == ["-"]:
         if sys.stdin.isatty():
-            say("type or paste the recovery sheet, then press Ctrl-D")
-        text = sys.stdin.isatty() or not hasattr(sys.stdin, "buffer")
-        given = sys.stdin.read() if text else sys.stdin.buffer.read()
+            say("type or paste the recovery sheet, then press Enter")
+            given: str | bytes = ask_for_sheet("")
+        else:
+            given = getattr(sys.stdin, "buffer", sys.stdin).read()
         if not given.strip():
-            raise InvalidInput("no recovery sheet was given: name its file, or type the code and end with Ctrl-D")
+            raise InvalidInput("no recovery sheet was given: name its file, or type the code")
         return RecoverySheet.parse(given) if isinstance(given, str) else RecoverySheet.read(given)
     if len(words) == 1 and presence.is_file(Path(words[0])):
         return read_sheet_file(Path(words[0]))

@@ -53,6 +53,7 @@ from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.model.manifest import EPOCH_MAX
 
 PREFIX = "dfsr1-"
+TITLE = "dfs recovery sheet"
 _VERSION = 1
 _CHECK_BYTES = 4
 _GROUP, _GROUPS_A_LINE = 5, 8
@@ -99,7 +100,7 @@ class RecoverySheet:
         lines = [" ".join(groups[at : at + _GROUPS_A_LINE]) for at in range(0, len(groups), _GROUPS_A_LINE)]
         return "\n".join(
             [
-                f"dfs recovery sheet of cluster {self.cluster}, epoch {self.secrets.current}",
+                f"{TITLE} of cluster {self.cluster}, epoch {self.secrets.current}",
                 f"  {PREFIX}",
                 *(f"  {line}" for line in lines),
             ]

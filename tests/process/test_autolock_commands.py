@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import shlex
 import signal
 from pathlib import Path
 
@@ -123,6 +124,57 @@ def test_the_new_sheet_can_be_printed_if_only_the_nodes_process_has_the_key(mach
     assert b"has no passphrase" in cli.run("recovery", "show", given=b"a wrong passphrase").stderr
     printed = cli.ok("recovery", "show", given=machine.sheet.read_bytes())
     assert b"including the current one" in cli.ok("recovery", "check", given=printed)
+
+
+def in_shell(machine: Machine, *words: str) -> Terminal:
+    """Run a command in a terminal, and then show the next line that the shell gets."""
+    script = (
+        f'{shlex.join(machine.cli.command(*words))}; echo "exit $?"; read -r line; echo "shell got <$line>"; read _'
+    )
+    return Terminal(["-c", script], machine.cli.environment, program="sh")
+
+
+def leaves_nothing(terminal: Terminal, code: int) -> None:
+    terminal.sees(f"exit {code}")
+    terminal.child.send("\n")
+    terminal.sees("shell got <>")
+    terminal.child.close()
+
+
+def test_a_pasted_sheet_is_read_whole_and_none_of_it_reaches_the_shell(machine):
+    sheet = machine.sheet.read_text()
+    title, code = sheet.split("\n", 1)
+    terminal = in_shell(machine, "recovery", "check")
+    terminal.sees("paste the recovery sheet")
+    terminal.child.send(f"{sheet}\nmore\nunfinished")
+    leaves_nothing(terminal, 0)
+
+    machine.cli.ok(*machine.on)
+    for pastes in ([f"$ a command\n\n{sheet}\nmore\nunfinished"], [code], [f"{title}\n", code], [sheet.strip(), "\n"]):
+        machine.reboot()
+        terminal = in_shell(machine, "unlock")
+        for paste, prompt in zip(pastes, ("passphrase or recovery code", "next line"), strict=False):
+            terminal.sees(prompt)
+            terminal.child.send(paste.replace("\n", "\r"))  # as tmux pastes
+        leaves_nothing(terminal, 0)
+        assert "unlocked" in terminal.text and code.splitlines()[1].strip() not in terminal.text
+
+
+@pytest.mark.parametrize("runs", [False, True])
+def test_a_wrong_passphrase_is_asked_for_again(machine, tmp_path, runs):
+    (tmp_path / "passphrase").write_text(PASSPHRASE)
+    machine.cli.ok(*machine.on, "--passphrase-file", tmp_path / "passphrase")
+    machine.reboot()
+    if runs:
+        assert machine.cli.run("local", "up").returncode == 18
+    for last, code in (("horse three", 2), (PASSPHRASE, 0)):
+        terminal = in_shell(machine, "unlock")
+        for asked, answer in enumerate(("horse one", "horse two", last), 1):
+            terminal.until(lambda: terminal.text.count("or recovery code:") == asked, "the prompt")  # noqa: B023
+            terminal.child.send(f"{answer}\n")
+        leaves_nothing(terminal, code)
+        assert "the passphrase is wrong" in terminal.text
+        assert "horse" not in terminal.text and "try again" not in terminal.text
 
 
 def test_the_commands_of_the_guide(machine, tmp_path):

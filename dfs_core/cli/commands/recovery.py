@@ -157,8 +157,8 @@ def export(file: Path, where: NodeSelector) -> int:
 def check(words: tuple[str, ...], where: NodeSelector) -> int:
     """Check that a recovery sheet is up to date, and list the cluster secrets (epochs) that it contains.
 
-    SHEET is a file or the recovery code itself. If it is omitted or '-', it is read from standard input (end with
-    Ctrl-D). The sheet's secrets are not sent anywhere: they are compared with hashes from the node.
+    SHEET is a file or the recovery code itself. If it is omitted or '-', it is read from standard input. The
+    sheet's secrets are not sent anywhere: they are compared with hashes from the node.
     """
     sheet = read_sheet(words)
 

@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
-import getpass
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import NODE, PATH, node_options, not_empty
 from dfs_core.cli.run import NodeSelector, connected, run_async, with_client
-from dfs_core.cli.terminal import out, printable
+from dfs_core.cli.secret_prompt import ask_for_sheet
+from dfs_core.cli.terminal import out, printable, say
 from dfs_core.errors import FileUnusable, InvalidInput, NodeLocked, NodeNotRunning, PeerUnreachable, StoreError
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
 
+T = TypeVar("T")
+
 START_WAIT_S, POLL_S = 20.0, 0.1
+ATTEMPTS = 3
 _INPUT_BYTES_MAX = 256 * 1024
 _NOT_LOCKED = "the node is not locked"
 
@@ -45,7 +49,7 @@ def unlock(node: str | None, file: Path | None, where: NodeSelector) -> None:
     elif (is_locked := run_async(_is_locked(where))) is None:
         _unlock_stopped(file, where)
     elif is_locked:
-        run_async(_unlock_running(where, _read_text(file)))
+        _with_secret(_read_text(file) if file else None, lambda text: run_async(_unlock_running(where, text)))
         out("unlocked")
     else:
         out(_NOT_LOCKED)
@@ -104,7 +108,7 @@ def _unlock_stopped(file: Path | None, where: NodeSelector) -> None:
         raise InvalidInput(f"there is no node with autolock in {data_dir}")
     if disk_key.available_key(data_dir, slots):
         out(_NOT_LOCKED)
-    elif disk_key.unlock(data_dir, key_from_text(slots, given or _read_text(None))):
+    elif disk_key.unlock(data_dir, _with_secret(given, lambda text: key_from_text(slots, text))):
         out("unlocked until this machine is switched off; the node is not running")
     else:
         raise StoreError("this machine cannot keep the key in memory: start the node first, and then unlock it")
@@ -131,7 +135,7 @@ def ask_for_key(data_dir: Path) -> None:
 
     slots = read_slots(data_dir)
     if slots is not None and not disk_key.available_key(data_dir, slots):
-        disk_key.unlock_for_process(key_from_text(slots, _read_text(None)))
+        disk_key.unlock_for_process(_with_secret(None, lambda text: key_from_text(slots, text)))
 
 
 def _read_text(file: Path | None) -> str:
@@ -143,7 +147,7 @@ def _read_text(file: Path | None) -> str:
         except OSError as error:
             raise FileUnusable(str(file), f"cannot be read: {error.strerror}") from error
     elif sys.stdin.isatty():
-        text = _ask()
+        text = ask_for_sheet("passphrase or recovery code: ", or_passphrase=True)
     else:
         text = sys.stdin.read(_INPUT_BYTES_MAX).encode(errors="replace").decode()
     if not text.strip():
@@ -151,17 +155,14 @@ def _read_text(file: Path | None) -> str:
     return text
 
 
-def _ask() -> str:
-    """Read a passphrase, or the lines of a recovery code until it is complete."""
-    from dfs_core.crypto.recovery import RecoverySheet, has_code_prefix
-
-    text = ""
-    with suppress(EOFError):
-        text = line = getpass.getpass("passphrase or recovery code: ")
-        while line and has_code_prefix(text):
-            with suppress(InvalidInput):
-                RecoverySheet.parse(text)
-                break
-            line = getpass.getpass("next line of the code, or Enter: ")
-            text += f"\n{line}"
-    return text
+def _with_secret(given: str | None, attempt: Callable[[str], T]) -> T:
+    """Call `attempt` with `given`, or else with the secret from standard input. A terminal may try several times."""
+    if given is not None or not sys.stdin.isatty():
+        return attempt(given or _read_text(None))
+    for _ in range(ATTEMPTS):
+        text = _read_text(None)
+        try:
+            return attempt(text)
+        except InvalidInput as error:
+            say(str(error))
+    raise InvalidInput(f"the node is still locked after {ATTEMPTS} attempts")

@@ -13,7 +13,7 @@ def key_from_text(slots: KeySlots, text: str) -> bytes:
         return disk_key
     if not has_code_prefix(text):
         if slots.passphrases:
-            raise InvalidInput("the passphrase is wrong: try again, or give the recovery sheet")
+            raise InvalidInput("the passphrase is wrong; the recovery sheet also unlocks the node")
         raise InvalidInput("this node has no passphrase: give the recovery sheet")
     if disk_key := slots.open_with_secrets(RecoverySheet.parse(text).secrets.epochs):
         return disk_key

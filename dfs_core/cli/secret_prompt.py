@@ -1,0 +1,96 @@
+"""Read a passphrase or a recovery sheet from the terminal, whether it is typed or pasted.
+
+A terminal hands over a paste line by line. All of its lines are read here, or the shell would run and record the rest.
+"""
+
+from __future__ import annotations
+
+import select
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from dfs_core.errors import InvalidInput
+
+_PASTE_GAP_S = 0.3  # a line that follows another within this time belongs to the same paste
+_NEXT_LINE = "next line of the code, or Enter: "
+
+
+def ask_hidden(question: str) -> str:
+    """Return one line or one paste without showing it, or "" at the end of input."""
+    with _secret_input(hidden=True):
+        return _read_entry(question, hidden=True)
+
+
+def ask_for_sheet(question: str, *, or_passphrase: bool = False) -> str:
+    """Return what is entered until a recovery code is complete, or an empty line or Ctrl-D ends it.
+
+    With `or_passphrase`, the input is hidden, and a first line that does not begin a sheet is returned at once.
+    """
+    with _secret_input(hidden=or_passphrase):
+        text = entry = _read_entry(question, hidden=or_passphrase)
+        if or_passphrase and not _begins_sheet(text):
+            return text
+        while entry.endswith("\n") and not _has_valid_code(text):
+            entry = _read_entry(_NEXT_LINE if or_passphrase else "", hidden=or_passphrase)
+            if not entry.strip() and _begins_sheet(text):
+                break
+            text += entry
+        return text
+
+
+def _begins_sheet(text: str) -> bool:
+    from dfs_core.crypto.recovery import TITLE, has_code_prefix
+
+    return TITLE in text.lower() or has_code_prefix(text)
+
+
+def _has_valid_code(text: str) -> bool:
+    from dfs_core.crypto.recovery import RecoverySheet
+
+    try:
+        RecoverySheet.parse(text)
+    except InvalidInput:
+        return False
+    return True
+
+
+def _read_entry(question: str, *, hidden: bool) -> str:
+    """Return one line, or all lines of a paste. The result ends with a newline unless Ctrl-D has ended it."""
+    print(question, end="", file=sys.stderr, flush=True)
+    text = line = sys.stdin.readline()
+    while line.endswith("\n") and _has_next_line():
+        line = sys.stdin.readline()
+        text = text + line if line else text.removesuffix("\n")
+    if hidden:
+        print(file=sys.stderr, flush=True)
+    return text
+
+
+def _has_next_line() -> bool:
+    try:
+        return bool(select.select([sys.stdin], [], [], _PASTE_GAP_S)[0])
+    except (OSError, ValueError):  # a program has replaced the input with a stream that has no descriptor
+        return False
+
+
+@contextmanager
+def _secret_input(*, hidden: bool) -> Iterator[None]:
+    """Turn the echo off if `hidden`. Afterwards, discard unread input, such as a paste's unfinished last line."""
+    import termios
+
+    before = None
+    with suppress(OSError, ValueError, termios.error):
+        before = termios.tcgetattr(sys.stdin)
+    if before is None:
+        yield
+        return
+    try:
+        if hidden:
+            silent = list(before)
+            silent[3] &= ~termios.ECHO
+            termios.tcsetattr(sys.stdin, termios.TCSAFLUSH, silent)
+        yield
+    finally:
+        with suppress(termios.error):  # the terminal has hung up
+            termios.tcsetattr(sys.stdin, termios.TCSAFLUSH, before)
