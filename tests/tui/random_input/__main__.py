@@ -34,7 +34,8 @@ from tests.tui.random_input.inputs import ROUTES
 from tests.tui.random_input.user import Findings, RandomUser
 from tests.tui.virtual_pilot import virtual_pilot
 
-NEVER_SHOWN = {"Dialog", "FormDialog", "ListDialog", "Question", CLUSTERS}
+# None of these clusters is locked; tests/tui/test_locked_nodes.py types into the dialog for that.
+NEVER_SHOWN = {"Dialog", "FormDialog", "ListDialog", "Question", "UnlockDialog", CLUSTERS}
 
 
 def all_places():
