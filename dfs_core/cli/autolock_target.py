@@ -1,15 +1,16 @@
-"""The node that `autolock on` and `off` change: through its socket if it runs, and otherwise through its files."""
+"""A node that `autolock on` and `off` change: through its socket if it runs, and otherwise through its files."""
 
 from __future__ import annotations
 
 import os
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from typing import TypeVar
 
 from dfs_core.autolock.disk_key import unlock_for_process
 from dfs_core.autolock.slots import read_slots
+from dfs_core.cli.autolock_scope import selected_nodes
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.crypto.recovery import RecoverySheet
@@ -81,8 +82,15 @@ class StoppedNode:
 
 
 @contextmanager
-def target_node(where: NodeSelector, sheet: RecoverySheet | None) -> Iterator[RunningNode | StoppedNode]:
-    """Yield this machine's node. Raises NodeLocked if it is locked, unless it is stopped and `sheet` opens it.
+def target_nodes(where: NodeSelector, sheet: RecoverySheet | None) -> Iterator[list[RunningNode | StoppedNode]]:
+    """Yield the selected nodes. All are opened first, so that a locked one stops the command before any change."""
+    with ExitStack() as opened:
+        yield [opened.enter_context(_target_node(each, sheet)) for each in selected_nodes(where)]
+
+
+@contextmanager
+def _target_node(where: NodeSelector, sheet: RecoverySheet | None) -> Iterator[RunningNode | StoppedNode]:
+    """Yield one node. Raises NodeLocked if it is locked, unless it is stopped and `sheet` opens it.
 
     For a stopped node, root continues as the node's user, so read the user's files first.
     """

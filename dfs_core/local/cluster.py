@@ -2,7 +2,7 @@
 
     ROOT/cluster.json         the nodes that were started (see the module `state`)
     ROOT/lock                 held during a change
-    ROOT/recovery-sheet.txt   the cluster's recovery sheet
+    ROOT/recovery-sheet.txt   the cluster's first recovery sheet, until the user moves it
     ROOT/n1/                  data/ (the node's data directory), node.log, ready.json
     ROOT/n2/ ...              or in a directory that the user chose
 
@@ -29,7 +29,7 @@ from dfs_core.disk import presence
 from dfs_core.errors import NodeFailed, NoMajority, StoreError
 from dfs_core.limits import LOCAL_DOWN_TIMEOUT_S, LOCAL_LOCK_TIMEOUT_S, LOCAL_RETRY_TIMEOUT_S, NODE_START_TIMEOUT_S
 from dfs_core.local import process, state
-from dfs_core.local.nodes import LocalNode, NodeProcesses, OnProgress
+from dfs_core.local.nodes import LocalNode, NodeProcesses, OnProgress, with_lock_state
 from dfs_core.local.state import (
     NodeRecord,
     NodeWish,
@@ -78,11 +78,11 @@ class LocalCluster:
         return [self._processes.inspect(record) for record in state.load(self.root).nodes]
 
     async def checked_nodes(self) -> list[LocalNode]:
-        """Return `nodes()`, with stopped nodes marked as removed if they are no longer members of the cluster.
+        """Return `nodes()`, with locked nodes marked, and stopped ones marked as removed if they are no longer members.
 
-        This asks a running node for the member list. If none responds, no node is marked.
+        This asks a running node for the member list. If none responds, no node is marked as removed.
         """
-        nodes = self.nodes()
+        nodes = await _run_all(with_lock_state(node, MEMBERS_TIMEOUT_S) for node in self.nodes())
         off = [node for node in nodes if node.pid is None and node.node_id]
         if not off:
             return nodes

@@ -46,6 +46,7 @@ class LocalNode(msgspec.Struct, frozen=True):
 
     `node_id` and `control` (the path of its control socket) are empty before its first start. If the cluster has
     rejected the node, `rejection` has the reason and the way out, and the node is not "crashed" but "stopped".
+    `locked` means that a "starting" node waits for its key; only `LocalCluster.checked_nodes` sets it.
     """
 
     name: str
@@ -56,6 +57,7 @@ class LocalNode(msgspec.Struct, frozen=True):
     control: str
     data_dir: str
     rejection: str = ""
+    locked: bool = False
 
     @property
     def is_removed(self) -> bool:
@@ -165,7 +167,7 @@ class NodeProcesses:
         try:
             async with asyncio.timeout(NODE_START_TIMEOUT_S):
                 while (ready := await _within(_UNLOCK_WAIT_S, ready_line)) is None:
-                    await _raise_if_locked(self.plan(record))
+                    await _raise_if_locked(self.plan(record).data_dir)
         except TimeoutError:
             log = folder / process.LOG_NAME
             raise NodeFailed(record.name, f"not ready after {NODE_START_TIMEOUT_S:.0f} s; see {log}") from None
@@ -225,16 +227,29 @@ async def _within(timeout_s: float, condition: Callable[[], Result | None]) -> R
     return None
 
 
-async def _raise_if_locked(plan: process.NodePlan) -> None:
+async def with_lock_state(node: LocalNode, timeout_s: float) -> LocalNode:
+    """Return `node`, marked as locked if it says within `timeout_s` that it waits for its key."""
+    if node.state == "starting":
+        try:
+            async with asyncio.timeout(timeout_s):
+                await _raise_if_locked(Path(node.data_dir))
+        except NodeLocked:
+            return msgspec.structs.replace(node, locked=True)
+        except TimeoutError:
+            return node
+    return node
+
+
+async def _raise_if_locked(data_dir: Path) -> None:
     """Raise NodeLocked if the starting node waits for its key. It keeps running, so that it can be unlocked."""
     try:
-        link = await connect_local(find_control_socket(plan.data_dir))
+        link = await connect_local(find_control_socket(data_dir))
         try:
             await link.call(GetStatus(), timeout_s=_UNLOCK_WAIT_S)
         finally:
             await link.close()
     except NodeLocked as error:
-        advice = f"Run 'dfs-core unlock --data-dir {shell_word(str(plan.data_dir))}'"
+        advice = f"Run 'dfs-core unlock --data-dir {shell_word(str(data_dir))}'"
         raise error.reword(Explanation(error.problem, advice, ". ")) from None
     except DfsError:
         return  # it does not listen yet

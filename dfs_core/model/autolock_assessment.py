@@ -32,6 +32,7 @@ class Exposure(msgspec.Struct, frozen=True):
     with_key_file: list[str]
     with_keeper: dict[str, list[str]]  # by vault or witness: the full nodes whose keys it keeps
     unknown: list[str]
+    sheet_file: str = ""  # the recovery sheet that a local cluster keeps beside its nodes
 
 
 class PowerCut(msgspec.Struct, frozen=True):

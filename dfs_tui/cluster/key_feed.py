@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from operator import methodcaller
 
-from dfs_core.client import Client, KeyPage
+from dfs_core.client import Client, KeyPage, NodeLocked
 from dfs_core.client.connections.read_scope import track_reads
 from dfs_tui.cluster import events
 from dfs_tui.cluster.node_link import NodeLink
@@ -68,7 +68,8 @@ class KeyFeed:
                     await self._list(link.name)
                 self._stale = reads.stale
             except SourceError as error:
-                if self._followed() is not None:  # a lost connection is reported already
+                # A lost connection and a locked node are reported already.
+                if self._followed() is not None and not isinstance(error.__cause__, NodeLocked):
                     self._emit(events.Noted(Level.WARNING, f"The files could not be listed: {error}"))
                 await self._clock.sleep(RETRY_S)
                 self.list_again()

@@ -239,8 +239,10 @@ class Supervisor:
 
     def _record_progress(self, name: str, step: str) -> None:
         """Record a startup step of a node. `LocalCluster` calls this from its tasks as a progress callback."""
-        if step in (STARTING, READY):
-            self._started[name] = self._running_pids().get(name) if step == READY else None
+        if step == STARTING:
+            self._started[name] = None
+        elif step == READY and self._started.get(name, 0) is None:  # not a node that was only waited for
+            self._started[name] = self._running_pids().get(name)
         self._step(name, step)
 
     def _step(self, name: str, step: str) -> None:

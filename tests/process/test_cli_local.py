@@ -18,7 +18,7 @@ from tests.support.cli import Cli, draw_base_port
 from tests.support.waiting import eventually, eventually_sync
 from tests.tui.worlds import picture_of, view_of
 
-FIELDS = {"name", "node_id", "pid", "state", "listen", "control", "data_dir", "rejection"}
+FIELDS = {"name", "node_id", "pid", "state", "listen", "control", "data_dir", "rejection", "locked"}
 
 
 @pytest.mark.smoke

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from dfs_core.client import Client
+from dfs_core.client import Client, NodeLocked
 from dfs_core.local import LocalCluster
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import SystemClock
@@ -66,11 +66,13 @@ async def test_a_waiting_node_takes_a_secret_that_appears_nowhere(own_world, wit
     assert "marked" not in everything
     assert sheet.splitlines()[2].strip() not in everything
     assert "does not answer any more" not in everything
+    assert "could not be listed" not in everything
 
 
 @pytest.mark.integration
 @pytest.mark.needs("linux")
-async def test_a_stopped_local_cluster_starts_after_its_passphrase(tmp_path, monkeypatch):
+@pytest.mark.parametrize("waits_already", [False, True])
+async def test_a_local_cluster_starts_after_its_passphrase(tmp_path, monkeypatch, waits_already):
     memory = f"{os.environ['DFS_KEY_MEMORY']}-local"
     os.mkdir(memory)  # noqa: PTH102
     for name, value in {"DFS_HOME": str(tmp_path), "DFS_MDNS": "off", "DFS_KEY_MEMORY": memory}.items():
@@ -84,10 +86,16 @@ async def test_a_stopped_local_cluster_starts_after_its_passphrase(tmp_path, mon
             await cluster.down()
             await asyncio.to_thread(Cli(tmp_path).ok, "autolock", "on", "--yes", "--data-dir", node.data_dir, *secrets)
             shutil.rmtree(memory)
-            async with dashboard(source=LiveSource(clock, "local", cluster=cluster), clock=clock) as drive:
+            if waits_already:
+                with pytest.raises(NodeLocked):
+                    await cluster.up(1)
+            source = LiveSource(clock, "local", cluster=cluster)
+            async with dashboard(source=source, clock=clock) as drive:
                 await drive.sees("Type the passphrase")
                 await drive.enter(PASSPHRASE)
                 await drive.sees("HEALTHY")
+                await source.close(stop_nodes=False)  # waits until the start has ended
+                assert source.started_here == (() if waits_already else ("n1",))
         finally:
             await cluster.down()
             shutil.rmtree(memory, ignore_errors=True)

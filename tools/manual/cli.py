@@ -221,7 +221,8 @@ repair after `dfs-core local kill n2`. `dfs-core settings out_ms 10m` restores t
 
 The cluster's directory contains `cluster.json` (the list of nodes) and `recovery-sheet.txt`, and for each node `data/`,
 `node.log` and `ready.json`. If a node's data is lost, remove the node with `dfs-core remove`; the next `local up`
-creates a new one. To delete a local cluster, run `dfs-core local down` and then delete its directory.
+creates a new one. To delete a local cluster, run `dfs-core local down` and then delete its directory. `rotate` does not
+update `recovery-sheet.txt`; `dfs-core recovery show` prints the current sheet.
 
 If root runs `local up` or `local add` on another user's cluster, as with `sudo`, the command continues as that user.
 The nodes and their files then still belong to the user, who runs all other commands without `sudo`.

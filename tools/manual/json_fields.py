@@ -401,6 +401,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "with_key_file": "names of the full nodes that a key file unlocks",
         "with_keeper": "for the name of each vault or witness, the other full nodes whose keys it keeps",
         "unknown": "names of the full nodes that are offline or locked",
+        "sheet_file": "the file with a recovery sheet that lies beside the nodes of a local cluster; otherwise empty",
     },
     PowerCut: {
         "needs": "`itself` (no person), `passphrase` (on one machine), `passphrases`, `sheet` or `unknown`",
@@ -689,6 +690,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "pid": "the node's process id; null if it is not running",
         "state": "the node's state: `running`, `stopped`, `crashed` or `starting`",
         "rejection": "why the cluster has rejected or removed the node; otherwise empty",
+        "locked": "whether the node waits to be unlocked; its state is then `starting`",
     },
     VaultCover: {
         "restorable": "true if the cluster could be restored from its vaults alone",

@@ -195,7 +195,7 @@ PLAIN: dict[str, dict[str, str]] = {
         "recovery_sheet": "the text of the recovery sheet; anyone who has it can read every file",
     },
     "`join --json`: one object": {**_NODE_ID, **_CLUSTER_ID, "role": COMMON["role"], **_DATA_DIR},
-    "`autolock on --json`, `autolock off --json`: one object": {
+    "`autolock on --json`, `autolock off --json`: one object per node": {
         **_DATA_DIR,
         "autolock": "whether the node has autolock now",
         "changed": "whether the command has changed that, the passphrase or the key file",

@@ -31,7 +31,8 @@ _yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmat
 def autolock() -> None:
     """Encrypt this machine's full node, so that it reveals nothing once it is switched off and taken away.
 
-    After a reboot, another node of the cluster unlocks it. The recovery sheet always does.
+    After a reboot, another node of the cluster unlocks it. The recovery sheet always does. With a local cluster,
+    'on', 'off' and 'dfs-core unlock' act on all of its nodes, unless --data-dir or --control names one.
     """
 
 
@@ -54,28 +55,33 @@ def turn_on(sheet_file: Path | None, unlocking: UnlockOptions, yes: bool, as_jso
     the node. It needs free space for a copy of the catalog. A running node pauses while its files are converted. For
     the system service, use sudo.
     """
-    from dfs_core.cli.autolock_target import target_node
+    from dfs_core.cli.autolock_scope import sheet_beside
+    from dfs_core.cli.autolock_target import target_nodes
 
     sheet = read_sheet_file(sheet_file) if sheet_file or not sys.stdin.isatty() else None
     passphrase = unlocking.passphrase() if unlocking.passphrase_file else ""
-    with target_node(where, sheet) as node:
-        found = node.preview
+    with target_nodes(where, sheet) as nodes:
         if sheet is not None:
-            node.check_sheet(sheet)
-        described = _consequences(found, unlocking)
-        if not confirm_with_yes(described, yes=yes or found.is_on, otherwise="nothing was changed"):
+            nodes[0].check_sheet(sheet)
+        new = [node.preview for node in nodes if not node.preview.is_on]
+        if new and not confirm_with_yes(_consequences(new[0], unlocking), yes=yes, otherwise="nothing was changed"):
             return PARTIAL
-        if sheet is None:
-            sheet = read_sheet(())
+        sheet = sheet or read_sheet(())
+        for node in nodes:
             node.check_sheet(sheet)
-        node.turn_on(sheet, passphrase or unlocking.passphrase(), str(unlocking.key_file or ""))
-    is_changed = not found.is_on or unlocking.has_passphrase or unlocking.key_file is not None
-    _report(found, True, is_changed, as_json)
-    warn_about_key_file(unlocking.key_file, Path(found.data_dir))
-    if not found.is_on:
-        warn_if_key_is_not_kept(Path(found.data_dir))
+        passphrase = passphrase or unlocking.passphrase()
+        for node in nodes:
+            node.turn_on(sheet, passphrase, str(unlocking.key_file or ""))
+            is_changed = not node.preview.is_on or unlocking.has_passphrase or unlocking.key_file is not None
+            _report(node.preview, True, is_changed, as_json)
+    data_dir = Path(nodes[0].preview.data_dir)
+    warn_about_key_file(unlocking.key_file, data_dir)
+    if new:
+        warn_if_key_is_not_kept(Path(new[0].data_dir))
         for line in _AFTERWARDS:
             say(line)
+    if exposed := sheet_beside(data_dir):
+        say(f"warning: a thief would find a recovery sheet in {exposed}: move that file off this machine")
     return OK
 
 
@@ -85,15 +91,16 @@ def turn_on(sheet_file: Path | None, unlocking: UnlockOptions, yes: bool, as_jso
 @local_options
 def turn_off(yes: bool, as_json: bool, where: NodeSelector) -> int:
     """Turn autolock off for this machine's full node, which must be unlocked. Its disk then gives away all files."""
-    from dfs_core.cli.autolock_target import target_node
+    from dfs_core.cli.autolock_target import target_nodes
 
-    with target_node(where, None) as node:
-        found = node.preview
+    with target_nodes(where, None) as nodes:
         warning = "without autolock, anyone who gets this machine's disk can read all files of the cluster"
-        if found.is_on and not confirm_with_yes([warning], yes=yes, otherwise="nothing was changed"):
+        is_on = any(node.preview.is_on for node in nodes)
+        if is_on and not confirm_with_yes([warning], yes=yes, otherwise="nothing was changed"):
             return PARTIAL
-        node.turn_off()
-    _report(found, False, found.is_on, as_json)
+        for node in nodes:
+            node.turn_off()
+            _report(node.preview, False, node.preview.is_on, as_json)
     return OK
 
 
@@ -114,14 +121,15 @@ def _consequences(found: AutolockPreview, unlocking: UnlockOptions) -> list[str]
 
 
 def _report(found: AutolockPreview, is_on: bool, is_changed: bool, as_json: bool) -> None:
+    node = f"the node in {printable(found.data_dir)}"
     if as_json:
         out(json.dumps({"data_dir": found.data_dir, "autolock": is_on, "changed": is_changed}))
     elif found.is_on != is_on:
-        out(f"autolock is {'on' if is_on else 'off'} for the node in {printable(found.data_dir)}")
+        out(f"autolock is {'on' if is_on else 'off'} for {node}")
     elif is_changed:
-        out("the new passphrase or key file is set; a previous one no longer unlocks this node")
+        out(f"the new passphrase or key file is set; a previous one no longer unlocks {node}")
     else:
-        out(f"autolock was already {'on' if is_on else 'off'}")
+        out(f"autolock was already {'on' if is_on else 'off'} for {node}")
 
 
 autolock.add_command(autolock_status)

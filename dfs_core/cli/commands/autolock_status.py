@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
@@ -51,12 +52,14 @@ async def autolock_status(client: Client, as_json: bool) -> None:
     Each full node is listed with its ways to unlock besides the recovery sheet. Its keepers are the nodes that have
     handed out its key in a rehearsal. Nothing is assumed about a node that is offline.
     """
+    from dfs_core.cli.autolock_scope import sheet_beside
+
     status = await client.status()
     if not any(peer.autolock for peer in status.peers):
         why = "runs a dfs without autolock" if status.role == "full" else "is a vault"
         advice = "upgrade it, or use another node" if status.role == "full" else "use a full node"
         raise InvalidInput(f"{status.name} {why}, and does not know how nodes are protected: {advice}")
-    found = _assess(status.peers)
+    found = _assess(status.peers, sheet_beside(Path(status.data_dir)))
     if as_json:
         out_json(found)
         return
@@ -70,7 +73,7 @@ async def autolock_status(client: Client, as_json: bool) -> None:
     _answer("Does the cluster return from a power cut?", _power_cut_lines(found))
 
 
-def _assess(peers: Sequence[PeerStatus]) -> AutolockStatus:
+def _assess(peers: Sequence[PeerStatus], sheet_file: Path | None) -> AutolockStatus:
     members = sorted((peer for peer in peers if peer.member_state != "removed"), key=lambda p: natural_key(label_of(p)))
     names = {short_id(peer.node): label_of(peer) for peer in members}
 
@@ -86,7 +89,8 @@ def _assess(peers: Sequence[PeerStatus]) -> AutolockStatus:
         assessed.append(AssessedNode(label_of(peer), peer.role == "full", setup))
         if peer.role == "full":
             nodes.append(AutolockNode(peer.node, label_of(peer), state, setup, peer.locked))
-    return AutolockStatus(nodes, assessment.exposure(assessed), assessment.power_cut(assessed))
+    exposure = msgspec.structs.replace(assessment.exposure(assessed), sheet_file=str(sheet_file or ""))
+    return AutolockStatus(nodes, exposure, assessment.power_cut(assessed))
 
 
 def _row(node: AutolockNode) -> tuple[str, ...]:
@@ -98,14 +102,17 @@ def _row(node: AutolockNode) -> tuple[str, ...]:
 
 
 def _answer(question: str, lines: Iterator[str]) -> None:
+    wrapper = textwrap.TextWrapper(line_width(), "  ", "    ", break_on_hyphens=False, break_long_words=False)
     out(f"\n{question}")
     for line in lines:
         text = printable(f"A{line[1:]}" if line.startswith("any ") else line)  # a name keeps its case
-        out(textwrap.fill(text, line_width(), initial_indent="  ", subsequent_indent="    ", break_on_hyphens=False))
+        out(wrapper.fill(text))
 
 
 def _exposure_lines(status: AutolockStatus) -> Iterator[str]:
     found = status.exposure
+    if found.sheet_file:
+        yield f"This machine, until you move the recovery sheet off it: {found.sheet_file}"
     if found.without_autolock:
         yield f"{_any_of(found.without_autolock, status)} alone: it has no autolock."
     if found.with_key_file:
@@ -115,7 +122,7 @@ def _exposure_lines(status: AutolockStatus) -> Iterator[str]:
         keepers_of.setdefault(tuple(opened), []).append(keeper)
     for nodes, keepers in keepers_of.items():
         yield f"{_any_of(nodes, status)} together with {_any_of(keepers, status)}, which keeps its key."
-    if not (found.without_autolock or found.with_key_file or found.with_keeper):
+    if not (found.sheet_file or found.without_autolock or found.with_key_file or found.with_keeper):
         yield f"None{' of the running nodes' * bool(found.unknown)}, alone or together."
     if found.unknown:
         yield f"Unknown for {_absent(found.unknown)}."

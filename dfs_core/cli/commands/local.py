@@ -12,7 +12,6 @@ from dfs_core.cli.options import CAPACITY, NODE, PATH, PLACE, WholeNumber, json_
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import run_async
 from dfs_core.cli.terminal import out, say
-from dfs_core.disk import presence
 from dfs_core.errors import InvalidInput, NodeFailed
 from dfs_core.local import NODES_DEFAULT, LocalCluster, LocalNode, NodeWish
 from dfs_core.local.cluster import SHEET_NAME
@@ -59,7 +58,7 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
     is_given = click.get_current_context().get_parameter_source("nodes") is not ParameterSource.DEFAULT
     cluster = LocalCluster(root)
     enter_local_cluster(cluster)
-    fresh = not presence.exists(cluster.root / SHEET_NAME)
+    fresh = not cluster.nodes()
     try:
         run_async(
             cluster.up(nodes if is_given else None, lambda name, step: say(f"{name}: {step}"), base_port=base_port)
@@ -167,4 +166,11 @@ def _show(cluster: LocalCluster, nodes: list[LocalNode], as_json: bool) -> None:
 
 def _row(node: LocalNode) -> tuple[str, ...]:
     state = "removed" if node.is_removed else "rejected" if node.rejection else node.state
-    return (node.name, state, node.listen, short_id(node.node_id), str(node.pid or ""), node.data_dir)
+    return (
+        node.name,
+        "locked" if node.locked else state,
+        node.listen,
+        short_id(node.node_id),
+        str(node.pid or ""),
+        node.data_dir,
+    )

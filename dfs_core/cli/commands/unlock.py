@@ -26,6 +26,7 @@ START_WAIT_S, POLL_S = 20.0, 0.1
 ATTEMPTS = 3
 _INPUT_BYTES_MAX = 256 * 1024
 _NOT_LOCKED = "the node is not locked"
+_NO_KEY_MEMORY = "this machine cannot keep the key in memory: start the node first, and then unlock it"
 
 
 @click.command()
@@ -42,10 +43,14 @@ def unlock(node: str | None, file: Path | None, where: NodeSelector) -> None:
     The other nodes refuse a node that asks from another network or has been away for too long. If you know that it was
     not stolen, name it as NODE on a running node. It may then ask once within 15 minutes.
     """
+    from dfs_core.cli.autolock_scope import selected_nodes
+
     if node is not None:
         _allow(node, file, where)
     elif where.is_remote:
         raise InvalidInput("a passphrase unlocks only a node on this machine: run this command there, or name the NODE")
+    elif (nodes := selected_nodes(where)) != [where]:
+        _unlock_local_cluster(nodes, file)
     elif (is_locked := run_async(_is_locked(where))) is None:
         _unlock_stopped(file, where)
     elif is_locked:
@@ -83,10 +88,18 @@ async def _is_locked(where: NodeSelector) -> bool | None:
 
 async def _unlock_running(where: NodeSelector, text: str) -> None:
     """Unlock the node, and give it some time to start, so that the user's next command finds it."""
-    import asyncio
+    await _send(where, text)
+    await _wait_for_start(where)
 
+
+async def _send(where: NodeSelector, text: str) -> None:
     async with await connected(where) as client:
         await client.unlock(text)
+
+
+async def _wait_for_start(where: NodeSelector) -> None:
+    import asyncio
+
     with suppress(TimeoutError):
         async with asyncio.timeout(START_WAIT_S):
             while True:
@@ -94,6 +107,51 @@ async def _unlock_running(where: NodeSelector, text: str) -> None:
                     if await _is_locked(where) is False:
                         return
                 await asyncio.sleep(POLL_S)
+
+
+def _unlock_local_cluster(nodes: list[NodeSelector], file: Path | None) -> None:
+    """Unlock each locked node that one secret opens. A node that was added later has no passphrase, only keepers."""
+    from dfs_core.autolock import disk_key
+    from dfs_core.autolock.slots import read_slots
+    from dfs_core.server.autolock.typed_key import key_from_text
+
+    def needs_key(where: NodeSelector) -> bool:
+        if (is_locked := run_async(_is_locked(where))) is not None:
+            return is_locked
+        slots = read_slots(data_dir := enter_data_dir(where.data_dir))
+        return slots is not None and not disk_key.available_key(data_dir, slots)
+
+    def unlock_one(where: NodeSelector, text: str) -> None:
+        if where in running:
+            run_async(_send(where, text))
+            return
+        slots = read_slots(data_dir := enter_data_dir(where.data_dir))
+        if slots and not disk_key.unlock(data_dir, key_from_text(slots, text)):
+            raise StoreError(_NO_KEY_MEMORY)
+
+    def unlock_all(text: str) -> None:
+        refusals = []
+        for where in locked:
+            try:
+                unlock_one(where, text)
+            except InvalidInput as error:
+                refusals.append(error)
+            except (NodeNotRunning, PeerUnreachable):  # a keeper has just unlocked it, and it is starting
+                continue
+        if len(refusals) == len(locked):
+            raise refusals[0]
+
+    locked = [where for where in nodes if needs_key(where)]
+    running = [where for where in locked if run_async(_is_locked(where)) is not None]
+    if not locked:
+        out("no node of the local cluster is locked")
+        return
+    _with_secret(_read_text(file) if file else None, unlock_all)
+    for where in locked:
+        if where in running:
+            run_async(_wait_for_start(where))
+        state = "stays locked until it gets the sheet or another node unlocks it" if needs_key(where) else "is unlocked"
+        out(printable(f"the node in {where.data_dir} {state}"))
 
 
 def _unlock_stopped(file: Path | None, where: NodeSelector) -> None:
@@ -111,7 +169,7 @@ def _unlock_stopped(file: Path | None, where: NodeSelector) -> None:
     elif disk_key.unlock(data_dir, _with_secret(given, lambda text: key_from_text(slots, text))):
         out("unlocked until this machine is switched off; the node is not running")
     else:
-        raise StoreError("this machine cannot keep the key in memory: start the node first, and then unlock it")
+        raise StoreError(_NO_KEY_MEMORY)
 
 
 def enter_stopped_node(given: Path | None) -> Path:

@@ -49,6 +49,7 @@ class StandIn:
         on_progress("n2", "ready")
 
     async def start(self, name, on_progress):
+        on_progress(name, "starting")
         await self._act(name, "running")
         on_progress(name, "ready")
 
