@@ -567,12 +567,19 @@ class NodeLocked(NodeNotRunning):
 
     def __init__(self, data_dir: str, reasons: Mapping[str, str] | None = None) -> None:
         self.data_dir, self.reasons = data_dir, dict(reasons or {})
+        why = "".join(f"; {sentence}" for sentence in self.reason_sentences())
+        advice = "Run 'dfs-core unlock' with its passphrase or the recovery sheet"
+        DfsError.__init__(self, Explanation(f"the node in {data_dir} is locked{why}", advice, ". "))
+
+    def reason_sentences(self) -> list[str]:
+        """Return one sentence for each distinct reason, with the keepers as its subject."""
         by_reason: dict[str, list[str]] = {}
         for keeper, reason in sorted(self.reasons.items()):
             by_reason.setdefault(reason, []).append(keeper)
-        why = "".join(f"; {some_names(keepers)}: {reason}" for reason, keepers in by_reason.items())
-        advice = "Run 'dfs-core unlock' with its passphrase or the recovery sheet"
-        DfsError.__init__(self, Explanation(f"the node in {data_dir} is locked{why}", advice, ". "))
+        return [
+            f"{'each of ' if len(keepers) > 1 else ''}{some_names(keepers)} {reason}"
+            for reason, keepers in by_reason.items()
+        ]
 
 
 class NodeFailed(DfsError):

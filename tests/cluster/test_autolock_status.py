@@ -58,3 +58,19 @@ async def test_a_refused_node_is_shown_as_locked_also_by_a_node_that_is_not_its_
         peer = next(peer for peer in await world.client.peers() if peer.locked)
         assert peer.liveness in ("suspect", "down")  # as scripts know it
     await advance_until(world.client.peers, lambda peers: not any(peer.locked for peer in peers))
+
+
+@pytest.mark.parametrize("is_online", [True, False])
+async def test_remove_and_rotate_say_what_a_disk_with_autolock_gives_away(own_world, is_online):
+    world = own_world
+    locked = await join_with_autolock(world)
+    name = (await (await world.client_of(locked)).status()).name
+    await world.join("full")  # for a majority
+    await output_with(world, f"{name} on sheet", "autolock", "status")
+    assert "readable on the old disk of a full node without autolock" in (await world.run("rotate"))[1]
+    if not is_online:
+        await world.end(locked)
+        await output_with(world, f"{name} unknown", "autolock", "status")
+    said = await output_with(world, "removed ", "remove", name, "--yes")
+    assert ("a recovery sheet or its passphrase still opens it" in said) == is_online
+    assert ("stay readable" in said and "is not known: erase it" in said) != is_online

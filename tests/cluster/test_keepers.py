@@ -149,8 +149,11 @@ async def test_stolen_full_nodes_cannot_unlock_each_other_but_one_passphrase_unl
         slot.open(kept[at : at + 32]) for slot in machines.slots("n3").keepers for at in range(len(kept) - 31)
     )
     machines.switch_on("n2", "n3")
-    await machines.stays_locked("n2", n3="cannot be reached")
+    await machines.stays_locked("n2", n1="is off or locked too", n3="is off or locked too")
     await machines.stays_locked("n3", n2="cannot be reached")
+    for command in ("status", "doctor"):
+        said = " ".join((await machines.world.run(command, folder="n2"))[1].split())
+        assert "each of n1, n3 is off or locked too" in said
     with pytest.raises(StoreError, match="is in use"):
         DataDir.open(machines.world.place / "n2", even_if_locked=True)
 

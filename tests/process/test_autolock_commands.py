@@ -208,6 +208,7 @@ def follow_the_guide(machine: Machine, shell: dict[str, str]) -> None:
 
     terminal = typed("check")
     terminal.sees("in a safe place")
+    assert b"all full nodes have autolock, but an old sheet" in terminal.raw and b"stay readable" not in terminal.raw
     terminal.child.send("yes\n")
     finish(terminal)
     machine.reboot()

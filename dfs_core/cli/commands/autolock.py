@@ -52,7 +52,7 @@ def turn_on(sheet_file: Path | None, unlocking: UnlockOptions, yes: bool, as_jso
     """Turn autolock on for this machine's full node, or change its passphrase or key file.
 
     The command says what a power cut will then require, and asks for the current recovery sheet, which always unlocks
-    the node. It needs free space for a copy of the catalog. A running node pauses while its files are converted. For
+    the node. It needs free space for a copy of the catalog. A running node restarts to convert its files. For
     the system service, use sudo.
     """
     from dfs_core.cli.autolock_scope import sheet_beside

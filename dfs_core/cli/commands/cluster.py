@@ -801,11 +801,27 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
             return 0
         await with_wait_notice(client, client.remove_member(member, force, on_progress=say))
         out(f"removed {label}; {aftermath}")
-        if any(peer.node == member and peer.role == "full" for peer in peers):
-            say("the files on its disk stay readable, even after 'dfs-core rotate': erase it before you give it away")
+        if chosen_full := next((peer for peer in peers if peer.node == member and peer.role == "full"), None):
+            say(_old_disk_warning(chosen_full))
         return 0
 
     return with_client(where, run)
+
+
+def _old_disk_warning(removed: PeerStatus) -> str:
+    """Return what the disk of a removed full node gives away."""
+    if removed.autolock and removed.autolock.on:
+        ways = ["a recovery sheet"]
+        ways += ["its passphrase"] if removed.autolock.passphrase else []
+        ways += ["its key file"] if removed.autolock.key_file else []
+        return (
+            f"autolock has encrypted its disk, but {' or '.join(ways)} still opens it, and it may have remnants from"
+            " before autolock"
+        )
+    unless = "" if removed.autolock else ", unless it has autolock, which is not known"
+    return (
+        f"the files on its disk stay readable, even after 'dfs-core rotate'{unless}: erase it before you give it away"
+    )
 
 
 async def _report_revocations(client: Client, node: str) -> None:

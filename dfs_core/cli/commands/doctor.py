@@ -466,11 +466,8 @@ def _check_clocks(status: NodeStatus, responders: list[MemberExamined]) -> Itera
 
 def _check_locked_node(error: NodeLocked) -> Iterator[Finding]:
     yield Finding("node", "wrong", _LOCKED, UNLOCK_HERE())
-    keepers: dict[str, list[str]] = {}
-    for keeper, reason in sorted(error.reasons.items()):
-        keepers.setdefault(reason, []).append(keeper)
-    for reason, names in keepers.items():
-        yield Finding("autolock", "note", f"{some_names(names)}: {reason}")
+    for sentence in error.reason_sentences():
+        yield Finding("autolock", "note", sentence)
 
 
 def _check_stopped_autolock(data_dir: Path) -> list[Finding]:

@@ -69,7 +69,7 @@ from dfs_core.util.format import counted, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
     from dfs_core.cli.new_node import NodePlace
-    from dfs_core.client import Client
+    from dfs_core.client import Client, PeerStatus
     from dfs_core.crypto.recovery import RecoverySheet
     from dfs_core.server.recovery.restore import ClusterAlive, DrillResult, RestoreResult, SnapshotSummary
 
@@ -191,6 +191,7 @@ async def rotate(client: Client, as_json: bool) -> None:
     Existing recovery sheets cannot decrypt new files, so print a new one. An offline vault still accepts an older sheet
     until it reconnects and learns of the rotation.
     """
+    peers = [] if as_json else await client.peers()
     rotated = await with_wait_notice(client, client.rotate_secret())
     if as_json:
         out_json(rotated)
@@ -199,8 +200,21 @@ async def rotate(client: Client, as_json: bool) -> None:
     named = await names_of(client) if rotated.waiting else short_id
     for node in rotated.waiting:
         say(f"{named(node)} will get the secret when it is back online")
-    say("the files stored so far stay readable on the old disk of a full node: erase or destroy such a disk")
+    say(_old_disks_warning(peers))
     say("existing recovery sheets cannot decrypt new files: print a new one with 'dfs-core recovery show'")
+
+
+def _old_disks_warning(peers: Sequence[PeerStatus]) -> str:
+    """Return who can still read the files from before a rotation. An offline node may lack autolock."""
+    full = [peer for peer in peers if peer.role == "full" and peer.member_state != "removed"]
+    has_autolock = [bool(peer.autolock and peer.autolock.on) for peer in full]
+    if full and all(has_autolock):
+        return (
+            "all full nodes have autolock, but an old sheet or passphrase still opens an old copy of their disks, and"
+            " autolock does not protect a disk or a backup from before it was turned on"
+        )
+    which = "a full node without autolock" if any(has_autolock) else "a full node"
+    return f"the files stored so far stay readable on the old disk of {which}: erase or destroy such a disk"
 
 
 @recovery.command()

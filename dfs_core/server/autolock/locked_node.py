@@ -16,7 +16,7 @@ from dfs_core.autolock.passphrases import read_key_file
 from dfs_core.autolock.slots import KeeperSlot, KeySlots
 from dfs_core.encoding.autolock_messages import Unlock
 from dfs_core.encoding.message_base import Done
-from dfs_core.errors import DfsError, NodeLocked, NotAllowed, PeerError
+from dfs_core.errors import DfsError, NodeLocked, NotAllowed, PeerError, PeerTimeout, PeerUnreachable
 from dfs_core.model.ids import NodeId
 from dfs_core.server.autolock.key_request import ask_keeper, reason_of
 from dfs_core.server.autolock.typed_key import key_from_text
@@ -103,7 +103,7 @@ class LockedNode:
     def _report(self, source: str, reason: str) -> None:
         if self._reasons.get(source) != reason:
             self._reasons[source] = reason
-            _log.info("still locked; %s: %s", source, reason)
+            _log.info("still locked; %s %s", source, reason)
             notify_status(str(self._error()))
 
     async def _ask_keeper(self, keeper: bytes) -> None:
@@ -121,7 +121,7 @@ class LockedNode:
                     errors.append(error)
             # The keeper knows only one of two tickets, and its refusal of the other one says nothing.
             failure = min(errors, key=lambda error: isinstance(error, NotAllowed) and error.is_removed)
-            self._report(name, reason_of(failure))
+            self._report(name, _why_no_key(failure))
             if isinstance(failure, PeerError) and rounds % SEARCH_EVERY_ROUNDS == 2:
                 addresses = tuple(dict.fromkeys((*await self._search(slots[0]), *slots[0].addresses)))
             await asyncio.sleep(RETRY_S if rounds < FAST_ROUNDS else SLOW_RETRY_S)
@@ -146,7 +146,7 @@ class LockedNode:
         try:
             content = await asyncio.to_thread(read_key_file, path)
         except DfsError as error:
-            self._report(KEY_FILE, str(error))
+            self._report(KEY_FILE, f"is unusable ({error})")
             return
         if content != self._wrong_key_file:  # each attempt takes 64 MiB and a fraction of a second
             if disk_key := await asyncio.to_thread(self._slots.open_with_passphrase, content):
@@ -154,3 +154,12 @@ class LockedNode:
                 return
             self._wrong_key_file = content
         self._report(KEY_FILE, f"{path} has the wrong key")
+
+
+def _why_no_key(error: DfsError) -> str:
+    """Return what follows the name of a keeper that gave no key."""
+    if isinstance(
+        error, PeerUnreachable | PeerTimeout
+    ):  # a locked node opens no port, so it looks like one that is off
+        return f"is off or locked too, or {reason_of(error)}"
+    return reason_of(error) if isinstance(error, NotAllowed | PeerError) else f"has failed ({error})"
