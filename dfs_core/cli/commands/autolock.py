@@ -1,4 +1,4 @@
-"""`dfs-core autolock`: encrypt a full node's keys and catalog, so that a stolen machine reveals nothing."""
+"""`dfs-core autolock`: encrypt a full node's keys and catalog, in case its machine is stolen."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmat
 
 @click.group()
 def autolock() -> None:
-    """Encrypt this machine's full node, so that it reveals nothing once it is switched off and taken away.
+    """Encrypt this machine's full node, in case the machine is switched off and taken away.
 
     After a reboot, another node of the cluster unlocks it. The recovery sheet always does. With a local cluster,
     'on', 'off' and 'dfs-core unlock' act on all of its nodes, unless --data-dir or --control names one.

@@ -71,7 +71,7 @@ away_option = click.option(
     help="Mark this machine as intermittent, like a laptop: it may be offline for this long, like 3d.",
 )
 autolock_option = click.option(
-    "--autolock", is_flag=True, help="Encrypt the node's keys and catalog, so that a stolen disk reveals nothing."
+    "--autolock", is_flag=True, help="Encrypt the node's keys and catalog, in case the machine is stolen."
 )
 start_option = click.option("--start", is_flag=True, help="Also run the node, as 'dfs-core node' does.")
 system_option = click.option(
@@ -179,7 +179,7 @@ def init(
 @click.option(
     "--autolock/--no-autolock",
     default=None,
-    help="Encrypt the node's keys and catalog, so that a stolen disk reveals nothing. Default: as the inviting node.",
+    help="Encrypt the node's keys and catalog, in case the machine is stolen. Default: as the inviting node.",
 )
 @unlock_options
 @start_option
