@@ -109,10 +109,11 @@ class Victim:
             async def upload() -> bool:
                 try:
                     data = content(os.urandom(8), 100_000) + marked("large-content").encode()
-                    assert await drive.status("PUT", f"bucket/{marked('drive-name')}", data) in (201, 204)
+                    status = await drive.status("PUT", f"bucket/{marked('drive-name')}", data)
                 except aiohttp.ClientConnectionError:
                     return False
-                return marked("event-token") in self.hooks_called
+                assert status in (201, 204, 503)  # on a synchronous mount, a new catalog's spare pages take seconds
+                return status != 503 and marked("event-token") in self.hooks_called
 
             await eventually(upload)
             self.authorities.add((await drive("GET", ".authority.crt")).body)
