@@ -24,6 +24,7 @@ from dfs_core.errors import (
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import VersionId
 from dfs_core.model.layout import LEVEL_MOVES
+from dfs_core.replication.chunks.counted_copies import HOLDER_LEFT
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.previous_version import REUSE_BYTES_MIN
 from dfs_core.replication.files.reader import OpenVersion
@@ -309,6 +310,8 @@ class SimClient:
 
     async def _failed(self, attempt: Attempt, error: Exception) -> None:
         """Record a failed write. If `error` leaves the outcome unknown, usually ask the cluster to settle it."""
+        if isinstance(error, Refused) and error.reason == HOLDER_LEFT:
+            return  # the version is listed, but was not acknowledged
         if isinstance(error, NotEnoughCopies | NoMajority | Refused | FileChanged):
             self._history.end(attempt, VOID, reason=repr(error))
         elif self._random.random() < 0.6:
