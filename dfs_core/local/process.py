@@ -33,6 +33,7 @@ Result = TypeVar("Result")
 
 
 POLL_S = 0.02  # polling interval for files, and for processes that are not our children
+_POLL_S_MAX = 0.5
 
 
 PROC = Path("/proc")
@@ -109,12 +110,17 @@ def _open_pidfd(pid: int) -> int | None:
 
 
 async def wait_until(condition: Callable[[], Result | None]) -> Result:
-    """Poll `condition` every POLL_S and return its first truthy result. The caller must set a timeout."""
+    """Poll `condition` and return its first truthy result. The caller must set a timeout.
+
+    The pauses grow with the wait, because polling dozens of starting nodes takes CPU time from them.
+    """
+    now = asyncio.get_running_loop().time
+    began = now()
     while True:
         result = condition()
         if result:
             return result
-        await asyncio.sleep(POLL_S)
+        await asyncio.sleep(min(max(POLL_S, (now() - began) / 20), _POLL_S_MAX))
 
 
 READY_NAME = "ready.json"
