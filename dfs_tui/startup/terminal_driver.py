@@ -87,7 +87,7 @@ class BlockingDriver(TerminalDriver):
         super().write(data)
 
     def start_application_mode(self) -> None:
-        super().start_application_mode()  # type: ignore[no-untyped-call]
+        super().start_application_mode()
         if self.capabilities is not None:
             self.capabilities.write = self.write
         if self.background is not None:

@@ -6,6 +6,7 @@ import os
 import signal
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import IO
 
 from textual._xterm_parser import XTermParser
@@ -40,6 +41,17 @@ class TerminalDriver(LinuxDriver):
     def call_in_loop(self, call: Callable[..., object], *arguments: object) -> None:
         """Schedule a call in the app's event loop, from any thread."""
         self._loop.call_soon_threadsafe(call, *arguments)
+
+    def start_application_mode(self) -> None:
+        """Set up the terminal, and move Textual's handler for resizes from the signal into the event loop.
+
+        A second signal can interrupt that handler after it has read the size. The older size would then arrive last.
+        """
+        before = signal.getsignal(signal.SIGWINCH)
+        super().start_application_mode()  # type: ignore[no-untyped-call]
+        send_size = signal.getsignal(signal.SIGWINCH)
+        if send_size is not before and callable(send_size):  # Textual installs none in a background job
+            signal.signal(signal.SIGWINCH, partial(self.call_in_loop, send_size))
 
     def _get_terminal_size(self) -> tuple[int, int]:
         """Query the terminal for its size. Textual would prefer COLUMNS and LINES, which may be out of date."""

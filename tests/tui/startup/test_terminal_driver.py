@@ -5,6 +5,8 @@ import io
 import os
 import pty
 import selectors
+import signal
+import termios
 import threading
 import tty
 from concurrent.futures import ThreadPoolExecutor
@@ -192,6 +194,38 @@ def test_a_dashboard_without_a_terminal_ends():
     made.driver.close()
     os.close(ends)
     os.close(made.keyboard)
+
+
+async def test_the_last_size_wins_if_the_window_changes_while_its_size_is_read():
+    keyboard, follower = pty.openpty()
+    app, sizes, later = App(), asyncio.Queue(), []
+    app._post_message = sizes.put
+    with mock.patch("sys.__stderr__", io.StringIO()):
+        driver = BlockingDriver(app, mouse=False)
+    driver.fileno, read_size = follower, os.get_terminal_size
+
+    def resize(columns):
+        termios.tcsetwinsize(keyboard, (30, columns))
+        signal.raise_signal(signal.SIGWINCH)
+
+    def read_and_resize(fd):
+        size = read_size(fd)
+        if later:
+            resize(later.pop())
+        return size
+
+    driver.start_application_mode()
+    try:
+        await sizes.get()
+        with mock.patch("os.get_terminal_size", read_and_resize):
+            later.append(120)
+            resize(100)
+            assert [(await sizes.get()).size.width for _ in range(2)] == [100, 120]
+    finally:
+        driver.disable_input()
+        driver.close()
+        os.close(keyboard)
+        os.close(follower)
 
 
 def test_invalid_utf8_does_not_end_the_input(terminal):
