@@ -138,7 +138,7 @@ SAVE_CHUNKS = Advice(
     " add one with 'dfs-core disk add PATH'"
 )
 RESTORE_LOST = Advice(
-    "reconnect any disk that you removed, or store an intact original again ('dfs-core store'); 'dfs-core lost KEY"
+    "reconnect any disk that you removed, or store an intact original again ('dfs-core put'); 'dfs-core lost KEY"
     " --version N --from FILE' repairs an older version from a local copy; if you have no copy, 'dfs-core lost"
     " --give-up' deletes what cannot be read"
 )

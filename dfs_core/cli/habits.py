@@ -20,7 +20,7 @@ from dfs_core.paths import uses_local_cluster
 from dfs_core.util.format import shell_line
 
 SYNONYMS = {  # a command of another program → the command of dfs that takes the same arguments
-    "add": "store",
+    "add": "put",
     "add-node": "invite",
     "backup": "sync",
     "checkout": "get",
@@ -55,7 +55,7 @@ SYNONYMS = {  # a command of another program → the command of dfs that takes t
     "push": "put",
     "replicas": "copies",
     "run": "node",
-    "save": "store",
+    "save": "put",
     "scp": "cp",
     "search": "find",
     "show": "cat",

@@ -32,10 +32,21 @@ class CommandEntry(NamedTuple):
     help: str
 
 
+# Second names of commands. Help and hints use the first ones.
+OTHER_NAMES = {
+    "store": CommandEntry(
+        "commands.store_files",
+        "store",
+        "Like put, for scripts: it never takes a missing source for the destination, and stores the other sources.",
+    ),
+    "retrieve": CommandEntry("commands.retrieve", "retrieve", "The same as get."),
+    "gc": CommandEntry("commands.maintenance", "collect", "The same as collect."),
+    "umount": CommandEntry("commands.unmount", "unmount", "The same as unmount."),
+}
 SECTIONS: dict[str, dict[str, CommandEntry]] = {
     "Files": {
-        "store": CommandEntry("commands.store_files", "store", "Store files, directories or standard input."),
-        "retrieve": CommandEntry("commands.retrieve", "retrieve", "Retrieve stored files or folders."),
+        "put": CommandEntry("commands.store_files", "store", "Store files, directories or standard input."),
+        "get": CommandEntry("commands.retrieve", "retrieve", "Retrieve stored files or folders."),
         "sync": CommandEntry("commands.sync", "sync", "Sync a local folder to or from the cluster."),
         "folder": CommandEntry("commands.folder", "folder", "Keep folders in sync across your machines automatically."),
         "mount": CommandEntry("commands.mount", "mount", "Show the stored files as a read-only directory."),
@@ -108,10 +119,10 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "help": CommandEntry("commands.help_version", "help_command", "List the commands, or describe one."),
         "version": CommandEntry("commands.help_version", "version", "Print the version of dfs."),
     },
+    "Other names": OTHER_NAMES,
 }
 # All commands by name. Tests import this table under earlier releases too, so it keeps its name.
 VERBS: dict[str, CommandEntry] = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
-ALIASES = {"put": "store", "get": "retrieve", "gc": "collect", "umount": "unmount"}
 
 # `--help` has to fit 80x24, so it has these commands in two columns. `help --all` has all of them.
 EVERYDAY = (
@@ -141,7 +152,7 @@ class LazyCommandGroup(click.Group):
         return list(VERBS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        entry = VERBS.get(ALIASES.get(cmd_name, cmd_name))
+        entry = VERBS.get(cmd_name)
         if entry is None:
             return None
         command = getattr(importlib.import_module(f"dfs_core.cli.{entry.module}"), entry.name)
@@ -158,9 +169,8 @@ class LazyCommandGroup(click.Group):
         from click.shell_completion import CompletionItem
 
         options = click.Command.shell_complete(self, ctx, incomplete)
-        entries = VERBS | {alias: VERBS[name] for alias, name in ALIASES.items()}
         commands = [
-            CompletionItem(name, help=entry.help) for name, entry in entries.items() if name.startswith(incomplete)
+            CompletionItem(name, help=entry.help) for name, entry in VERBS.items() if name.startswith(incomplete)
         ]
         return [*commands, *options]
 
@@ -169,7 +179,7 @@ class LazyCommandGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Resolve a command name. Raises UsageError if it is unknown."""
         word = args[0]
-        if not (word in VERBS or word in ALIASES or word.startswith("-")):
+        if not (word in VERBS or word.startswith("-")):
             raise click.UsageError(f"unknown command {word!r}", ctx)
         ctx.meta[TYPED_WORDS] = args[1:]
         if not ctx.resilient_parsing:
@@ -192,8 +202,6 @@ class LazyCommandGroup(click.Group):
         for title, commands in SECTIONS.items():
             with formatter.section(title):
                 formatter.write_dl([(name, entry.help) for name, entry in commands.items()])
-        with formatter.section("Aliases"):
-            formatter.write_dl([(alias, f"the same as {name}") for alias, name in ALIASES.items()])
 
 
 @click.group(cls=LazyCommandGroup, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
@@ -256,7 +264,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             from dfs_core.cli.habits import add_meant_commands  # only needed after a mistake
 
             if words and not hasattr(error, "__notes__"):
-                add_meant_commands(error, words, [*VERBS, *ALIASES], _context_for)
+                add_meant_commands(error, words, list(VERBS), _context_for)
             raise
 
     code = run_command(command)

@@ -118,7 +118,7 @@ async def _advice(client: Client, key: str) -> str:
     if await asyncio.to_thread(Path(key).is_dir):
         return f"it is a local directory: {_local_directory_hint(key)}"
     if await asyncio.to_thread(Path(key).exists):
-        return "it is a local file: " + suggest(f"dfs-core store {typed}", "stores it")
+        return "it is a local file: " + suggest(f"dfs-core put {typed}", "stores it")
     return _pattern_hint(key)
 
 
@@ -141,7 +141,7 @@ def _local_directory_hint(name: str) -> str:
     folder = context.params.get("folder") if context else None
     if isinstance(folder, Path) and folder != Path(name):  # the FOLDER argument of 'sync' or 'check'
         return "give the local directory first, and then the key"
-    return suggest(f"dfs-core store -r {shell_word(name)}", "stores it")
+    return suggest(f"dfs-core put -r {shell_word(name)}", "stores it")
 
 
 async def report_no_keys(client: Client, prefix: str, at: datetime | None = None) -> None:

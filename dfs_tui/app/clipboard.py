@@ -37,13 +37,13 @@ def items_of(row: Copyable | None, local_path: str = "", node_options: Sequence[
 def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str]]:
     match row:
         case KeyEntry(key=key) if key.endswith("/"):
-            return [("Folder", key), ("Command", f"dfs-core retrieve -r {operands(key)}")]
+            return [("Folder", key), ("Command", f"dfs-core get -r {operands(key)}")]
         case KeyEntry(key=key):
             return [
                 ("Name", key),
                 ("Hash", row.hash),
                 ("Version", str(row.version)),
-                ("Command", f"dfs-core retrieve {operands(key)}"),
+                ("Command", f"dfs-core get {operands(key)}"),
                 ("Metadata", f"dfs-core stat {operands(key)}"),
                 ("Path", local_path),
             ]

@@ -683,22 +683,23 @@ class OwnTransfers:
 
 
 def store_line(request: UploadRequest) -> str:
-    """Return the `dfs-core store` command line that is equivalent to `request`, for the activity log.
+    """Return the `dfs-core put` command line that is equivalent to `request`, for the activity log.
 
     If no command has the user's choices, the line is a comment, which is harmless in a shell.
     """
     plan = request.plan
     key, path = plan.single_key, fmt.quote_path(fmt.tilde(request.origin))
     if key and request.origin:
-        return f"dfs-core store {path} --key {shell_word(key)}"
+        return f"dfs-core put {path} --key {shell_word(key)}"
     if plan.conflict is not Conflict.SAME or plan.keeps_existing or plan.left_out:
         return f"# upload of {fmt.printable(plan.name)}, with choices that no command has"
     if not request.origin:
         path = " ".join(fmt.quote_path(fmt.tilde(root)) for root in plan.roots)
-    folder = request.folder.strip("/")
+    is_one_path = request.origin or len(plan.roots) == 1  # else `put` may take the last for the destination
+    folder = request.folder.strip("/") or ("" if is_one_path else "/")
     prefix = f" --prefix {shell_word(folder)}" if folder else ""
     excluded = "".join(f" --exclude {shell_word(pattern)}" for pattern in request.excluded.patterns)
-    return f"dfs-core store -r {path}{prefix}{excluded}{' --exclude-caches' * request.excluded.caches}"
+    return f"dfs-core put -r {path}{prefix}{excluded}{' --exclude-caches' * request.excluded.caches}"
 
 
 def store_again(request: UploadRequest) -> str:
@@ -713,7 +714,7 @@ def store_again(request: UploadRequest) -> str:
         folder = key.rpartition("/")[0]
     options = [word for pattern in request.excluded.patterns for word in ("--exclude", pattern)]
     options += ["--exclude-caches"] * request.excluded.caches + (["as", f"{folder}/"] if folder else [])
-    return f":{shell_line(['store', fmt.tilde(request.origin), *options])}"
+    return f":{shell_line(['put', fmt.tilde(request.origin), *options])}"
 
 
 def retrieve_again(request: DownloadRequest) -> str:
@@ -726,17 +727,17 @@ def retrieve_again(request: DownloadRequest) -> str:
         return "To retrieve this older version again, press H on the file in Files (4), then r."
     place = f" --if-exists {request.if_exists} to {shell_word(request.place)}"
     asks = request.is_folder or request.if_exists is IfExists.REPLACE
-    return f":retrieve {shell_word(request.key)}{'' if asks else place}"
+    return f":get {shell_word(request.key)}{'' if asks else place}"
 
 
 def retrieve_line(request: DownloadRequest) -> str:
-    """Return the `dfs-core retrieve` command line that is equivalent to `request`, for the activity log."""
+    """Return the `dfs-core get` command line that is equivalent to `request`, for the activity log."""
     if request.is_folder:
         place = request.place + (request.leaf if request.place.endswith("/") else "")
         choices = {IfExists.SKIP: " --if-exists skip", IfExists.REPLACE: " --if-exists replace"}
         choice, at = choices.get(request.if_exists, ""), f" --at '{fmt.exact_time(request.at_s)}'" * bool(request.at_s)
-        return f"dfs-core retrieve -r {operands(request.key, options=f'-o {fmt.quote_path(place)}{choice}{at}')}"
+        return f"dfs-core get -r {operands(request.key, options=f'-o {fmt.quote_path(place)}{choice}{at}')}"
     version = f" --version {request.version}" if request.version else ""
     choice = "replace" if request.if_exists is IfExists.REPLACE else request.if_exists
     options = f"-o {fmt.quote_path(request.place)}{version} --if-exists {choice}"
-    return f"dfs-core retrieve {operands(request.key, options=options)}"
+    return f"dfs-core get {operands(request.key, options=options)}"

@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator
 import click
 import pytest
 
-from dfs_core.cli.main import dfs_core_command
+from dfs_core.cli.habits import SYNONYMS
+from dfs_core.cli.main import VERBS, dfs_core_command
 from dfs_core.server.api.metrics import METRICS
 
 from .source_tree import ROOT, sources, sources_with
@@ -49,6 +50,20 @@ def test_commands_suggested_in_messages_exist():
     lines = advised()
     assert len(lines) > 50
     assert [line for line in sorted(lines) if not is_a_command(line)] == []
+
+
+def test_hints_and_help_advise_put_and_get():
+    """A hint that repeats the user's own command keeps its name. Docstrings quote in backticks, and are no hints."""
+    older = re.compile(r"(?<!`)dfs-core\s+(?:store|retrieve)\b|'(?:store|retrieve)\s+[-A-Z]")
+    found = {
+        f"{source.path}: {line}"
+        for source in sources_with(r"[ '](?:store|retrieve)\b")
+        for text in texts(source.nodes)
+        for line in older.findall(text)
+    }
+    assert found == set()
+    assert {"store", "retrieve"}.isdisjoint(SYNONYMS.values())
+    assert list(VERBS)[:2] == ["put", "get"]
 
 
 def test_commands_of_the_manual_exist():

@@ -570,7 +570,7 @@ async def test_an_upload_succeeds_when_the_other_node_is_back(own_world):
     (allow,) = await until_advice(own_world, advice.ALLOW, "status")
     await run_command(own_world, allow)
     await until_output(own_world, "HEALTHY")
-    await run_command(own_world, f"dfs-core store {source} --key k")
+    await run_command(own_world, f"dfs-core put {source} --key k")
 
 
 @covers(advice.START)

@@ -228,7 +228,7 @@ async def test_the_printed_commands_store_every_missing_file_and_undo_no_change(
     words = shlex.split(listing.splitlines()[-1])[1:-1]  # without the directory for --to
     async with world.stopped():
         code, output = await world.run(*words, "all")
-        assert code == 0 and "no running cluster" in output and "dfs-core store" not in output, output
+        assert code == 0 and "no running cluster" in output and "dfs-core put" not in output, output
         shutil.rmtree("n1")
         Path("backup").rename("n1")
     await world.node.store("edited", b"after the recovery")

@@ -206,9 +206,10 @@ def _exit_codes() -> dict[str, int]:
 
 
 def _dfs_core() -> dict[str, Any]:
-    from dfs_core.cli.main import ALIASES, dfs_core_command
+    from dfs_core.cli.main import dfs_core_command
 
     found: dict[str, Any] = {}
+    aliases: dict[str, str | None] = {}
 
     def visit(command: click.Command, path: str, parent: click.Context | None) -> None:
         context = click.Context(command, info_name=path.rpartition(" ")[2], parent=parent)
@@ -217,10 +218,12 @@ def _dfs_core() -> dict[str, Any]:
             for name in command.list_commands(context):
                 inner = command.get_command(context, name)
                 assert inner is not None
+                if not path and inner.name != name:
+                    aliases[name] = inner.name
                 visit(inner, f"{path} {name}".strip(), context)
 
     visit(dfs_core_command, "", None)
-    return {"verbs": found, "aliases": dict(ALIASES)}
+    return {"verbs": found, "aliases": aliases}
 
 
 def _parameter(parameter: click.Parameter, context: click.Context) -> dict[str, Any]:

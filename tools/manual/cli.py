@@ -12,7 +12,7 @@ from pathlib import Path
 
 import click
 
-from dfs_core.cli.main import ALIASES, SECTIONS, dfs_core_command
+from dfs_core.cli.main import OTHER_NAMES, SECTIONS, dfs_core_command
 from dfs_core.cli.run import EXIT_CODES, MEANINGS
 
 PLACE = Path(__file__).parents[2] / "docs/reference/cli.md"
@@ -103,35 +103,35 @@ downloads the files that are missing locally, and fails only after that.
 
 A *key* is the name of a file in the cluster, such as `photos/2024/a.jpg`. A key has 1 to 4096 bytes of UTF-8, without
 NUL. No part between its slashes may be empty, `.` or `..`. If a file name has a byte that is not valid UTF-8, the key
-has `‛x` and two hex digits in its place, and `retrieve` restores the original byte.
+has `‛x` and two hex digits in its place, and `get` restores the original byte.
 
 In place of a key, you can write `b3:` followed by the 64 hex digits of a BLAKE3 hash. The hash selects the file with
 that content, whatever the file's key is.
 
-### How `store` names files
+### How `put` names files
 
 By default, the key of a file is its file name. With `--prefix P` the key is `P/NAME`, and with `--key K` it is `K`. To
 store standard input (`-`), you must give `--key`.
 
-`store -r DIR` stores every file below a directory. Each key consists of the directory's name and the file's path in
+`put -r DIR` stores every file below a directory. Each key consists of the directory's name and the file's path in
 that directory. `sync FOLDER KEY` leaves out the directory's name, so `FOLDER/a.jpg` becomes `KEY/a.jpg`.
 
-`store -r` skips files that are already stored with the same content. `store FILE` always creates a new version, but
+`put -r` skips files that are already stored with the same content. `put FILE` always creates a new version, but
 does not send chunks that the cluster already has.
 
-If a symlink points to a file, `store` uploads that file, unless dfs itself created the symlink during a download.
-`store -r` says how many symlinks became such copies, and names [what it skips](sync.md#what-is-not-stored). With
+If a symlink points to a file, `put` uploads that file, unless dfs itself created the symlink during a download.
+`put -r` says how many symlinks became such copies, and names [what it skips](sync.md#what-is-not-stored). With
 `--links keep`, it stores all symlinks as symlinks.
 
-### Where `retrieve` writes files
+### Where `get` writes files
 
-`retrieve KEY` writes a file in the current directory, named after the last part of the key. With `-o PATH`, it writes
-to `PATH`, or into `PATH` if that is a directory. With `-o -`, it writes to standard output. `retrieve -r KEY -o PATH`
+`get KEY` writes a file in the current directory, named after the last part of the key. With `-o PATH`, it writes
+to `PATH`, or into `PATH` if that is a directory. With `-o -`, it writes to standard output. `get -r KEY -o PATH`
 writes everything below `KEY/` into `PATH`, and never outside it.
 
-A retrieved file appears complete or not at all. `retrieve` writes the file under a hidden name that ends in
+A retrieved file appears complete or not at all. `get` writes the file under a hidden name that ends in
 `.dfs-partial`, checks its BLAKE3 hash, flushes it to disk and then renames it. If a download is interrupted, the next
-run resumes it. `retrieve` restores the modification time and the permissions, except for special bits such as
+run resumes it. `get` restores the modification time and the permissions, except for special bits such as
 set-user-id.
 
 ## Sources and destinations
@@ -174,9 +174,14 @@ equivalent.
 
 ### In scripts
 
-In a script, use `store` instead of `put`, and name each destination with `--prefix`, `--key` or `-o`. Unlike `put`,
-`store` never takes its last argument as the destination just because no file has that name. If a source other than the
-last one is missing, `store` stores the others and then fails.
+In a script, name each destination with `--prefix`, `--key` or `-o`, so that no source can be taken for one.
+
+`retrieve` is the same as `get`. `store` is `put` with two differences, both meant for scripts:
+
+- If the last argument could be a missing source, as in `a.txt b.txt` or `-r photos videos/`, `store` stores nothing
+  and fails. `put` takes it for the destination, unless it [looks like a source](#ambiguous-arguments).
+- If another source is missing, `put` stores nothing. Without a terminal and without `DEST`, `store` stores the other
+  sources, and then fails.
 
 ## Patterns
 
@@ -283,8 +288,8 @@ only if ignoring the earlier value would expose or delete data:
 | `--prefix` of `access create` | does not begin with the earlier one |
 | `--can` and `--role` of `invite` | grants more permissions |
 | `--expires` of `invite`, `--for` of `share` | is longer |
-| `--links` of `store`, `sync` and `folder add` | is `follow` |
-| `--if-exists` of `retrieve` | is `replace` |
+| `--links` of `put`, `sync` and `folder add` | is `follow` |
+| `--if-exists` of `get` | is `replace` |
 | `--max-delete` of `sync` | is higher |
 | `--at` of `restore`, with `--delete` | is different |
 | `--at` of `recovery restore` | is earlier |
@@ -293,7 +298,7 @@ only if ignoring the earlier value would expose or delete data:
 
 
 def _options() -> Iterator[str]:
-    commands = [(name, command, _rows(command)) for name, command in _commands(dfs_core_command) if name not in ALIASES]
+    commands = [(name, each, _rows(each)) for name, each in _commands(dfs_core_command) if name not in OTHER_NAMES]
     usual = {row for row, count in Counter(row for *_, rows in commands for row in rows).items() if count >= USUAL}
     yield REPEATED_OPTIONS
     yield "\nMost commands accept these options:\n\n| Option | Meaning |\n|---|---|\n"
@@ -320,11 +325,6 @@ def _command_tables() -> Iterator[str]:
     for title, entries in SECTIONS.items():
         yield f"\n### {title}\n\n| Command | Purpose |\n|---|---|\n"
         yield from (f"| `{name}` | {entry.help} |\n" for name, entry in entries.items())
-    yield (
-        "\nSome commands have a second name: "
-        + ", ".join(f"`{alias}` for `{name}`" for alias, name in ALIASES.items())
-        + ".\n"
-    )
 
 
 def _exit_codes() -> Iterator[str]:

@@ -102,7 +102,7 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`stat --json`: one object", KeyDetail, {}),
     ("An item of `chunks` in `stat --json`", ChunkHolders, {}),
     (
-        "`store --json`: one object per file",
+        "`put --json`: one object per file",
         FileStored,
         {"path": "the local path of the file", "unchanged": "true if the file was already stored, and was skipped"},
     ),

@@ -39,7 +39,7 @@ def check(
     """Read all files in the local FOLDER and compare them with the files stored below KEY/. Nothing is changed.
 
     Lists the files that are only in FOLDER (+), are only in the cluster (-), or differ in content (M). The exit code is
-    1 if there are any. Permissions and modification times are not compared. Files are excluded as in 'store -r'.
+    1 if there are any. Permissions and modification times are not compared. Files are excluded as in 'put -r'.
     """
     walk_options = Walked(keep_links=links == "keep", excluded=excluded)
     report = CheckReport(as_json=as_json)

@@ -143,7 +143,7 @@ def history(key: str, as_json: bool, where: NodeSelector) -> int:
     The list follows the file across renames, and for an old name it shows where the file went. VIA is the node
     through which a version was uploaded, not its author.
 
-    'dfs-core retrieve KEY --version N' downloads a version, and 'dfs-core restore KEY --version N' makes it current
+    'dfs-core get KEY --version N' downloads a version, and 'dfs-core restore KEY --version N' makes it current
     again. 'dfs-core settings' shows how long versions are kept.
     """
     refuse_folders(key)

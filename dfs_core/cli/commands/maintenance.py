@@ -157,7 +157,7 @@ def lost(
     KEY may be a folder. Without KEY, all keys are checked.
 
     A chunk on an offline node is not lost: start that node first. To repair a current version, store an intact original
-    again with 'dfs-core store'. To repair an older version, pass a copy of the file with --from FILE. --give-up
+    again with 'dfs-core put'. To repair an older version, pass a copy of the file with --from FILE. --give-up
     permanently deletes the listed older versions after confirmation, so that 'health' no longer reports them as LOST.
     Current versions stay until they are restored, replaced or removed.
 

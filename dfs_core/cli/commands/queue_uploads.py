@@ -255,7 +255,7 @@ def _sender_lock(*, wait: bool = False) -> Iterator[bool]:
 @json_option
 @click.pass_context
 def queue(context: click.Context, as_json: bool) -> int:
-    """List the commands queued by 'store --queue' and 'sync --queue', including those completed in the last day.
+    """List the commands queued by 'put --queue' and 'sync --queue', including those completed in the last day.
 
     Queued commands are retried automatically until they succeed. This continues after a reboot if the machine's node
     runs as a service of the same user. Each attempt uploads the files as they are at that time.

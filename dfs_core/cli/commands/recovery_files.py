@@ -483,4 +483,4 @@ def _store_command(target: Path) -> str:
     names = sorted(path.name for path in target.iterdir())
     hidden = [shell_word(name) for name in names if name.startswith(".")]  # the shell's * does not match them
     paths = ["./*"] * (len(hidden) < len(names)) + hidden
-    return f"cd {shell_word(str(target))} && dfs-core store -r --links keep --include '*' {' '.join(paths)}"
+    return f"cd {shell_word(str(target))} && dfs-core put -r --links keep --include '*' {' '.join(paths)}"

@@ -1,4 +1,4 @@
-"""`dfs-core retrieve` and `cat`: download stored files to disk or to standard output."""
+"""`dfs-core get` and `cat`: download stored files to disk or to standard output."""
 
 from __future__ import annotations
 

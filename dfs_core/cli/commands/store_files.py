@@ -1,4 +1,4 @@
-"""`dfs-core store`: upload files, directories or standard input to the cluster."""
+"""`dfs-core put` and `store`: upload files, directories or standard input to the cluster."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ _STDIN_BLOCK_BYTES = 1024 * 1024
 
 
 class StoreOptions(NamedTuple):
-    """The parsed options of `dfs-core store`."""
+    """The parsed options of `dfs-core put`."""
 
     key: str
     prefix: str
@@ -119,7 +119,11 @@ def store(
 
     If the last argument is not a local file, it is the destination DEST, as in cp: a folder if it ends with '/' or
     exists, and otherwise the new key. If it could also be a missing source, nothing is stored, and the command for each
-    meaning is shown. 'store' does this for any last argument that could be a source; 'put' looks for signs of a typo.
+    meaning is shown. Nothing is stored either if any other source is missing.
+
+    'store' is this command for scripts, and differs in two ways. It stops at every last argument that could be a
+    missing source, where 'put' stops only at signs of a mistake; so name the destination with --key or --prefix. And
+    without a terminal or DEST, it stores the other sources if one is missing, and then fails.
 
     The command returns when every file is durable on enough nodes. With -r, files that are already stored with the same
     content are skipped, so you can repeat the command after an interruption. Unreadable files are reported and the rest

@@ -73,7 +73,7 @@ class Synchroniser:
         if options.policy.direction is Direction.UP or disk.lexists(folder):
             self.root = root_of(folder, key=key, recursive=True)
             if not self.root.folder:
-                raise FileUnusable(str(folder), "is not a directory; use 'dfs-core store' for a single file")
+                raise FileUnusable(str(folder), "is not a directory; use 'dfs-core put' for a single file")
         else:
             self.root = Root(str(folder), key, folder=True)
             if options.policy.direction is Direction.BOTH:  # the name may be mistyped

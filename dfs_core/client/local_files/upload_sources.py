@@ -385,6 +385,6 @@ def _read_rest(path: Path | str, descriptor: int, first: bytes) -> bytes:
         parts.append(block)
         if len(parts) > _UNSIZED_READS_MAX:
             raise FileUnusable(
-                str(path), "reports no size and seems to be endless; pipe a part of it to 'dfs-core store -'"
+                str(path), "reports no size and seems to be endless; pipe a part of it to 'dfs-core put - --key KEY'"
             )
     return b"".join(parts)

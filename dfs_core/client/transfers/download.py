@@ -154,7 +154,7 @@ def _escape_error(path: Path, text: str, root: str) -> FileUnusable:
     return FileUnusable(
         str(path),
         f"is a symlink to {text!r}, which leads out of {root} or could do so later; it was not created. To create such"
-        " symlinks, use 'dfs-core retrieve -r --outside-links'",
+        " symlinks, use 'dfs-core get -r --outside-links'",
     )
 
 

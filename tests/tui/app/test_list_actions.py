@@ -270,7 +270,7 @@ async def test_keys_their_hashes_and_commands_can_be_copied(drive):
     await drive.press("escape")
     assert await copied(drive, "Name") == key
     assert f"Copied {key}" in drive.message
-    assert await copied(drive, "Command") == f"dfs-core retrieve {key}"
+    assert await copied(drive, "Command") == f"dfs-core get {key}"
     facts = drive.app.bridge.key_detail
     assert await copied(drive, "Hash") == facts.entry.hash
     await drive.press("4", "space", "space")

@@ -87,8 +87,8 @@ def storing(paths, folder="", *, origin="", excluded=None):
 
 def test_an_upload_is_repeated_with_its_folder_and_its_excludes(monkeypatch):
     monkeypatch.setenv("HOME", "/home/ann")
-    assert storing(["/home/ann/b.raw"], origin="/home/ann/b.raw") == ":store '~/b.raw'"
-    assert storing(["/a/b.raw"], "photos/2 4/", origin="/a/b.raw") == ":store /a/b.raw as 'photos/2 4/'"
+    assert storing(["/home/ann/b.raw"], origin="/home/ann/b.raw") == ":put '~/b.raw'"
+    assert storing(["/a/b.raw"], "photos/2 4/", origin="/a/b.raw") == ":put /a/b.raw as 'photos/2 4/'"
     left_out = Excluded(("*.tmp",), caches=True)
     command, excluded = parse_command(
         storing(["/a/b", "/a/c"], "x", origin="/a", excluded=left_out)
@@ -100,10 +100,10 @@ def test_an_upload_is_repeated_with_its_folder_and_its_excludes(monkeypatch):
 @pytest.mark.parametrize(
     ("request_", "line"),
     [
-        (DownloadRequest(KEY, 1, "~/x"), ":retrieve 'my key' --if-exists number to '~/x'"),
-        (DownloadRequest("k", 1, "/tmp/", if_exists=IfExists.SKIP), ":retrieve k --if-exists skip to /tmp/"),
-        (DownloadRequest("k", 1, "/tmp/", if_exists=IfExists.REPLACE), ":retrieve k"),
-        (DownloadRequest("d/", 1, "/tmp/"), ":retrieve d/"),
+        (DownloadRequest(KEY, 1, "~/x"), ":get 'my key' --if-exists number to '~/x'"),
+        (DownloadRequest("k", 1, "/tmp/", if_exists=IfExists.SKIP), ":get k --if-exists skip to /tmp/"),
+        (DownloadRequest("k", 1, "/tmp/", if_exists=IfExists.REPLACE), ":get k"),
+        (DownloadRequest("d/", 1, "/tmp/"), ":get d/"),
     ],
 )
 def test_a_download_is_repeated_but_asks_before_it_replaces(request_, line):

@@ -277,7 +277,7 @@ async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_key
         await drive.press("escape")
         table.select(folder)
         await drive.press("y")
-        assert f"dfs-core retrieve -r {folder}" in drive.text
+        assert f"dfs-core get -r {folder}" in drive.text
         await drive.press("escape", "r")
         assert f"Retrieve {folder}" in drive.text
         await drive.enter(f"{tmp_path}/", instead=True)

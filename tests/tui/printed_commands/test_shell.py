@@ -283,7 +283,7 @@ async def test_a_copied_command_selects_the_cluster_on_screen(world):
         await drive.sees("a.txt")
         await drive.press("y")
         await drive.choose("Command")
-        assert drive.app.clipboard == f"dfs-core retrieve --data-dir {shell_word(directory)} a.txt"
+        assert drive.app.clipboard == f"dfs-core get --data-dir {shell_word(directory)} a.txt"
 
 
 def test_the_source_spells_out_the_name_of_each_command():

@@ -41,15 +41,16 @@ from tests.tui.worlds import RealSource, tracker_of
 
 def test_a_transfer_is_described_as_its_command():
     one = UploadRequest(Plan(("/d/a b",), "x/y", "x/y", frozenset({"x/y"})), "/d/a b")
-    assert store_line(one) == "dfs-core store '/d/a b' --key x/y"
+    assert store_line(one) == "dfs-core put '/d/a b' --key x/y"
     home = str(Path.home())
     many = UploadRequest(Plan((f"{home}/d",)), f"{home}/d")
-    assert store_line(many) == "dfs-core store -r ~/d"
+    assert store_line(many) == "dfs-core put -r ~/d"
+    assert store_line(UploadRequest(Plan(("/a", "/disk/b")), "")) == "dfs-core put -r /a /disk/b --prefix /"
     some = UploadRequest(Plan((f"{home}/d",), "x/"), f"{home}/d", "x/", Excluded(("*.tmp", "!a b"), caches=True))
-    assert store_line(some) == "dfs-core store -r ~/d --prefix x --exclude '*.tmp' --exclude '!a b' --exclude-caches"
-    assert retrieve_line(DownloadRequest("a b", 1, "/x/")) == "dfs-core retrieve 'a b' -o /x/ --if-exists number"
+    assert store_line(some) == "dfs-core put -r ~/d --prefix x --exclude '*.tmp' --exclude '!a b' --exclude-caches"
+    assert retrieve_line(DownloadRequest("a b", 1, "/x/")) == "dfs-core get 'a b' -o /x/ --if-exists number"
     older = DownloadRequest("a", 1, "/x", version=4, if_exists=IfExists.REPLACE)
-    assert retrieve_line(older) == "dfs-core retrieve a -o /x --version 4 --if-exists replace"
+    assert retrieve_line(older) == "dfs-core get a -o /x --version 4 --if-exists replace"
 
 
 async def test_an_existing_file_is_kept_skipped_or_replaced(world, tmp_path):

@@ -70,7 +70,7 @@ async def test_a_key_keeps_its_meaning_in_a_synced_folder(scene, pictures, monke
 async def test_a_file_that_is_not_synced_yet_is_not_to_be_stored_by_hand(scene, pictures, monkeypatch):
     ended = await run_in(scene, pictures, monkeypatch, "history unsynced.jpg")
     assert "does not have its key 'Pics/unsynced.jpg'" in ended.err
-    assert "dfs-core store" not in ended.err
+    assert "dfs-core put" not in ended.err
 
 
 async def test_only_a_key_that_exists_is_suggested(scene, pictures, monkeypatch):

@@ -13,7 +13,7 @@ import click
 import pytest
 
 import dfs_core
-from dfs_core.cli.main import ALIASES, EVERYDAY, EXAMPLES, VERBS, dfs_core_command
+from dfs_core.cli.main import EVERYDAY, EXAMPLES, VERBS, dfs_core_command
 
 
 def commands(group, *words):
@@ -51,7 +51,7 @@ def test_the_help_fits_one_screen_and_help_all_has_every_command(run, monkeypatc
     assert [line.split()[0] for line in lines[first : first + 2]] == ["put", "get"]
     named = {name for row in EVERYDAY for name, _ in row} | {example.split()[1] for example, _ in EXAMPLES}
     listed = {line.split()[0] for line in run("help", "--all").out.splitlines() if line.startswith("  ")}
-    assert named < {*VERBS, *ALIASES} <= listed
+    assert named < {*VERBS} <= listed
 
 
 @pytest.mark.parametrize("group", ["", "local", "recovery"])
