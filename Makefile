@@ -16,7 +16,7 @@ unexport PYTEST_ADDOPTS PYTEST_PLUGINS PYTEST_DISABLE_PLUGIN_AUTOLOAD PYTHONPATH
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-# The core shows that each part works, in about two minutes. `make scenarios` ignores this same list, so no test can
+# The core shows that each part works, in a few minutes. `make scenarios` ignores this same list, so no test can
 # fall between the two targets.
 CORE := $(addprefix tests/, \
 	cluster/test_repair.py contract fuzz released vectors \
@@ -31,7 +31,7 @@ ONLY_PYTHON := -m 'not integration and not model and not autolock'
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
-	@echo "make test         run the core tests, which show that each part works (two minutes)"
+	@echo "make test         run the core tests, which show that each part works (a few minutes)"
 	@echo "make scenarios    run the other tests that need only Python"
 	@echo "make integration  run the tests that need real processes, other programs, root or the git history"
 	@echo "make lint         check format, lint, types and import layers"
@@ -134,7 +134,7 @@ run: $(INSTALLED)
 	@$(BIN)/dfs-tui
 
 test: $(INSTALLED_TEST)
-	@echo "Running the core tests, which take about two minutes"
+	@echo "Running the core tests, which take a few minutes"
 	@echo "Others: make scenarios, make integration, make models; see make help"
 	@$(PYTEST) $(ONLY_PYTHON) $(CORE)
 
