@@ -55,7 +55,7 @@ UPGRADE_ENVIRONMENT = command_after("To upgrade, run", _ENVIRONMENT)
 RESTART = command_after("in a copy of the new release, and then", _ENVIRONMENT)
 (RENEW_ENVIRONMENT,) = scripts(section(_INSTALLING, "After an upgrade of Debian"))
 (MOVE_TO_PACKAGE,) = scripts(section(_INSTALLING, "Moving to the Debian package"))
-RENEW_UNIT = command_after("installed the service, run", section(ROOT / "docs/upgrading.md", "0.10.0"))
+RENEW_UNIT = command_after("installed the service, run", section(ROOT / "docs/reference/older-upgrades.md", "0.10.0"))
 
 _SERVICES = ROOT / "docs/services.md"
 (ADD_TO_GROUP,) = scripts(section(_SERVICES, "Who may use the system node"))
