@@ -180,7 +180,7 @@ moving: $(INSTALLED_DEV)
 	DFS_MOVING_SEEDS=$(if $(filter file,$(origin SEEDS)),,1-$(SEEDS)) $(BIN)/python -m pytest --timeout 600 tests/moving
 
 emergencies: $(INSTALLED_DEV)
-	$(PYTEST) --timeout 300 -m 'not autolock' tests/process/test_emergencies.py tests/emergencies
+	$(PYTEST) --timeout 300 -m 'not autolock' tests/emergencies
 
 autolock: $(INSTALLED_DEV)
 	$(PYTEST) --timeout 300 -m autolock $(addprefix tests/,cluster emergencies process simulation unit)

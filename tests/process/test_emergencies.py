@@ -1,13 +1,11 @@
-"""A forced recovery as in docs/emergencies.md, on four real nodes. `make emergencies` runs the other procedures."""
+"""Each procedure of docs/emergencies.md has a test. `make emergencies` runs those."""
 
 from importlib import import_module
 from pathlib import Path
 
 import pytest
 
-from tests.support.autolock import also_with_autolock
-from tests.support.emergencies import FOLLOWED, PROCEDURES, advised, follows
-from tests.support.waiting import eventually_sync
+from tests.support.emergencies import FOLLOWED, PROCEDURES
 
 NO_PROCEDURES = ("What happened?", "What happened", "Disasters", "What cannot be saved")
 NO_PROCEDURES += ("Rare recoveries", "Special cases of `force-quorum`")
@@ -19,44 +17,3 @@ def test_every_procedure_and_console_block_of_the_page_has_a_test():
         import_module(f"tests.emergencies.{path.stem}")
     on_the_page = {title: len(procedure.blocks) for title, procedure in PROCEDURES.items()}
     assert on_the_page == dict.fromkeys(NO_PROCEDURES, 0) | FOLLOWED
-
-
-@follows("Most voters are lost, and at least one is left", blocks=1)
-@follows("A node that was offline during `force-quorum`")
-@pytest.mark.timeout(300)
-@also_with_autolock
-def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
-    """Takes some seconds, because real nodes must notice that others are gone."""
-    desk, attic, cellar, shed = site.cluster()
-    desk.stop()
-    attic.await_leader()
-    attic.run("dfs-core settings copies 4")  # so that no chunk of the next file is on the lost voters only
-    attic.store("newer")
-    attic.await_output("dfs-core health --items", r"(?m)^newer .* 3$")
-    shed.stop()
-    attic.crash()
-    cellar.crash()
-    desk.start()
-    desk.await_output("dfs-core status", "no majority of the voters can be reached")
-    output = desk.follow_block("Most voters are lost, and at least one is left")
-    assert "no reachable copy: photos/film" in output and "Type 'yes'" in output
-    desk.await_ready()
-    shed.start()
-    eventually_sync(desk.reads)
-    assert not desk.reads("newer")
-    desk.await_output("dfs-core status", "shed knows 1 file")
-    status = shed.await_output("dfs-core status", "shed knows 1 file")
-    shed.await_leader()  # its return causes an election, during which `recovery files` cannot compare with the cluster
-    listing = shed.run(advised(status, "recovery files").replace("SHEET", "sheet.txt").replace("NODE", desk.address))
-    assert "catalog.given-up-1.sqlite" in listing
-    shed.run(shed.run(listing.splitlines()[-1]).splitlines()[-1])
-    assert desk.reads("newer")
-    assert "knows 1 file" in desk.follow("recovery lift")
-    desk.follow("access list")
-    assert "shed" in desk.follow("peers")
-    eventually_sync(lambda: not any("knows" in alarm for each in (desk, shed) for alarm in each.status()["alarms"]))
-    desk.stop()
-    desk.follow("service install")
-    eventually_sync(desk.status)
-    desk.follow("service remove")
-    assert not desk.status()
