@@ -8,6 +8,7 @@ removed.
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from dfs_core.catalog import head_migration
@@ -92,6 +93,7 @@ from dfs_core.model.layout import (
     LEVEL_HEAD_ROWID,
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
+    LEVEL_LINKS,
     LEVEL_PERMISSIONS,
     LEVEL_PLACEMENT_GROUPS,
     LEVEL_RECEIPTS,
@@ -99,6 +101,7 @@ from dfs_core.model.layout import (
     LEVEL_VAULT_COPIES,
 )
 from dfs_core.model.member import PERMISSIONS, ROLES, STATES, check_addresses
+from dfs_core.model.shared_links import LINK, PER_ISSUER_MAX, is_link_id
 
 REMOVED = "removed"
 
@@ -386,7 +389,9 @@ def grant_access(context: ApplyContext, command: GrantAccess) -> Outcome:
     if taken is not None:
         raise Refused("taken", f"an access key with the name '{command.name}' or the same id already exists")
     limits_rights = context.rows.counter("level") >= LEVEL_PERMISSIONS
-    if command.can == RULES and context.rows.counter("level") >= LEVEL_ACCESS_RULES:
+    if command.can == LINK and context.rows.counter("level") >= LEVEL_LINKS:
+        _admit_link(context, command)
+    elif command.can == RULES and context.rows.counter("level") >= LEVEL_ACCESS_RULES:
         require(len(command.prefix.encode()) <= RULES_BYTES_MAX, "malformed command: the permissions are too long")
     elif limits_rights:
         require(command.can in ("", "add"), "an access key's permission must be 'add' or empty (unrestricted)")
@@ -400,6 +405,30 @@ def grant_access(context: ApplyContext, command: GrantAccess) -> Outcome:
     return context.applied()
 
 
+def _admit_link(context: ApplyContext, command: GrantAccess) -> None:
+    """Raise Refused unless the issuer of a new link exists and may have another one. Deletes its expired links."""
+    is_complete = is_link_id(command.access_key_id) and re.fullmatch("[0-9]{1,18}", command.prefix) and command.sealed
+    require(bool(is_complete), "malformed command: a link needs an id, an expiry and a path")
+    issuer = command.made_by.decode(errors="replace")
+    if is_link_id(issuer) or context.rows.get(ACCESS, issuer) is None:
+        raise Refused("issuer", "there is no such access key")
+    links = _links_of(context, issuer)
+    expired = [id_ for id_, expires_ms in links if expires_ms <= command.wall_ms]
+    if len(links) - len(expired) >= PER_ISSUER_MAX:
+        raise Refused("limit", f"an access key can have at most {PER_ISSUER_MAX} links: end one first")
+    for id_ in expired:
+        _delete_access(context, id_)
+
+
+def _links_of(context: ApplyContext, issuer_id: str) -> list[tuple[str, int]]:
+    """Return the id and the expiry of each link that an access key has issued."""
+    if context.rows.counter("level") < LEVEL_LINKS:
+        return []
+    query = "SELECT subject, prefix FROM granted WHERE made_by = ? AND can = ? ORDER BY subject"
+    rows = context.rows.execute(query, (issuer_id.encode(), LINK)).fetchall()
+    return [(subject.decode(), int(expires_ms)) for subject, expires_ms in rows]
+
+
 def revoke_access(context: ApplyContext, command: RevokeAccess) -> Outcome:
     """Delete an access key."""
     require_level(context, LEVEL_S3)
@@ -409,7 +438,7 @@ def revoke_access(context: ApplyContext, command: RevokeAccess) -> Outcome:
 
 
 def _delete_access(context: ApplyContext, access_key_id: str) -> bool:
-    """Delete an access key with its permissions and stored secret. Return False if it does not exist."""
+    """Delete an access key with its permissions, stored secret and links. Return False if it does not exist."""
     row = context.rows.get(ACCESS, access_key_id)
     if row is None:
         return False
@@ -422,6 +451,8 @@ def _delete_access(context: ApplyContext, access_key_id: str) -> bool:
         given = context.rows.get(GIVEN_SECRET, access_key_id)
         if given is not None:
             context.rows.delete(GIVEN_SECRET, given)
+    for id_, _ in _links_of(context, access_key_id):
+        _delete_access(context, id_)
     return True
 
 

@@ -19,7 +19,15 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from dfs_core.catalog import content_token_index, history_queries, physical_size, removal_queries, size_index, trash
+from dfs_core.catalog import (
+    content_token_index,
+    history_queries,
+    link_queries,
+    physical_size,
+    removal_queries,
+    size_index,
+    trash,
+)
 from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
 from dfs_core.catalog.folder_copies_queries import chunked_versions_at, paths_with_files, sample_versions
@@ -59,6 +67,7 @@ from dfs_core.model.layout import (
     LEVEL_FOLDER_MOVES,
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
+    LEVEL_LINKS,
     LEVEL_OBJECT_LOCK,
     LEVEL_PERMISSIONS,
     LEVEL_RECEIPTS,
@@ -69,6 +78,7 @@ from dfs_core.model.locked_version import LockedVersion
 from dfs_core.model.member import STATES, Member, check_permission, check_role
 from dfs_core.model.placement import GROUP_COUNT
 from dfs_core.model.receipt import Receipt
+from dfs_core.model.shared_links import ID_PREFIX, LINK, is_link_id
 from dfs_core.model.snapshot_note import SnapshotNote
 
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
@@ -256,7 +266,7 @@ class CatalogReader:
             rows = connection.execute(f"SELECT * FROM access {where} ORDER BY name", (key_id,)).fetchall()
             granted = _granted(connection, key_id.encode())
             has_given = counter(connection, "level") >= LEVEL_IMPORTED_SECRETS
-            given = dict(connection.execute("SELECT * FROM given_secret").fetchall()) if has_given else {}
+            given = dict(connection.execute(f"SELECT * FROM given_secret {where}", (key_id,))) if has_given else {}
         return [
             AccessKeyRecord(
                 id_,
@@ -269,7 +279,23 @@ class CatalogReader:
                 sealed=given.get(id_, b""),
             )
             for id_, name, read_only, bucket, epoch, at_ms in rows
+            if granted.get(id_.encode(), _UNRESTRICTED).can != LINK
         ]
+
+    def links(self, id_start: str = ID_PREFIX) -> list[link_queries.LinkRecord]:
+        """Return the drive's links (`link_queries.links`)."""
+        with self._borrowed() as connection:
+            return link_queries.links(connection, id_start) if counter(connection, "level") >= LEVEL_LINKS else []
+
+    def link(self, id_: str) -> link_queries.LinkRecord | None:
+        """Return the link with this id, or None."""
+        found = self.links(id_) if is_link_id(id_) else []
+        return found[0] if found else None
+
+    def has_versions(self, path: str) -> bool:
+        """Return whether anything is stored at a link's path (`link_queries.has_versions`)."""
+        with self._borrowed() as connection:
+            return link_queries.has_versions(connection, path)
 
     # -- recovery
 

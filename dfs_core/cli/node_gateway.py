@@ -54,6 +54,7 @@ class _Settings(msgspec.Struct, frozen=True):
     events: str = ""
     stale_reads: str = "off"
     thumbnails: str = "on"
+    url: str = ""
 
 
 class _Service:
@@ -95,7 +96,12 @@ class _Service:
         async with await connected(self._where, moves=True) as client:
             if self._name == "drive":
                 await serve_drive(
-                    client, endpoint, self._on_ready, by_node=True, thumbnails=settings.thumbnails == "on"
+                    client,
+                    endpoint,
+                    self._on_ready,
+                    by_node=True,
+                    thumbnails=settings.thumbnails == "on",
+                    url=settings.url,
                 )
             else:
                 await serve_s3(

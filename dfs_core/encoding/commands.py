@@ -338,7 +338,8 @@ class GrantAccess(Command, frozen=True, tag="grant_access"):
     key that may not delete anything, `prefix` restricts it to objects with that prefix, and `made_by` is the operator
     who created it. From feature level 7 on, `sealed` is an encrypted secret imported from another service, which
     replaces the derived secret. From feature level 9 on, `can` may be "rules"; `prefix` then holds all permissions
-    (`model/access_rules.py`).
+    (`model/access_rules.py`). From feature level 12 on, `can` may be "link"; the command then creates a link of the
+    drive instead (`model/shared_links.py`).
     """
 
     access_key_id: str
@@ -354,7 +355,7 @@ class GrantAccess(Command, frozen=True, tag="grant_access"):
 
 
 class RevokeAccess(Command, frozen=True, tag="revoke_access"):
-    """Revoke an S3 access key."""
+    """Revoke an S3 access key with its links, or end one link."""
 
     access_key_id: str
 

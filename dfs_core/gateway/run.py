@@ -86,19 +86,23 @@ async def serve_drive(
     *,
     by_node: bool = False,
     thumbnails: bool = True,
+    url: str = "",
 ) -> None:
-    """Serve the file page and WebDAV until cancelled. Raises the errors of `listening`."""
+    """Serve the file page and WebDAV until cancelled. Raises the errors of `listening`.
+
+    `url` is the address at which other people reach the drive. Without it, members cannot create links.
+    """
     from dfs_core.gateway.drive import server  # imported late: most S3 gateways have no drive
 
     await client.gather()
     client.busy_retry_s = 0.0  # HTTP clients get the refusal at once, and retry by themselves
-    drive = server.Drive(client, thumbnails=thumbnails)
+    drive = server.Drive(client, thumbnails=thumbnails, url=url)
     async with contextlib.aclosing(drive), listening(client, endpoint, drive.handle, server.connection_to) as listener:
         client.jobs.introduce(f"drive at {listener.url.partition('//')[2]}")
         log.info("the drive is at %s; sign in with the name and the secret of an access key", listener.url)
         _log_authority(listener)
         ready(listener)
-        await listener.stay_announced(lambda url, mark: client.announce_drive(RunningDrive(url, mark, by_node)))
+        await listener.stay_announced(lambda at, mark: client.announce_drive(RunningDrive(at, mark, by_node)))
 
 
 def _log_authority(listener: Listener) -> None:

@@ -14,8 +14,8 @@ import contextlib
 import logging
 import secrets
 import time
-from collections.abc import Awaitable, Mapping, Sequence
-from typing import TypeVar
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Generic, TypeVar
 from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 from aiohttp import web
@@ -59,6 +59,7 @@ BROWSER_HEADERS = ("referer", "user-agent")  # policies can test these headers, 
 _LOCAL = "localhost"
 _HEALTH = "/minio/health/"  # polled by load balancers and `mc ready`
 
+Found = TypeVar("Found")
 Handler = TypeVar("Handler", bound=web.RequestHandler)
 log = logging.getLogger("dfs.s3")
 
@@ -431,26 +432,33 @@ class _Responder:
             ) from None
 
 
-class AccessCache:
-    """Looks up access keys by their ids, and keeps each for ACCESS_CACHE_TTL_S."""
+class LookupCache(Generic[Found]):
+    """Keeps each result of `look_up` for ACCESS_CACHE_TTL_S, so that a revocation takes effect within a second."""
 
-    def __init__(self, client: Client) -> None:
-        self._client = client
-        self._cache: dict[str, tuple[float, AccessKey]] = {}
-        self._lookups: dict[str, asyncio.Task[AccessKey]] = {}
+    def __init__(self, look_up: Callable[[str], Awaitable[Found]]) -> None:
+        self._look_up = look_up
+        self._cache: dict[str, tuple[float, Found]] = {}
+        self._lookups: dict[str, asyncio.Task[Found]] = {}
 
-    async def find(self, id_: str) -> AccessKey:
-        """Return an access key with its secret. Raises KeyNotFound if there is none with this id."""
-        at, access = self._cache.get(id_, (-ACCESS_CACHE_TTL_S, None))
+    async def find(self, id_: str) -> Found:
+        """Return what has this id. Raises KeyNotFound if there is nothing."""
+        at, found = self._cache.get(id_, (-ACCESS_CACHE_TTL_S, None))
         now = time.monotonic()
-        if access is None or now - at >= ACCESS_CACHE_TTL_S:
+        if found is None or now - at >= ACCESS_CACHE_TTL_S:
             self._cache.pop(id_, None)
             if id_ not in self._lookups:  # concurrent requests share one lookup
-                self._lookups[id_] = asyncio.ensure_future(with_failover(lambda: self._client.find_access(id_)))
+                self._lookups[id_] = asyncio.ensure_future(with_failover(lambda: self._look_up(id_)))
                 self._lookups[id_].add_done_callback(lambda _: self._lookups.pop(id_, None))
-            access = await shield(self._lookups[id_])
-            self._cache[id_] = now, access
-        return access
+            found = await shield(self._lookups[id_])
+            self._cache[id_] = now, found
+        return found
+
+
+class AccessCache(LookupCache[AccessKey]):
+    """Looks up access keys with their secrets, by their ids."""
+
+    def __init__(self, client: Client) -> None:
+        super().__init__(client.find_access)
 
 
 def _with_md5(body: Body) -> Body:

@@ -168,6 +168,7 @@ LEVEL_PLANNED_PURGES = 10  # `PurgePlanned`; below this level, only the node tha
 LEVEL_HEAD_ROWID = 11  # the table `head` gets a rowid; raised, if possible, by a catalog with many versions
 LEVEL_PLACEMENT_GROUPS = 12  # `PlaceGroups`; raised on first use
 LEVEL_UNLOCK_SETTINGS = 12  # the settings `unlock_within` and `unlock_from`; raised on first use
+LEVEL_LINKS = 12  # the drive's links, among the access keys; raised on first use
 FEATURE_LEVEL = LEVEL_PLACEMENT_GROUPS
 
 

@@ -24,6 +24,7 @@ from dfs_core.macos_privacy import file_error_text
 from dfs_core.model.ids import as_list
 from dfs_core.model.member import check_listen, check_zone, split_host_port
 from dfs_core.model.quantities import parse_duration, parse_size
+from dfs_core.model.shared_links import check_drive_url
 from dfs_core.paths import expand_path
 from dfs_core.store.object_url import ObjectUrl
 from dfs_core.util.host_names import certified_host
@@ -112,6 +113,9 @@ class NodeConfig:
     drive_certificate: str = setting("", "like s3_certificate, for the drive")
     drive_names: tuple[str, ...] = setting((), "like s3_names, for the drive")
     drive_thumbnails: Switch = setting("on", "'off' keeps the drive from decoding uploaded pictures for its gallery")
+    drive_url: str = setting(
+        "", "the drive's public address, like 'https://files.example.org'; members can share links only if it is set"
+    )
     key_file: str = setting("", "file with which a node with autolock unlocks itself; set by --key-file")
 
     def __post_init__(self) -> None:
@@ -125,6 +129,8 @@ class NodeConfig:
             check_listen(address)
         for host in (*self.s3_names, *self.drive_names):
             certified_host(host)
+        if self.drive_url:
+            check_drive_url(self.drive_url)
         if self.s3_events and not self.s3_events.startswith(("http://", "https://", encrypted_setting.PREFIX)):
             raise InvalidInput("s3_events must be the URL of a webhook, like https://HOST/PATH")
         for address in (*self.advertise, *self.bootstrap):

@@ -20,6 +20,7 @@ from dfs_core.server.api.key_operations import KeysApi
 from dfs_core.server.api.node_names import NamesApi
 from dfs_core.server.api.s3 import S3Api
 from dfs_core.server.api.settings import SettingsApi
+from dfs_core.server.api.shared_links import LinksApi
 from dfs_core.server.api.status import StatusApi, redirect_to_full_node
 from dfs_core.server.api.sync_checkpoints import SyncCheckpointsApi
 from dfs_core.server.api.target_copies import FolderCopiesApi
@@ -185,6 +186,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
     board = parts.chunk_service.health_board
     return [
         survey,
+        LinksApi(context, writer=full.writer, secrets=lambda: full.replica.keyring.secrets, levels=levels),
         AccessApi(
             context,
             writer=full.writer,

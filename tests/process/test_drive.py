@@ -6,6 +6,7 @@ import os
 import re
 import signal
 import subprocess
+import time
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
@@ -14,7 +15,7 @@ import pytest
 
 from dfs_core.client import KeyNotFound, SyncClient
 from tests.support.cli import Cli
-from tests.support.drive import Visitor
+from tests.support.drive import Visitor, new_link, opened
 from tests.support.programs import ended_well, found
 from tests.support.waiting import eventually
 
@@ -238,3 +239,25 @@ async def test_one_of_two_conditional_writes_wins_and_acknowledged_files_outlast
             await asyncio.gather(*map(upload, range(4)))
             for number in acknowledged:
                 assert (await davs[1]("GET", f"box/file {number}")).body == content(number, 100_000)
+
+
+async def test_a_link_works_and_ends_through_every_node(make_cluster):
+    settings = {"DFS_DRIVE": "127.0.0.1:0", "DFS_DRIVE_URL": "https://files.example.org/"}
+    cluster = await asyncio.to_thread(make_cluster, 3, **settings)
+    key = await asyncio.to_thread(access_to_box, cluster)
+    async with await client_of(cluster, "n1") as client, aiohttp.ClientSession() as http:
+        peers = await eventually(client.peers, lambda peers: sum(len(each.drives) for each in peers) == 3)
+        members = [Visitor(http, each.drives[0].url.rstrip("/"), key) for each in peers]
+        for issuing, how in zip(members, ("member", "expiry", "issuer"), strict=True):
+            link = await new_link(issuing, "box/", 10 if how == "expiry" else 3600)
+            assert link["url"].startswith("https://files.example.org/.link/")
+            guests = [await opened(link, each) for each in members]
+            assert [(await guest("GET", "box/first")).body for guest in guests] == [b"old"] * 3
+            if how == "member":
+                assert await members[-1].status("POST", "", query=f"unshare={link['id']}") == 204
+            elif how == "issuer":
+                await client.revoke_access(key.name)
+            else:
+                await asyncio.sleep(link["expires_ms"] / 1000 - time.time())
+            await asyncio.sleep(1)
+            assert [await guest.status("GET", "box/first") for guest in guests] == [410] * 3, how

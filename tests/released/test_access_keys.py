@@ -3,12 +3,14 @@
 import asyncio
 import json
 
+import aiohttp
 import pytest
 from botocore.exceptions import ClientError
 
 from dfs_core.client import DfsError, InvalidInput
 from dfs_core.local import LocalCluster
 from tests.support.cli import Cli, draw_base_port
+from tests.support.drive import Visitor, serving
 
 from ..process.gateways.conftest import Endpoint, start_endpoint, stop_endpoint
 from ..process.helpers import clients_of, eventually
@@ -102,3 +104,30 @@ def _use_with(cli: Cli) -> None:
                 Endpoint(url, name, "secret").client().get_object(Bucket="bucket", Key="a")
     finally:
         stop_endpoint(process)
+
+
+async def test_a_node_of_0_12_prevents_links_and_its_programs_take_none_for_a_key(tmp_path):
+    environment = environment_of("0.12.0")
+    old, new = LocalCluster(tmp_path / "local", environment=environment), LocalCluster(tmp_path / "local")
+    try:
+        await old.up(1, base_port=draw_base_port())
+        await new.add()
+        async with clients_of(new) as clients, aiohttp.ClientSession() as http:
+            await clients[0].store("box/a", b"private")
+            key = await clients[0].create_access("anna")
+            for client in clients:
+                async with serving(client) as url:
+                    member = Visitor(http, url, key)
+                    assert (await member("GET", "", query="links")).json["links"] == []
+                    refusal = await member("POST", "box/", query="share=60")
+                    assert refusal.status == 409 and b"on every node" in refusal.body
+
+        await new.stop("n1")
+        await new.start("n1")
+        await new.wait_ready()
+        async with clients_of(new, "n1") as (client,):
+            await eventually(lambda: client.create_link(key.access_key_id, "box/", 3600))
+        listed = await asyncio.to_thread(Cli(tmp_path, environment).ok, "access", "list", "--json")
+        assert [json.loads(line)["name"] for line in listed.splitlines()] == ["anna"]
+    finally:
+        await new.down()

@@ -35,9 +35,9 @@ def windows_date(year: int) -> bytes:
 
 
 @asynccontextmanager
-async def serving(client: Client, ssl=None) -> AsyncIterator[str]:
-    """Serve the drive through `client`, and yield its URL."""
-    drive = Drive(client)
+async def serving(client: Client, ssl=None, url="https://files.example.org") -> AsyncIterator[str]:
+    """Serve the drive through `client`, and yield its URL. `url` is its public address."""
+    drive = Drive(client, url=url)
     server = web.Server(drive.handle)
     listening = await asyncio.get_running_loop().create_server(lambda: connection_to(server), "127.0.0.1", 0, ssl=ssl)
     try:
@@ -90,6 +90,21 @@ class Visitor:
 
     async def status(self, *request, **more) -> int:
         return (await self(*request, **more)).status
+
+
+async def new_link(member: Visitor, path: str, seconds: int = 3600) -> dict:
+    """Create a link, and return its description."""
+    return (await member("POST", path, query=f"share={seconds}")).json
+
+
+async def opened(link: dict, at: Visitor) -> Visitor:
+    """Open a link as the page does, in the drive of `at`. The paths of the result begin with the shared name."""
+    url = URL(link["url"])
+    guest = Visitor(at.http, at.url + url.path.removesuffix("/"))
+    answer = await guest("POST", "", query="login", authorization=f"Bearer {url.fragment}")
+    assert answer.status == 204, answer
+    guest.login = {"cookie": answer.headers["set-cookie"].partition(";")[0]}
+    return guest
 
 
 async def begun(visitor: Visitor, path: str, content: bytes, **headers):

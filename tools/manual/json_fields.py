@@ -51,6 +51,7 @@ from dfs_core.encoding.control_messages import (
     UnfinishedMove,
     VaultCover,
 )
+from dfs_core.encoding.link_messages import LinkEntry
 from dfs_core.encoding.space_messages import DataSize, FolderCopies, Freeable, FreeableFound, Room
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
@@ -632,6 +633,14 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "complete": (
             "false if the account was not fully imported, or if it differs from the access key that already exists"
         ),
+    },
+    LinkEntry: {
+        "id": "id of the link, for `access revoke`",
+        "path": "the shared file, or the shared folder with a slash at its end",
+        "issuer": "name of the access key that has shared it",
+        "issuer_id": "id of that access key",
+        "created_ms": "when the link was created, in milliseconds since 1970",
+        "expires_ms": "when the link expires, in milliseconds since 1970",
     },
     AccessEntry: {
         "created_ms": "when the access key was created, in milliseconds since 1970",

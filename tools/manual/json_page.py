@@ -56,6 +56,7 @@ from dfs_core.encoding.control_messages import (
     UnfinishedMove,
     VaultCover,
 )
+from dfs_core.encoding.link_messages import LinkEntry
 from dfs_core.encoding.space_messages import DataSize, FolderCopies, Freeable, FreeableFound, Room
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
@@ -137,6 +138,7 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`access create --json`: one object", AccessKey, {}),
     ("`access import --json`: one object per account", AccountOutcome, {}),
     ("`access list --json`: one object per access key", AccessEntry, {}),
+    ("`access list --links --json`: one object per link", LinkEntry, {}),
     ("`layout --json`: one object", LayoutFound, {}),
     ("`nodes` of `layout --json`", LayoutNode, {}),
     ("`layout set --json`, `layout groups --json`: one object", LayoutPreviewed, {}),

@@ -31,6 +31,7 @@ If an access key has several buckets, it has the same permissions in each of the
 may do only what [its own policies](../migrating.md#users-of-minio) allow, and only in
 [the folders that are open to it](../migrating.md#folders-that-imported-keys-can-use).
 [The drive](drive.md#access) allows the same, and also the history of the files that a key may read and delete.
+A key can also share what it may read as [a link](drive.md#links), if the drive has a public address.
 
 The table below lists all operations of the S3 gateway. The column "action" has the name by which a policy allows or
 denies the operation. A few operations have no name of their own, and only a wildcard covers them. A request for one

@@ -22,6 +22,7 @@ from dfs_core.encoding import (
     disk_messages,
     folder_move_messages,
     job_messages,
+    link_messages,
     peer_messages,
     space_messages,
     sync_checkpoint_messages,
@@ -51,6 +52,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "Unlocking": declared_in(autolock_messages),
     "Turning autolock on and off": declared_in(autolock_switch_messages),
     "Disks": declared_in(disk_messages),
+    "Links of the drive": declared_in(link_messages),
 }
 ROLES = ("full", "vault", "operator", "local", "joiner", "recovery")
 

@@ -25,6 +25,7 @@ from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.model.access_key_names import key_to_revoke
 from dfs_core.model.access_rules import BucketScope, parse_bucket
 from dfs_core.model.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys
+from dfs_core.model.shared_links import is_link_id
 from dfs_core.util.format import format_wall, shell_word
 from dfs_core.util.sudo import with_sudo
 
@@ -319,20 +320,33 @@ def _admit(
 
 
 @access.command("list")
+@click.option("--links", is_flag=True, help="List the links that the keys have shared in the drive instead.")
 @json_option
 @with_node
-async def list_(client: Client, as_json: bool) -> None:
+async def list_(client: Client, links: bool, as_json: bool) -> None:
     """List the access keys, without their secrets.
 
     In the column BUCKET, 'photos/2024*' means every name that begins with 'photos/2024'. For an imported key, the
     column shows what its policies cover, even if a folder is closed to the key.
     """
+    if links:
+        await _list_links(client, as_json)
+        return
     found = await client.list_access()
     if as_json:
         out_json(*found)
         return
     rows = [(key.name, key.access_key_id, *describe_access(key), format_wall(key.created_ms)) for key in found]
     out_table(("NAME", "ACCESS KEY ID", "PERMISSIONS", "BUCKET", "CREATED"), rows)
+
+
+async def _list_links(client: Client, as_json: bool) -> None:
+    found = await client.list_links()
+    if as_json:
+        out_json(*found)
+        return
+    rows = [(link.id, link.issuer, format_wall(link.expires_ms), link.path) for link in found]
+    out_table(("ID", "ACCESS KEY", "EXPIRES", "PATH"), rows)
 
 
 @access.command()
@@ -347,10 +361,15 @@ async def revoke(client: Client, key: str, by: str | None) -> None:
     """Revoke an access key, given by its name or id. All nodes reject it within a second.
 
     The command names what stays in force: the policies that name the key, and the public access, grants to other keys
-    and expiry rules of the buckets in which the key could set them.
+    and expiry rules of the buckets in which the key could set them. The links that the key has shared in the drive end
+    with it. To end only one link, give its id from 'access list --links'.
     """
     from dfs_core.gateway.standing_grants import remaining_grants  # imported here for a faster start
 
+    if is_link_id(key) and by != "name":
+        await with_wait_notice(client, client.end_link(key))
+        out(f"{key} is revoked")
+        return
     with confirmed_reads():
         found = key_to_revoke(await with_wait_notice(client, client.list_access()), key, by or "")
     await with_wait_notice(client, client.revoke_access(found.access_key_id, by="id"))

@@ -15,6 +15,7 @@ import click
 from dfs_core.cli.options import PATH, node_options
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.errors import InvalidInput
+from dfs_core.model.shared_links import check_drive_url
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -120,6 +121,7 @@ def s3(
 @serve.command()
 @_endpoint_options("127.0.0.1:7443")
 @click.option("--no-thumbnails", is_flag=True, help="Decode no uploaded pictures. The page then has no gallery.")
+@click.option("--url", default="", help="Public address of the drive, like https://files.example.org. Links need it.")
 @node_options
 def drive(
     where: NodeSelector,
@@ -128,6 +130,7 @@ def drive(
     key: Path | None,
     names: tuple[str, ...],
     no_thumbnails: bool,
+    url: str,
 ) -> int:
     """Run the drive, a file page for browsers with WebDAV, until Ctrl-C or SIGTERM.
 
@@ -141,6 +144,8 @@ def drive(
     from dfs_core.cli.node_gateway import print_event
     from dfs_core.gateway.run import serve_drive
 
+    if url:
+        check_drive_url(url)
     endpoint = _endpoint(where, "the drive", listen, certificate, key, names)
 
     async def run(client: Client) -> None:
@@ -149,6 +154,7 @@ def drive(
             endpoint,
             lambda at: print_event("ready", url=at.url, fingerprint=at.fingerprint),
             thumbnails=not no_thumbnails,
+            url=url,
         )
 
     return _serve_by_hand(where, listen, run)

@@ -12,7 +12,7 @@ from dfs_core.client.connections.connection import Calls, label_link_errors
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.local_files.upload_sources import open_file
 from dfs_core.encoding import admin_messages as messages
-from dfs_core.encoding import alert_messages, autolock_messages, disk_messages
+from dfs_core.encoding import alert_messages, autolock_messages, disk_messages, link_messages
 from dfs_core.encoding.control_messages import (
     ConfirmRecovery,
     Drilled,
@@ -67,6 +67,7 @@ if TYPE_CHECKING:
     )
     from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
     from dfs_core.encoding.disk_messages import DiskChanged
+    from dfs_core.encoding.link_messages import LinkEntry, LinkFound
     from dfs_core.model.disk_report import DiskReport
 
 FREE_TIMEOUT_S = 600.0  # the node reads, and may delete, every old version
@@ -329,6 +330,30 @@ class AdministrationCalls(Calls):
         """
         request = messages.FindAccess(access_key_id, limits=True, rules=True)
         return await self._call(request, messages.AccessKey, timeout_s=REQUEST_TIMEOUT_S)
+
+    async def create_link(self, issuer_id: str, path: str, valid_s: int) -> LinkFound:
+        """Create a link of the drive for the access key `issuer_id`. Only programs on the node's machine may call this.
+
+        The `path` of a folder ends with a slash. Raises Refused if nothing is stored there, if the key has too many
+        links, or if a node runs an older release.
+        """
+        return await self._call(link_messages.CreateLink(issuer_id, path, valid_s), link_messages.LinkFound)
+
+    async def find_link(self, link_id: str) -> LinkFound:
+        """Return a link of the drive with its secret. Only programs on the node's machine may call this.
+
+        Raises KeyNotFound if the link has ended.
+        """
+        return await self._call(link_messages.FindLink(link_id), link_messages.LinkFound, timeout_s=REQUEST_TIMEOUT_S)
+
+    async def list_links(self, issuer_id: str = "") -> list[LinkEntry]:
+        """Return the drive's links, or those of the access key `issuer_id`, newest first and without their secrets."""
+        listed = await self._call(link_messages.ListLinks(issuer_id), link_messages.LinksListed)
+        return listed.links
+
+    async def end_link(self, link_id: str) -> None:
+        """End a link of the drive. Every node rejects it within a second. Raises KeyNotFound if there is none."""
+        await self._call(link_messages.EndLink(link_id), Done)
 
     # -- alerts
 

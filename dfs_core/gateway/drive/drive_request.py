@@ -36,15 +36,33 @@ class _CheckedContent(RequestContent):
 
 
 class DriveRequest:
-    def __init__(self, http: web.BaseRequest, files: Files, locks: Locks, thumbnails: Thumbnails | None = None) -> None:
-        """Parse the path and the If header. Raises DriveError if one of them is malformed."""
+    def __init__(
+        self,
+        http: web.BaseRequest,
+        files: Files,
+        locks: Locks,
+        thumbnails: Thumbnails | None = None,
+        *,
+        url: str = "",
+        base: str = "",
+    ) -> None:
+        """Parse the path and the If header. Raises DriveError if one of them is malformed.
+
+        For the visitor of a link, `url` replaces that of the request, and is relative to the folder `base`.
+        """
         self.http, self.headers, self.files, self.locks = http, http.headers, files, locks
         self.permissions, self.user = files.permissions, files.permissions.access.name
         self.thumbnails = thumbnails or Thumbnails(enabled=False)
-        url = http.raw_path.partition("?")[0]
-        self.path, self._names_folder = path_of(url), url.endswith("/")
+        url = url or http.raw_path.partition("?")[0]
+        self._base = f"{base}/" if base else ""
+        self.path = self._base + path_of(url)
+        self._names_folder = url.endswith("/")
         self._alternatives = parse_if(self.headers.get("if", ""), self.path)
         self.tokens = {term.token for each in self._alternatives for term in each.terms}
+
+    def shown_path(self, path: str) -> str:
+        """Return a path as the sender may know it."""
+        return path.split("/", self._base.count("/"))[-1]
 
     def passed(self, *names: str) -> dict[str, str]:
         """Return these headers for the S3 layer. Others, such as x-amz-acl, must not reach it."""

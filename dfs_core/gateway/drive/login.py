@@ -58,20 +58,20 @@ def _is_local(request: web.BaseRequest) -> bool:
         return False
 
 
-def _is_https(request: web.BaseRequest) -> bool:
+def is_https(request: web.BaseRequest) -> bool:
     return request.secure or request.headers.get("x-forwarded-proto") == "https"
 
 
 def _cookie_name(request: web.BaseRequest) -> str:
     """Return the name of the cookie. Some browsers refuse a secure one over plain HTTP, even from this machine."""
-    return "__Host-dfs" if _is_https(request) else "dfs-drive"
+    return "__Host-dfs" if is_https(request) else "dfs-drive"
 
 
 def set_cookie(request: web.BaseRequest, response: web.StreamResponse, key: AccessKey | None) -> None:
     """Sign the browser in with `key`, or sign it out if that is None."""
     value, age_s = (login_token.new_token(key, COOKIE, COOKIE_S), COOKIE_S) if key else ("", 0)
     name = _cookie_name(request)
-    response.set_cookie(name, value, max_age=age_s, secure=_is_https(request), httponly=True, samesite="Strict")
+    response.set_cookie(name, value, max_age=age_s, secure=is_https(request), httponly=True, samesite="Strict")
 
 
 def renew_cookie(request: web.BaseRequest, response: web.StreamResponse, key: AccessKey) -> None:

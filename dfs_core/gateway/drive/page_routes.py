@@ -22,7 +22,7 @@ from dfs_core.gateway.drive.name_search import Words, search
 from dfs_core.gateway.drive.paths import is_shown, name_of, parent_of
 from dfs_core.gateway.drive.permissions import Permissions
 from dfs_core.gateway.drive.picture_route import picture
-from dfs_core.gateway.drive.responses import CSP, JSON, PROTECTION, reply, send_file, send_texts, send_zip
+from dfs_core.gateway.drive.responses import CSP, JSON, PROTECTION, json_reply, reply, send_file, send_texts, send_zip
 from dfs_core.gateway.drive.selections import Selections, read_selection, selected_paths
 from dfs_core.gateway.drive.undeletion import Undeletion
 from dfs_core.gateway.metadata import etag_of, matches
@@ -54,11 +54,11 @@ class StaticFiles:
                 headers = PROTECTION | {CSP: _PAGE_POLICY, "content-type": kind, "etag": etag}
                 self._by_url["/" if file.name == "index.html" else f"/.page/{file.name}"] = content, headers
 
-    def response(self, request: web.BaseRequest) -> web.Response | None:
-        """Return the response if the request is for one of the files, or else None."""
-        if request.method not in ("GET", "HEAD") or request.raw_path not in self._by_url:
+    def response(self, request: web.BaseRequest, url: str) -> web.Response | None:
+        """Return the response if the request reads `url` and that is one of the files, or else None."""
+        if request.method not in ("GET", "HEAD") or url not in self._by_url:
             return None
-        content, headers = self._by_url[request.raw_path]
+        content, headers = self._by_url[url]
         if matches(request.headers.get("if-none-match", ""), headers["etag"]):
             return web.Response(status=304, headers=headers)
         return web.Response(headers=headers, body=content)
@@ -66,7 +66,7 @@ class StaticFiles:
 
 async def session(permissions: Permissions) -> web.Response:
     folders = dict.fromkeys(f"{parent_of(prefix)}/" for prefix in await permissions.own_prefixes())
-    return _json({"name": permissions.access.name, "folders": [*folders]})
+    return json_reply({"name": permissions.access.name, "folders": [*folders]})
 
 
 async def _session(request: DriveRequest) -> web.StreamResponse:
@@ -84,7 +84,7 @@ async def _list(request: DriveRequest) -> web.StreamResponse:
         yield json.dumps({**head, "entries": []}).removesuffix("]}")
         separator = ""
         async for page in request.files.children(folder.path):
-            if rows := [_row(item) for item in page if shows_hidden or is_shown(item.path)]:
+            if rows := [row_of(item) for item in page if shows_hidden or is_shown(item.path)]:
                 yield separator + json.dumps(rows)[1:-1]
                 separator = ","
         yield "]}"
@@ -100,7 +100,7 @@ async def _rights(request: DriveRequest, folders: set[str]) -> dict[str, bool]:
     }
 
 
-def _row(item: Item) -> dict[str, object]:
+def row_of(item: Item) -> dict[str, object]:
     entry = item.entry
     size, modified_ms, etag = (entry.size, entry.mtime_ns // 10**6, etag_of(entry)) if entry else (0, 0, "")
     return {"name": name_of(item.path), "folder": not entry, "size": size, "modified_ms": modified_ms, "etag": etag}
@@ -109,7 +109,7 @@ def _row(item: Item) -> dict[str, object]:
 async def _versions(request: DriveRequest) -> web.StreamResponse:
     versions, item = await History(request.files).versions(request.path), await request.files.file(request.path)
     current = item.entry.hash if item and item.entry else None
-    return _json(
+    return json_reply(
         [
             {
                 "version": each.version,
@@ -133,18 +133,20 @@ async def _version(request: DriveRequest) -> web.StreamResponse:
 async def _search(request: DriveRequest) -> web.StreamResponse:
     items, more = await search(request, Words(request.http.query["search"]))
     rights = await _rights(request, {parent_of(item.path) for item in items})
-    return _json({**rights, "entries": [_row(item) | {"path": item.path} for item in items], "more": more})
+    return json_reply(
+        {**rights, "entries": [row_of(item) | {"path": request.shown_path(item.path)} for item in items], "more": more}
+    )
 
 
 async def _space(request: DriveRequest) -> web.StreamResponse:
     free, used = await request.files.space(request.path)
-    return _json({"used": used, "free": free})
+    return json_reply({"used": used, "free": free})
 
 
 async def _keep_selection(request: DriveRequest, selections: Selections) -> web.StreamResponse:
     selection = await read_selection(request)
     selected_paths(request.path, selection)  # the page can show an error now, but not during the download
-    return _json({"selection": selections.keep(request.user, selection)})
+    return json_reply({"selection": selections.keep(request.user, selection)})
 
 
 async def _zip(request: DriveRequest, selections: Selections) -> web.StreamResponse:
@@ -168,14 +170,14 @@ async def _deleted(request: DriveRequest) -> web.StreamResponse:
         {"path": last.key, "version": last.version, "size": last.size, "deleted_ms": deleted_ms}
         for deleted_ms, last in found[:LISTED_MAX]
     ]
-    return _json({"entries": entries, "more": len(found) > LISTED_MAX})
+    return json_reply({"entries": entries, "more": len(found) > LISTED_MAX})
 
 
 async def _trash(request: DriveRequest) -> web.StreamResponse:
     query = request.http.query
     words = Words(query["name"]) if query.get("name") else None
     found, cursor = await DeletedFiles(request).page(query["trash"], words, limit=DELETED_PER_PAGE)
-    return _json({"entries": [*map(_deleted_row, found)], "next": cursor})
+    return json_reply({"entries": [*map(_deleted_row, found)], "next": cursor})
 
 
 def _deleted_row(entry: DeletedEntry) -> dict[str, object]:
@@ -187,7 +189,7 @@ async def _undelete(request: DriveRequest) -> web.StreamResponse:
     selection = await read_selection(request)
     paths = selected_paths(request.path, selection) if selection else [f"{request.path}/"]
     after = request.version_number("after") if "after" in request.http.query else 0
-    return _json((await Undeletion(request, after).restore(paths))._asdict())
+    return json_reply((await Undeletion(request, after).restore(paths))._asdict())
 
 
 async def _restore(request: DriveRequest) -> web.StreamResponse:
@@ -200,10 +202,6 @@ async def _restore(request: DriveRequest) -> web.StreamResponse:
         raise DriveError(409, "A folder has this name now. Rename it first.")
     await history.restore(request.path, entry, unchanged(item) if request.tests_etag else {})
     return reply(204)
-
-
-def _json(value: object) -> web.Response:
-    return reply(200, json.dumps(value), JSON)
 
 
 def archive_routes() -> dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamResponse]]]:

@@ -6,6 +6,7 @@ every response apart from the page itself has `PROTECTION`.
 
 from __future__ import annotations
 
+import json
 import logging
 import mimetypes
 from collections.abc import AsyncIterator, Mapping
@@ -71,6 +72,10 @@ def http_date(time_ns: int) -> str:
 def reply(status: int, text: str = "", kind: str = TEXT, headers: Mapping[str, str] | None = None) -> web.Response:
     sent = {**PROTECTION, **({"content-type": kind} if text else {}), **(headers or {})}
     return web.Response(status=status, headers=sent, body=text.encode("utf-8", "replace") or None)
+
+
+def json_reply(value: object) -> web.Response:
+    return reply(200, json.dumps(value), JSON)
 
 
 async def send_file(request: web.BaseRequest, path: str, entry: KeyEntry, result: S3Response) -> web.StreamResponse:

@@ -17,7 +17,7 @@ from dfs_core.client import Client, DfsError, confirmed_reads
 from dfs_core.gateway import server as s3_server
 from dfs_core.gateway import stale_reads
 from dfs_core.gateway.dispatch import S3Dispatcher
-from dfs_core.gateway.drive import login, page_routes, properties, webdav
+from dfs_core.gateway.drive import link_routes, link_visits, login, page_routes, properties, webdav
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError, drive_error
 from dfs_core.gateway.drive.failed_uploads import FailedUploads
@@ -28,6 +28,7 @@ from dfs_core.gateway.drive.responses import ALLOW, reply
 from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import Peer
+from dfs_core.model.shared_links import check_drive_url
 
 LINGER_S = 30.0  # a browser shows the status of a refused upload only if it can finish sending
 _LINGER_BYTES_MAX, SHORT_LINGER_S = 512 * 2**20, 2.0  # a longer body would rarely end in time
@@ -60,12 +61,16 @@ def connection_to(server: web.Server) -> web.RequestHandler:
 class Drive:
     """The HTTP request handler of the drive. It serves a cluster's files through one `Client`."""
 
-    def __init__(self, client: Client, *, thumbnails: bool = True) -> None:
+    def __init__(self, client: Client, *, thumbnails: bool = True, url: str = "") -> None:
+        """`url` is the public address, without which members cannot create links."""
         self._client, self._dispatcher, self._logins = client, S3Dispatcher(client), login.Logins(client)
         self._locks, self._static = Locks(), page_routes.StaticFiles()
         self._in_flight, self._failed_uploads = 0, FailedUploads()
         self._thumbnails = Thumbnails(enabled=thumbnails)
-        self._routes = page_routes.ROUTES | page_routes.archive_routes()
+        self._routes = (
+            page_routes.ROUTES | page_routes.archive_routes() | link_routes.routes(url and check_drive_url(url))
+        )
+        self._visits = link_visits.LinkVisits(client, self._dispatcher, self._thumbnails)
         self._methods: dict[str, Callable[[DriveRequest], Awaitable[web.StreamResponse]]] = {
             "GET": webdav.get,
             "HEAD": webdav.get,
@@ -115,9 +120,13 @@ class Drive:
         method, query = request.method, request.query
         if method == "OPTIONS":  # Explorer sends it without a login
             return reply(200, headers={"dav": "1, 2", "ms-author-via": "DAV", **ALLOW})
-        if (static := self._static.response(request)) is not None:
+        is_visit = link_visits.is_visit(request)
+        url = "/" if is_visit and link_visits.asks_for_page(request) else request.raw_path
+        if (static := self._static.response(request, url)) is not None:
             return static
         login.check_site(request)
+        if is_visit:
+            return await self._visits.respond(request)
         if method == "POST" and "logout" in query:
             login.set_cookie(request, response := reply(204), None)
             return response

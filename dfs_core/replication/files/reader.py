@@ -133,7 +133,7 @@ class FileReader:
     ) -> None:
         """Create a reader. `fetch_many` is `ChunkFetcher.fetch_many`, or None if `chunks` cannot fetch in batches."""
         self.catalog, self.fetch_many = catalog, fetch_many
-        self._cluster, self._secrets, self._chunks = cluster, secrets, chunks
+        self._cluster, self.secrets, self._chunks = cluster, secrets, chunks
         self._windows = windows or WindowSizes()
         self.memory = ClientMemory(DOWNLOADS_HELD_BYTES, DOWNLOADS_WORKING_BYTES, spool_directory)
         self.recent = RecentContent()
@@ -164,7 +164,7 @@ class FileReader:
 
     async def find_content(self, content_hash: bytes, *, stale: bool) -> OpenVersion:
         """Return a version whose content has this BLAKE3 hash. Raises NotFound if there is none."""
-        for token in content_tokens(content_hash, self._secrets()):
+        for token in content_tokens(content_hash, self.secrets()):
             version = await asyncio.to_thread(self.catalog.by_content, token)
             if version is not None:
                 return await self.open(version, stale=stale)
@@ -201,7 +201,7 @@ class FileReader:
     def open_sealed(self, sealed: bytes, key: str, version_id: VersionId, part: int) -> bytes:
         """Decrypt the result of `FileWriter.seal_part`. Raises SealBroken if it was made with other arguments."""
         return open_manifest_part(
-            sealed, secrets=self._secrets(), cluster_id=self._cluster, key=key, version_id=version_id, part=part
+            sealed, secrets=self.secrets(), cluster_id=self._cluster, key=key, version_id=version_id, part=part
         )
 
     async def page(self, opened: OpenVersion, number: int) -> tuple[Page, ManifestPage]:

@@ -1,4 +1,5 @@
-"""The leader's worker for the expiry of versions, including the parts of unfinished multipart uploads.
+"""The leader's worker for the expiry of versions, including the parts of unfinished multipart uploads, and of
+the drive's links.
 
 Ages are measured in log time, which advances only with new entries. The worker therefore sleeps until an entry was
 applied.
@@ -14,10 +15,11 @@ import msgspec
 
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.query import ClusterInfo
-from dfs_core.encoding.commands import AnyCommand, Expire, Outcome, Remove
+from dfs_core.encoding.commands import AnyCommand, Expire, Outcome, Remove, RevokeAccess
 from dfs_core.errors import StoreFull
 from dfs_core.limits import PARTS_KEPT_MS
 from dfs_core.model.version_retention import Policy
+from dfs_core.replication.files.link_reader import LinkReader
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.expiry_search import ExpirySearch, SearchState
@@ -36,6 +38,8 @@ SAVE_ROWS = 16_384  # a restart repeats the reading of about this many rows
 STEP_COMMANDS = 64  # proposed in one step; limited because applying them delays other proposals
 
 PARTS_PERIOD_MS = 600_000  # the log time between searches for abandoned multipart uploads
+
+LINKS_PERIOD_MS = 30_000  # the log time between searches for links that have ended
 
 
 def forget_purged_keys(state: NodeState, reader: FileReader) -> None:
@@ -74,6 +78,8 @@ class ExpiryWorker:
         self._changed = asyncio.Event()
         self._watch = context.watch(STEP_S)
         self._parts_due_ms = 0
+        self._links = LinkReader(context, reader.secrets)
+        self._links_due_ms = 0
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
         """Look for expired versions soon, after log entries were applied."""
@@ -135,12 +141,21 @@ class ExpiryWorker:
         wall_ms = int(self._clock.wall() * 1000)
         return [Remove(self._token(ID_BYTES), part, wall_ms, purge=True) for part in parts]
 
+    def _delete_ended_links(self, cluster: ClusterInfo) -> list[AnyCommand]:
+        """Return the commands that delete the records of links. If there are none, the next search is delayed."""
+        if cluster.log_ms < self._links_due_ms:
+            return []
+        ended = self._links.ended_ids()[:STEP_COMMANDS]
+        if not ended:
+            self._links_due_ms = cluster.log_ms + LINKS_PERIOD_MS
+        return [RevokeAccess(self._token(ID_BYTES), id_) for id_ in ended]
+
     def _due(self, cluster: ClusterInfo) -> tuple[list[AnyCommand], ExpirySearch, bool]:
         """Return the next commands, the search that found them, and whether it has more to read."""
         if self._search is None and (saved := self._state.get(DOCUMENT)) is not None:
             self._search = msgspec.msgpack.decode(saved, type=SearchState)
             self._saved_rows = self._search.rows
-        commands = self._purge_stale_parts(cluster)
+        commands = self._purge_stale_parts(cluster) or self._delete_ended_links(cluster)
         search = ExpirySearch(self._reader, self._search, Policy.of(cluster.settings), cluster.log_ms)
         room = STEP_COMMANDS - len(commands)
         has_more = room > 0 and search.run(room)

@@ -81,6 +81,10 @@ async def _revoke(context: FullContext, keys: set[str], members: set[bytes]) -> 
             if key.access_key_id in keys:
                 await consensus.propose(RevokeAccess(context.token(16), key.access_key_id))
                 _log.warning("revoked the access key %r again, because a recovery had made it valid", key.name)
+        for link in await asyncio.to_thread(catalog.links):
+            if link.id in keys:
+                await consensus.propose(RevokeAccess(context.token(16), link.id))
+                _log.warning("ended %s of the drive again, because a recovery had made it valid", link.id)
         for member in (await asyncio.to_thread(catalog.layout)).members:
             if member.role == "operator" and member.listed and member.node.digest in members:
                 await consensus.propose(SetMember(context.token(16), member.node.digest, state="removed"))

@@ -9,9 +9,9 @@ import pytest
 import pytest_asyncio
 from aiohttp.test_utils import RawTestServer
 
-from dfs_core.client import KeyStatement
+from dfs_core.client import AccessKey, KeyNotFound, KeyStatement
 from dfs_core.gateway.server import S3Gateway
-from tests.support.drive import LOCK, Answer, windows_date, zip_of
+from tests.support.drive import LOCK, Answer, new_link, opened, windows_date, zip_of
 from tests.support.pictures import photo
 from tests.support.rights_model import signed
 from tests.unit.gateway.conftest import policy
@@ -121,6 +121,13 @@ async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, 
         assert bool((await dav("GET", f"{box}/{folder}", query="space")).json["used"]) == lists, folder
         assert (await dav.status("GET", f"{box}/{folder}", query="zip") == 200) == (lists and reads), folder
         assert ((await zip_of(dav, f"{box}/{folder}", b'["a"]')).status == 200) == reads, folder
+        for target, may_share in ((path, reads), (f"{box}/{folder}/", lists)):
+            link = await dav("POST", target, query="share=60")
+            assert (link.status == 200) == may_share, target
+        if lists:
+            guest, name = await opened(link.json, dav), folder.rpartition("/")[2]
+            assert (await guest.status("GET", f"{name}/a") == 200) == reads, folder
+            assert (await guest.status("GET", name, query="zip") == 200) == reads, folder
         await client.remove(path)
         has_history = reads and deletes
         assert (await dav.status("GET", path, query=f"version={version}") == 200) == has_history, folder
@@ -160,6 +167,80 @@ async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, 
         before = (await client.status()).versions
         assert await dav.status("MOVE", f"{box}/own", to=f"{box}/own2") in (403, 404)
         assert (await client.status()).versions == before, "one denied file leaves the whole folder unchanged"
+
+
+LINK_REQUESTS = (  # method, path, query, and the status for a link to the folder b/ and for one to the file b
+    ("GET", "", "list", 200, 200),
+    ("GET", "b", "", 404, 200),
+    ("HEAD", "b", "", 404, 200),
+    ("GET", "b/", "list", 200, 404),
+    ("GET", "b/a.jpg", "", 200, 404),
+    ("HEAD", "b/a.jpg", "", 200, 404),
+    ("GET", "b/a.jpg", "picture=320", 200, 404),
+    ("GET", "b/", "search=a", 200, 200),
+    ("GET", "b/", "zip", 200, 404),
+    ("GET", "b/gone", "", 404, 404),
+    ("GET", "bc", "", 404, 404),
+    ("GET", "bc/", "list", 404, 404),
+    ("GET", "bc/a", "", 404, 404),
+    ("GET", "bc/", "zip", 404, 404),
+    ("GET", "b/a.jpg", "picture=320&version=1", 403, 403),
+    ("POST", "", "zip", 403, 403),
+    *(
+        ("GET", path, query, 403, 403)
+        for path in ("b", "b/", "b/a.jpg", "b/gone")
+        for query in ("versions", "version=1", "deleted", "trash", "space", "session")
+    ),
+    *(
+        ("POST", path, query, 403, 403)
+        for path in ("", "b", "b/", "b/a.jpg")
+        for query in ("restore=1", "undelete", "begin", "part=1", "complete", "cancel", "share=60", "unshare", "logout")
+    ),
+    *(
+        (method, path, "", 403, 403)
+        for path in ("", "b", "b/", "b/a.jpg", "b/new")
+        for method in ("PUT", "DELETE", "MKCOL", "COPY", "MOVE", "PROPFIND", "PROPPATCH", "LOCK", "UNLOCK")
+    ),
+)
+
+
+async def test_a_link_only_reads_the_current_files_at_its_path(world, dav, box):
+    for name in ("b", "b/a.jpg", "b/a.jpg", "b/gone", "bc", "bc/a"):
+        await world.client.store(f"{box}/{name}", photo())
+    await world.client.remove(f"{box}/b/gone")
+    guests = [await opened(await new_link(dav, f"{box}/{name}"), dav) for name in ("b/", "b")]
+    before = (await world.client.status()).versions
+    for method, path, query, *expected in LINK_REQUESTS:
+        found = [await guest.status(method, path, query=query, to="b/copy") for guest in guests]
+        assert found == expected, (method, path, query)
+    assert (await world.client.status()).versions == before
+    assert len(await world.client.list_links(dav.key.access_key_id)) == 2
+    assert (await guests[1]("GET", "b/", query="search=a")).json["entries"] == []
+    for selection, statuses in ((b'["a.jpg"]', [200, 404]), (b'["gone"]', [404, 404])):
+        assert [(await zip_of(guest, "b/", selection)).status for guest in guests] == statuses
+
+
+async def test_a_link_loses_what_its_issuer_loses(world, s3, dav, box):
+    await world.client.store(f"{box}/own/denied/a", b"1")
+    folder, file = [await opened(await new_link(dav, f"{box}/{path}"), dav) for path in ("own/", "own/denied/a")]
+    assert [await folder.status("GET", "own/denied/a"), await file.status("GET", "a")] == [200, 200]
+    owner = await world.client.create_access(box)
+    assert await s3(owner, "PUT", f"{box}?policy", policy(*statements("denied folder", box, "")))
+    assert [await folder.status("GET", "own/denied/a"), await file.status("GET", "a")] == [404, 404]
+    assert await folder.status("GET", "own/", query="zip") == 403
+    assert await file.status("GET", "", query="list") == 410
+
+
+async def test_the_secret_of_a_link_is_no_access_key(world, visitor, s3_answer, dav, box):
+    link = await new_link(dav, f"{box}/")
+    found = await world.client.find_link(link["id"])
+    for name in (link["id"], link["id"].partition("/")[2], dav.key.name):
+        key = AccessKey(name, name, found.secret, False, "")
+        assert await visitor(key).status("GET", f"{box}/first") == 401
+        assert (await s3_answer(key, "GET", f"{box}/first")).status in (400, 403)
+    assert await visitor().status("POST", "", query="login", authorization=f"Bearer {found.secret}") == 401
+    with pytest.raises(KeyNotFound):
+        await world.client.find_access(link["id"])
 
 
 async def test_a_denied_file_stops_the_removal_of_its_folder_and_public_access_does_not_count(world, visitor, s3, box):

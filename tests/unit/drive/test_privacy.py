@@ -1,11 +1,12 @@
 """No listing, status, history or trash of the drive reveals the private files of another access key."""
 
 import asyncio
+import re
 
 import pytest
 import pytest_asyncio
 
-from tests.support.drive import LOCK, begun, proppatch, zip_of
+from tests.support.drive import LOCK, begun, new_link, opened, proppatch, zip_of
 from tests.support.pictures import photo
 from tests.support.waiting import eventually
 
@@ -36,7 +37,9 @@ async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(peo
             found += [await one("GET", path, query=query) for query in ("trash", "trash&name=gone", "search=e", "zip")]
             for selection in (None, b'["gone"]', b'["file"]', b'["d/"]'):
                 found += [await one("POST", path, selection, query="undelete"), await zip_of(one, path, selection)]
-            found += [await one("GET", path, query="list&hidden")]
+            found += [await one("GET", path, query="list&hidden"), await one("GET", path, query="links")]
+            if path.startswith(other):
+                found += [await one("POST", path, query="share=60")]
             used = await one("GET", path, query="space")
             found += [used._replace(body=used.json["used"])]
             found += [await one("PUT", mine, b"mine", If=f"</{path}> ([*])")]
@@ -46,7 +49,9 @@ async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(peo
     before = await answers()
     for method, name in (("PUT", "file"), ("PUT", "gone"), ("DELETE", "gone"), ("MKCOL", "d"), ("LOCK", "file")):
         assert await two.status(method, f"{other}/{name}", {"PUT": b"secret", "LOCK": LOCK}.get(method)) < 300
+    link = await new_link(two, f"{other}/file")
     assert await answers() == before
+    assert await one.status("POST", "", query=f"unshare={link['id']}") == 404
     assert (await one("PROPFIND", f"{box}/home", depth="1")).paths == [f"/{box}/home/one/"]
 
 
@@ -86,6 +91,36 @@ async def test_ten_thousand_foreign_matches_change_no_search(world, people, box)
         await asyncio.gather(*(world.client.store(f"{box}/home/two/photo {thousand}-{at}", b"") for at in range(1000)))
     assert (await two("GET", "", query="search=photo")).json["more"]
     assert (await one("GET", "", query="search=photo")).json == before
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("name", ["b/", "b"])
+async def test_a_link_reveals_nothing_above_or_beside_its_path(world, dav, box, name):
+    above = f"{box}/above"
+    await world.client.store(f"{above}/{name}{'file' * name.endswith('/')}", b"1")
+    guest = await opened(await new_link(dav, f"{above}/{name}"), dav)
+
+    async def answers():
+        found = []
+        for path in ("", "b", "b/", "b/file", "b/moved", "b/..", "b/../bc", "..", "../", "bc", "bc/", "bc/file"):
+            for query in ("", "list", "list&hidden", "search=e", "zip", "picture=320", "trash", "versions", "links"):
+                found += [
+                    await guest("GET", path, query=query),
+                    await guest("GET", path, query=query, range="bytes=9-"),
+                ]
+            for selection in (b'["b/"]', b'["bc"]', b'["../bc"]', b'["file"]'):
+                found += [await zip_of(guest, path, selection)]
+        for each in found:
+            assert not {box, "above"} & set(re.findall(r"[\w-]+", f"{each.headers} {each.body.decode('latin-1')}")), (
+                each
+            )
+        return [(each.status, each.body) for each in found]
+
+    before = await answers()
+    for beside in ("bc", "bc/file", "b" if name == "b/" else "b/file", "b/moved"):
+        await world.client.store(f"{above}/{beside}", b"secret")
+    await world.client.move(f"{above}/b/moved", f"{box}/private")
+    assert await answers() == before
 
 
 async def test_the_id_of_a_private_upload_is_of_no_use_to_another_key(people, box):

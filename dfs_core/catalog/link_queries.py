@@ -1,0 +1,44 @@
+"""Read the records of the drive's links (`model/shared_links.py`)."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from dfs_core.catalog.listing import prefix_upper_bound
+from dfs_core.db.connection import Connection
+from dfs_core.model.shared_links import ID_PREFIX, LINK
+
+_SELECT = """
+    SELECT link.access_key_id, issuer.name, issuer.access_key_id, link.stored_ms, CAST(granted.prefix AS INTEGER),
+        link.epoch, given_secret.sealed
+    FROM access AS link
+    CROSS JOIN granted ON granted.subject = CAST(link.access_key_id AS BLOB)
+    CROSS JOIN given_secret ON given_secret.access_key_id = link.access_key_id
+    CROSS JOIN access AS issuer ON issuer.access_key_id = CAST(granted.made_by AS TEXT)
+    WHERE link.access_key_id >= ? AND link.access_key_id < ? AND granted.can = ?
+    ORDER BY link.stored_ms DESC, link.access_key_id
+"""
+
+
+class LinkRecord(NamedTuple):
+    id: str
+    issuer: str
+    issuer_id: str
+    created_ms: int
+    expires_ms: int
+    epoch: int  # of the cluster secret from which the link's secret is derived
+    sealed_path: bytes
+
+
+def links(connection: Connection, id_start: str = ID_PREFIX) -> list[LinkRecord]:
+    """Return the links whose ids begin with `id_start`, newest first, including those that have expired."""
+    return [LinkRecord(*row) for row in connection.execute(_SELECT, (id_start, prefix_upper_bound(id_start), LINK))]
+
+
+def has_versions(connection: Connection, path: str) -> bool:
+    """Return whether a file, or a folder with a slash at its end, has a current or an earlier version."""
+    if path.endswith("/"):
+        query, values = "key >= ? AND key < ?", [path, prefix_upper_bound(path)]
+    else:
+        query, values = "key = ?", [path]
+    return connection.execute(f"SELECT 1 FROM version WHERE {query} LIMIT 1", values).fetchone() is not None

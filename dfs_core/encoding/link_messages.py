@@ -1,0 +1,77 @@
+"""The requests that create, list, look up and end the drive's links (`model/shared_links.py`)."""
+
+from __future__ import annotations
+
+import msgspec
+
+from dfs_core.encoding.message_base import LOCAL, ClientRequest, Done, Message
+
+
+class LinkEntry(msgspec.Struct, frozen=True):
+    """A link of the drive, without its secret. The `path` of a folder ends with a slash.
+
+    `issuer` and `issuer_id` are the name and the id of the access key that has issued it.
+    """
+
+    id: str
+    path: str
+    issuer: str
+    issuer_id: str
+    created_ms: int
+    expires_ms: int
+
+
+class LinkFound(Message, frozen=True, tag="link_found"):
+    """A link of the drive with its secret."""
+
+    link: LinkEntry
+    secret: str
+    stale: bool | None = None
+    protocol = 16
+
+    def __repr__(self) -> str:  # keeps the secret out of logs
+        return f"LinkFound({self.link.id})"
+
+
+class CreateLink(Message, frozen=True, tag="create_link"):
+    """The drive's request to create a link to `path` for the access key `issuer_id`."""
+
+    issuer_id: str
+    path: str
+    valid_s: int
+    reply = LinkFound
+    senders = LOCAL
+    protocol = 16
+
+
+class FindLink(Message, frozen=True, tag="find_link"):
+    """The drive's request for a link that has not ended."""
+
+    id: str
+    reply = LinkFound
+    senders = LOCAL
+    protocol = 16
+
+
+class LinksListed(Message, frozen=True, tag="links_listed"):
+    """The response to ListLinks, with the newest link first."""
+
+    links: list[LinkEntry]
+    stale: bool
+    protocol = 16
+
+
+class ListLinks(ClientRequest, frozen=True, tag="list_links"):
+    """A request for the links that have not ended: all, or those of the access key `issuer_id`."""
+
+    issuer_id: str = ""
+    reply = LinksListed
+    protocol = 16
+
+
+class EndLink(ClientRequest, frozen=True, tag="end_link"):
+    """A request to end a link before it expires."""
+
+    id: str
+    reply = Done
+    protocol = 16

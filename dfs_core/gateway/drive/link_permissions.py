@@ -1,0 +1,43 @@
+"""What the visitor of a link may do: read the current files at its path, as far as its issuer may do so now."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from dfs_core.gateway.body import Body
+from dfs_core.gateway.dispatch import S3Dispatcher
+from dfs_core.gateway.drive.permissions import Permissions
+from dfs_core.gateway.request import Access, Peer, S3Request, access_denied
+from dfs_core.gateway.server import NO_BODY
+
+
+class LinkPermissions(Permissions):
+    """The permissions of `issuer`, narrowed to `path`. That is a file, or a folder if it ends with a slash."""
+
+    def __init__(
+        self, dispatcher: S3Dispatcher, issuer: Access, peer: Peer, headers: Mapping[str, str], path: str
+    ) -> None:
+        super().__init__(dispatcher, issuer, peer, headers)
+        self._path = path
+
+    async def require(
+        self,
+        method: str,
+        key: str,
+        headers: Mapping[str, str] | None = None,
+        *,
+        body: Body = NO_BODY,
+        query: Mapping[str, str] | None = None,
+    ) -> S3Request:
+        if method not in ("GET", "HEAD") or query or not (key == self._path or self._is_in_folder(key)):
+            raise access_denied()
+        return await super().require(method, key, headers)
+
+    async def may_list(self, prefix: str, delimiter: str = "/") -> bool:
+        return self._is_in_folder(prefix) and await super().may_list(prefix, delimiter)
+
+    async def own_prefixes(self, folder: str = "") -> list[str]:
+        return await super().own_prefixes(folder) if self._is_in_folder(f"{folder}/") else []
+
+    def _is_in_folder(self, key: str) -> bool:
+        return self._path.endswith("/") and key.startswith(self._path)

@@ -1,0 +1,99 @@
+"""The routes with which a member creates, lists and ends the links of their own access key."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+
+from aiohttp import web
+
+from dfs_core.client import AccessKey, KeyNotFound, LinkFound, Refused
+from dfs_core.gateway.drive.drive_request import DriveRequest
+from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.link_visits import url_of_link
+from dfs_core.gateway.drive.responses import json_reply, reply
+from dfs_core.gateway.request import with_failover
+from dfs_core.model.shared_links import PER_ISSUER_MAX, VALID_S_MAX
+
+_NO_ADDRESS = (
+    "Links need the address at which other people reach this drive. Ask the person who runs dfs to set drive_url in"
+    " node.toml, or to start the drive with --url."
+)
+_TOO_OLD = "Links need dfs 0.13 on every node, and each node must be running. Ask the person who runs dfs."
+_REFUSALS = {
+    "level": _TOO_OLD,
+    "version": _TOO_OLD,
+    "missing": "This folder is empty. Add a file first.",
+    "limit": f"You have {PER_ISSUER_MAX} links already. End one of them first.",
+}
+
+
+def routes(drive_url: str) -> dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamResponse]]]:
+    """Return the routes of a drive with this public address. Without one, members can only list and end links."""
+    return {
+        ("POST", "share"): partial(_share, drive_url=drive_url),
+        ("GET", "links"): partial(_links, drive_url=drive_url),
+        ("POST", "unshare"): _unshare,
+    }
+
+
+async def _share(request: DriveRequest, drive_url: str) -> web.StreamResponse:
+    if not drive_url:
+        raise DriveError(409, _NO_ADDRESS)
+    seconds = request.http.query["share"]
+    if not (re.fullmatch(r"[0-9]{1,9}", seconds) and 1 <= int(seconds) <= VALID_S_MAX):
+        raise DriveError(400, f"The parameter share must be a number of seconds from 1 to {VALID_S_MAX}.")
+    if not request.path:
+        raise DriveError(400, "Choose a file or a folder to share.")
+    item = await request.existing()
+    if item.entry:
+        await request.permissions.require_reading(item.entry)
+    elif not await request.files.listable_prefixes(item.path):
+        raise DriveError(403)
+    path = item.path if item.entry else f"{item.path}/"
+    try:
+        found = await request.files.client.create_link(_key_id(request), path, int(seconds))
+    except Refused as error:
+        if error.reason not in _REFUSALS:
+            raise
+        raise DriveError(409, _REFUSALS[error.reason]) from error
+    return json_reply(_row(found, drive_url))
+
+
+async def _links(request: DriveRequest, drive_url: str) -> web.StreamResponse:
+    rows = []
+    for id_ in await _own_ids(request):
+        with suppress(KeyNotFound):  # it has ended meanwhile
+            rows.append(_row(await with_failover(partial(request.files.client.find_link, id_)), drive_url))
+    return json_reply({"links": rows, "unavailable": "" if drive_url else _NO_ADDRESS})
+
+
+async def _unshare(request: DriveRequest) -> web.StreamResponse:
+    id_ = request.http.query["unshare"]
+    if id_ not in await _own_ids(request):
+        raise DriveError(404, "You have no such link. It may have ended already.")
+    await request.files.client.end_link(id_)
+    return reply(204)
+
+
+async def _own_ids(request: DriveRequest) -> list[str]:
+    try:
+        return [link.id for link in await with_failover(partial(request.files.client.list_links, _key_id(request)))]
+    except Refused as error:
+        if error.reason != "version":
+            raise
+        return []  # a cluster with an older node has no links
+
+
+def _key_id(request: DriveRequest) -> str:
+    key = request.permissions.access
+    assert isinstance(key, AccessKey)
+    return key.access_key_id
+
+
+def _row(found: LinkFound, drive_url: str) -> dict[str, object]:
+    link = found.link
+    url = url_of_link(drive_url, found) if drive_url else ""
+    return {"id": link.id, "path": link.path, "expires_ms": link.expires_ms, "url": url}

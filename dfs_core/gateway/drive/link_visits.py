@@ -1,0 +1,144 @@
+"""Answer the requests of people who have opened a link. Their URLs are /.link/ID/NAME/…, where NAME is what is shared.
+
+No answer may contain a name above or beside NAME, so errors get fixed texts. The secret is in the fragment of the link,
+which no server, proxy or Referer gets. The page exchanges it for a cookie that only the URLs of this link receive.
+"""
+
+from __future__ import annotations
+
+import hmac
+import logging
+import re
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from aiohttp import web
+
+from dfs_core.client import Client, DfsError, KeyNotFound, LinkFound
+from dfs_core.gateway.dispatch import S3Dispatcher
+from dfs_core.gateway.drive import login, page_routes
+from dfs_core.gateway.drive.drive_request import READ_HEADERS, DriveRequest
+from dfs_core.gateway.drive.errors import DriveError, drive_error
+from dfs_core.gateway.drive.files import Files, Item
+from dfs_core.gateway.drive.link_permissions import LinkPermissions
+from dfs_core.gateway.drive.locks import Locks
+from dfs_core.gateway.drive.paths import name_of, parent_of, path_of
+from dfs_core.gateway.drive.responses import json_reply, reply, send_file
+from dfs_core.gateway.drive.thumbnails import Thumbnails
+from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.request import Peer
+from dfs_core.gateway.server import BROWSER_HEADERS, AccessCache, LookupCache
+from dfs_core.model.shared_links import ID_PATTERN
+
+ENDED = "This link has expired or was ended. Ask the person who sent it for a new one."
+_READ_ONLY = "A link allows only looking and downloading."
+_TEXTS = {403: _READ_ONLY, 404: "", 412: "", 416: "The file has no such range."}  # "" selects the default text
+_FAILED = "The storage is not available at the moment. Try again in a minute."
+_URL = re.compile(rf"/\.({ID_PATTERN})(/.*)")
+_COOKIE = "dfs-link"
+_SHARED_ROUTES = (("GET", "list"), ("GET", "search"), ("GET", "picture"), ("HEAD", "picture"))
+
+_Handler = Callable[[DriveRequest], Awaitable[web.StreamResponse]]
+log = logging.getLogger("dfs.drive")
+
+
+def url_of_link(drive_url: str, found: LinkFound) -> str:
+    return f"{drive_url}/.{found.link.id}/#{found.secret}"
+
+
+def is_visit(request: web.BaseRequest) -> bool:
+    return _URL.fullmatch(request.raw_path) is not None
+
+
+def asks_for_page(request: web.BaseRequest) -> bool:
+    """Return whether a visit is for the page itself. Mail programs and messengers append parameters of their own."""
+    return _parts(request)[1] == "/" and "list" not in request.query
+
+
+def _parts(request: web.BaseRequest) -> tuple[str, str]:
+    """Return the link's id, and the rest of the URL without its query."""
+    found = _URL.fullmatch(request.raw_path.partition("?")[0])
+    assert found is not None
+    return found[1], found[2]
+
+
+class LinkVisits:
+    def __init__(self, client: Client, dispatcher: S3Dispatcher, thumbnails: Thumbnails) -> None:
+        self._client = client
+        self._dispatcher = dispatcher
+        self._thumbnails = thumbnails
+        self._links = LookupCache(client.find_link)
+        self._issuers = AccessCache(client)
+        self._routes: dict[tuple[str, str], _Handler] = {key: page_routes.ROUTES[key] for key in _SHARED_ROUTES}
+        self._routes |= page_routes.archive_routes()  # a second set, so that visitors evict no member's selection
+
+    async def respond(self, http: web.BaseRequest) -> web.StreamResponse:
+        try:
+            return await self._respond(http)
+        except (S3Error, DfsError) as error:
+            known = drive_error(error)
+            if known.status >= 500:
+                log.warning("%s %r: %s", http.method, http.path, error)
+            raise DriveError(known.status, _TEXTS.get(known.status, _FAILED), known.headers) from None
+
+    async def _respond(self, http: web.BaseRequest) -> web.StreamResponse:
+        id_, url = _parts(http)
+        signs_in = http.method == "POST" and "login" in http.query
+        secret = http.headers.get("authorization", "").partition(" ")[2] if signs_in else http.cookies.get(_COOKIE, "")
+        shared, files = await self._open(http, id_, secret)
+        if signs_in:
+            response = reply(204)
+            is_https = login.is_https(http)
+            response.set_cookie(_COOKIE, secret, path=f"/.{id_}/", secure=is_https, httponly=True, samesite="Strict")
+            return response
+        handler = self._handler(http) if url != "/" else partial(_describe, shared=shared)
+        path = shared.removesuffix("/")
+        if url != "/" and path_of(url).partition("/")[0] != name_of(path):
+            raise DriveError(404)
+        return await handler(DriveRequest(http, files, Locks(), self._thumbnails, url=url, base=parent_of(path)))
+
+    async def _open(self, http: web.BaseRequest, id_: str, secret: str) -> tuple[str, Files]:
+        """Return the link's path and what it may read. Raises DriveError if it has ended, or `secret` is wrong."""
+        try:
+            found = await self._links.find(id_)
+            issuer = await self._issuers.find(found.link.issuer_id)
+        except KeyNotFound:
+            raise DriveError(410, ENDED) from None
+        if not (secret.isascii() and hmac.compare_digest(secret, found.secret)):
+            raise DriveError(410, ENDED)
+        tested = {name: http.headers[name] for name in BROWSER_HEADERS if name in http.headers}
+        peer = Peer(http.remote or "", http.secure)
+        permissions = LinkPermissions(self._dispatcher, issuer, peer, tested, found.link.path)
+        return found.link.path, Files(self._client, self._dispatcher, permissions)
+
+    def _handler(self, http: web.BaseRequest) -> _Handler:
+        for name in http.query:
+            if (http.method, name) in self._routes:
+                return self._routes[http.method, name]
+            if (http.method, name) in page_routes.ROUTES:
+                raise DriveError(403, _READ_ONLY)
+        if http.method not in ("GET", "HEAD"):
+            raise DriveError(403, _READ_ONLY)
+        return _download
+
+
+async def _describe(request: DriveRequest, shared: str) -> web.StreamResponse:
+    """Answer for the top of a link, which lists only the shared file or folder."""
+    if request.http.method != "GET":
+        raise DriveError(403, _READ_ONLY)
+    is_folder = shared.endswith("/")
+    item = await (request.files.folder(shared[:-1]) if is_folder else request.files.file(shared))
+    if item is None:
+        raise DriveError(410, ENDED)
+    rights = {"may_write": False, "may_delete": False}
+    entry = page_routes.row_of(Item(shared.removesuffix("/"), item.entry))
+    return json_reply({**rights, "thumbnails": request.thumbnails.extensions, "entries": [entry]})
+
+
+async def _download(request: DriveRequest) -> web.StreamResponse:
+    method = request.http.method
+    item = await request.existing(small=method == "GET" and "range" not in request.headers)
+    if item.entry is None:
+        raise DriveError(404)
+    result = await request.files.read(method, item, request.passed(*READ_HEADERS))
+    return await send_file(request.http, item.path, item.entry, result)

@@ -1,0 +1,103 @@
+"""Members create, list and end links. What a link may read is tested with the permissions and the privacy."""
+
+import json
+import logging
+
+import pytest
+from yarl import URL
+
+from dfs_core.catalog import apply_cluster
+from dfs_core.gateway.drive.link_visits import ENDED
+from tests.support.drive import Visitor, new_link, opened, serving, visiting
+from tests.support.virtual_time import advance
+from tests.support.waiting import eventually
+
+
+async def has_ended(guest: Visitor) -> bool:
+    answer = await guest("GET", "first")
+    return (answer.status, answer.body.decode()) == (410, ENDED)
+
+
+@pytest.mark.parametrize("how", ["member", "owner", "expiry", "issuer", "purge"])
+async def test_a_link_ends(world, dav, box, how):
+    link = await new_link(dav, f"{box}/first", 3 if how == "expiry" else 3600)
+    other = await new_link(dav, f"{box}/")
+    guest = await opened(link, dav)
+    assert (await guest("GET", "first", range="bytes=1-2")).body == b"ir"
+    assert sorted((await dav("GET", "", query="links")).json["links"], key=[link, other].index) == [link, other]
+    await world.client.store(f"{box}/second", b"2")
+    if how == "member":
+        assert await dav.status("POST", "", query=f"unshare={link['id']}") == 204
+    elif how == "owner":
+        assert (await world.run("access", "revoke", link["id"]))[0] == 0
+    elif how == "issuer":
+        await world.client.revoke_access(dav.key.name)
+    elif how == "purge":
+        await world.client.remove(f"{box}/first", purge=True)
+    await eventually(lambda: has_ended(guest))
+    remaining = [each.id for each in await world.client.list_links(dav.key.access_key_id)]
+    assert remaining == [other["id"]] * (how != "issuer")
+    assert await dav.status("GET", f"{box}/second") == (401 if how == "issuer" else 200)
+
+
+async def test_a_link_needs_its_own_secret_and_leaves_the_cookie_of_a_member_alone(dav, box, caplog):
+    caplog.set_level(logging.DEBUG)
+    one, two = [await new_link(dav, f"{box}/first") for _ in range(2)]
+    url = URL(one["url"])
+    assert (str(url.origin()), url.query_string) == ("https://files.example.org", "")
+    guest = Visitor(dav.http, dav.url + url.path.removesuffix("/"))
+    assert (await guest("GET", "", query="fbclid=1", sec_fetch_site="cross-site")).body == (await dav("GET", "")).body
+    member = (await dav("POST", "", query="login")).headers["set-cookie"].partition(";")[0]
+    for login in ({}, dav.login, {"cookie": member}, {"cookie": "dfs-link=ä"}, (await opened(two, dav)).login):
+        guest.login = login
+        assert await has_ended(guest)
+    assert await guest.status("POST", "", query="login", authorization=f"Bearer {url.fragment[:-1]}") == 410
+    cookie = (await guest("POST", "", query="login", authorization=f"Bearer {url.fragment}")).headers["set-cookie"]
+    assert f"Path={url.path}" in cookie and "HttpOnly" in cookie
+    assert await dav.status("GET", f"{box}/first", authorization=None, cookie=cookie.partition(";")[0]) == 401
+    assert url.fragment not in caplog.text
+
+
+async def test_only_the_option_links_shows_them_to_the_owner(world, dav, box):
+    before = [await world.run("access", "list", *options) for options in ((), ("--json",))]
+    link = await new_link(dav, f"{box}/")
+    assert [await world.run("access", "list", *options) for options in ((), ("--json",))] == before
+    text, lines = [(await world.run("access", "list", "--links", *options))[1] for options in ((), ("--json",))]
+    (listed,) = [each for each in map(json.loads, lines.splitlines()) if each["id"] == link["id"]]
+    assert (listed["path"], listed["issuer"]) == (f"{box}/", dav.key.name)
+    assert link["id"] in text and URL(link["url"]).fragment not in text + lines
+
+
+async def test_a_link_needs_a_public_address_a_valid_duration_and_room(world, dav, box, monkeypatch):
+    async with serving(world.client, url="") as url:
+        refusal = await Visitor(dav.http, url, dav.key)("POST", f"{box}/first", query="share=60")
+    assert refusal.status == 409 and b"drive_url" in refusal.body
+    for seconds in ("", "0", "-1", "1.5", 30 * 86400 + 1):
+        assert await dav.status("POST", f"{box}/first", query=f"share={seconds}") == 400
+    assert await dav.status("POST", "", query="share=60") == 400
+    monkeypatch.setattr(apply_cluster, "PER_ISSUER_MAX", 2)
+    assert [await dav.status("POST", box, query=f"share={seconds}") for seconds in (30 * 86400, 2, 60)] == [
+        200,
+        200,
+        409,
+    ]
+    await advance(2)
+    assert await dav.status("POST", box, query="share=60") == 200
+
+
+async def test_the_records_of_ended_links_are_deleted(own_world, monkeypatch):
+    monkeypatch.setattr("dfs_core.replication.workers.expiry.LINKS_PERIOD_MS", 0)
+    client = own_world.client
+    key = await client.create_access("anna")
+    for name in ("kept", "expired", "purged/a"):
+        await client.store(f"box/{name}", b"1")
+    async with visiting(own_world) as visitor:
+        kept = await new_link(visitor(key), "box/kept")
+        ended = [await new_link(visitor(key), "box/expired", 1), await new_link(visitor(key), "box/purged/")]
+    await advance(2)
+    await client.remove("box/purged/a", purge=True)
+    own_world.resume("expire")
+    await advance(3)
+    for link in ended:
+        assert (await own_world.run("access", "revoke", link["id"]))[0] != 0, "only a record can be revoked"
+    assert [each.id for each in await client.list_links()] == [kept["id"]]
