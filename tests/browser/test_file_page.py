@@ -83,7 +83,7 @@ async def downloaded(path) -> bytes:
 def local_file(path, data: bytes):
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(data)
-    os.utime(path, (1e9, 1e9))  # a file of the same size that was stored in the same second would count as equal
+    os.utime(path, (1e9, 1e9))
     return path
 
 

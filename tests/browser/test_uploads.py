@@ -1,6 +1,8 @@
 """Uploads from the file page in Chromium: repeated, interrupted, in parts, and through proxies."""
 
 import os
+import random
+import time
 from functools import partial
 
 import pytest
@@ -54,20 +56,61 @@ def change_unnoticed(file) -> None:
     os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
 
 
-async def test_equal_files_are_counted_and_only_different_ones_are_asked_about(world, page, link, tmp_path):
-    files = [local_file(tmp_path / name, name.encode()) for name in ("a.txt", "twin/a.txt", "b.txt", ".DS_Store")]
+@pytest.mark.parametrize("has_checksums", [True, False])
+async def test_only_contents_decide_which_files_are_skipped_or_asked_about(world, page, link, tmp_path, has_checksums):
+    if not has_checksums:  # as over plain HTTP under another name than localhost
+        await page.value("delete Crypto.prototype.subtle")
+    names = ("a.txt", "twin/a.txt", "trio/a.txt", "b.txt", ".DS_Store")
+    files = [local_file(tmp_path / name, name.encode()) for name in names]
     await page.choose(*files)
-    await page.shows("4 files uploaded")
+    await page.shows("5 files uploaded")
+    await world.client.remove(world.key("a (2).txt"))
+    for file in files:
+        os.utime(file)
     await page.choose(*reversed(files))
     await page.shows("4 files already here")
-    files[2].write_bytes(b"other")
-    os.utime(files[2], (1, 1))
-    await page.choose(*files)
+    await page.shows("1 file uploaded")
+    local_file(files[3], b"other")  # with the size and the date of the stored file
+    await page.choose(*files[:4])
     await page.shows("A different “b.txt” is already here")
     await page.click("Keep both")
-    await page.shows("1 file uploaded")
     await page.shows("3 files already here")
-    assert sorted((await contents(world)).values()) == [b".DS_Store", b"a.txt", b"b.txt", b"other", b"twin/a.txt"]
+    await page.shows("1 file uploaded")
+    await page.choose(*files[1:4])
+    await page.shows("Nothing to upload")
+    assert sorted((await contents(world)).values()) == sorted([b"other", *map(str.encode, names)])
+
+
+async def test_a_large_file_is_compared_to_its_end_without_a_transfer(world, page, link, tmp_path):
+    await world.put("same.bin", "other.bin", data=bytes(FILM_BYTES))
+    same = local_file(tmp_path / "same.bin", bytes(FILM_BYTES))
+    await page.choose(same, local_file(tmp_path / "other.bin", bytes(FILM_BYTES - 1) + b"x"))
+    await page.shows("A different “other.bin” is already here")
+    assert link.sent + link.received < MIB
+
+
+async def test_a_stored_file_that_cannot_be_compared_holds_up_no_other(world, page, link, tmp_path):
+    await world.put("a.bin", data=(data := random.randbytes(300_000)))
+    chunk = (await world.client.stat(world.key("a.bin"), chunk_list=True)).chunks[-1]
+    world.lose(chunk.address, str(world.node.node_id))
+    await page.choose(local_file(tmp_path / "a.bin", data), local_file(tmp_path / "b.bin", b"b"))
+    await page.shows("1 of 2 done · A file with this name and size is here, but the drive cannot read it.")
+    await world.client.remove(world.key("a.bin"))
+    await page.click("Retry")
+    await page.shows("1 file uploaded")
+    assert await world.names() == ["a.bin", "b.bin"]
+
+
+@pytest.mark.parametrize("date", ["undefined", "NaN", "0", "3600000", "-1e12", "5e12", "1e30"])
+async def test_a_file_with_an_absurd_date_gets_that_of_its_upload(world, page, link, tmp_path, date):
+    await world.put("a.txt")
+    await page.browser.value(f"void Object.defineProperty(File.prototype, 'lastModified', {{value: {date}}})")
+    before_ns = time.time_ns()
+    await page.choose(local_file(tmp_path / "a.txt", b"new"))
+    await page.expect("front().innerText.includes('Yours: 3 bytes\\n')")
+    await page.click("Replace")
+    await page.shows("1 file uploaded")
+    assert before_ns <= (await world.client.find(world.key("a.txt")))[0].mtime_ns <= time.time_ns()
 
 
 async def test_uploads_outlast_an_absent_drive_and_lost_answers(world, page, link, tmp_path):
@@ -101,10 +144,12 @@ async def test_a_large_upload_continues_by_itself_with_a_restarted_drive(world, 
     assert await is_stored(world, film)
 
 
-@pytest.mark.parametrize("meanwhile", ["nothing", "changed", "expired"])
+@pytest.mark.parametrize("meanwhile", ["dated anew", "changed", "expired"])
 async def test_after_a_reload_only_equal_parts_are_used(world, page, link, film, meanwhile):
     await page.browser.value("Event.prototype.preventDefault = () => {}")  # the page would ask before it is left
     await page.load(page.url)
+    if meanwhile == "dated anew":
+        os.utime(film, (2e8, 2e8))
     if meanwhile == "changed":
         change_unnoticed(film)
     if meanwhile == "expired":
@@ -114,8 +159,9 @@ async def test_after_a_reload_only_equal_parts_are_used(world, page, link, film,
     await page.choose(film)
     await page.click("Replace")
     await page.shows("1 file uploaded")
-    assert (link.sent < FILM_BYTES + 3 * MIB) == (meanwhile == "nothing")
+    assert (link.sent < FILM_BYTES + 3 * MIB) == (meanwhile == "dated anew")
     assert await is_stored(world, film)
+    assert (await world.client.find(world.key(film.name)))[0].mtime_ns == film.stat().st_mtime_ns
 
 
 async def test_a_file_that_changes_during_its_upload_is_not_stored(world, page, link, film):

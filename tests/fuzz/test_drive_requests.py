@@ -109,7 +109,7 @@ async def test_no_damaged_request_is_a_server_error(own_world):
     bodies = [*DOCUMENTS.items(), ("PROPPATCH", windows_date(2020).decode()), ("PUT", "1")]
     bodies += [(method, "") for method in ("GET", "GET", "HEAD", "POST", "MKCOL", "COPY", "MOVE", "DELETE", "UNLOCK")]
     bodies += [("POST", '["a", "b/"]')]
-    queries = ["", "", "", "", "list", "deleted", "versions", "version=1", "picture=320", "restore=1"]
+    queries = ["", "", "", "", "list", "deleted", "versions", "version=1", "picture=320", "checksum", "restore=1"]
     queries += ["trash=1&name=a", "undelete&after=1", "search=a", "space", "zip"]
 
     def printable(text):

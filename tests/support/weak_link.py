@@ -1,4 +1,4 @@
-"""A TCP relay on this machine that counts what its clients send, and breaks at a chosen moment."""
+"""A TCP relay on this machine that counts what its clients send and receive, and breaks at a chosen moment."""
 
 import asyncio
 import math
@@ -16,6 +16,7 @@ class WeakLink:
         self.target = target
         self.url = ""
         self.sent = 0
+        self.received = 0
         self.limit = math.inf  # it is down once `sent` has reached this
         self.fatal_answer = b""  # it goes down instead of delivering an answer that starts so
         self.writers: list[asyncio.StreamWriter] = []
@@ -40,6 +41,7 @@ class WeakLink:
         self.sent += len(data)
 
     def _watch(self, data: bytes) -> None:
+        self.received += len(data)
         if self.fatal_answer and data.startswith(self.fatal_answer):
             self.limit = 0
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
 from functools import partial
 from importlib import resources
 
@@ -130,6 +132,19 @@ async def _version(request: DriveRequest) -> web.StreamResponse:
     return await send_file(request.http, request.path, entry, result)
 
 
+async def _checksum(request: DriveRequest) -> web.StreamResponse:
+    """Answer with the SHA-256 of a file or of its range, with which the page compares it without a download."""
+    if (item := await request.files.file(request.path)) is None:
+        raise DriveError(404)
+    result = await request.files.read("GET", item, request.passed("range", "if-match"))
+    digest = hashlib.sha256()
+    async with aclosing(result.blocks()) as blocks:
+        async for block in blocks:
+            request.check_connected()
+            digest.update(block)
+    return reply(200, base64.b64encode(digest.digest()).decode())
+
+
 async def _search(request: DriveRequest) -> web.StreamResponse:
     items, more = await search(request, Words(request.http.query["search"]))
     rights = await _rights(request, {parent_of(item.path) for item in items})
@@ -222,6 +237,7 @@ ROUTES: dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamRespo
     ("GET", "list"): _list,
     ("GET", "picture"): picture,
     ("HEAD", "picture"): picture,
+    ("GET", "checksum"): _checksum,
     ("GET", "search"): _search,
     ("GET", "space"): _space,
     ("GET", "versions"): _versions,

@@ -15,6 +15,7 @@ from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.files import properties_of
 from dfs_core.gateway.drive.responses import JSON, reply
 from dfs_core.gateway.drive.upload_target import committing, upload_target
+from dfs_core.gateway.metadata import content_attributes
 from dfs_core.gateway.request import S3Request
 
 
@@ -39,13 +40,14 @@ async def complete(request: DriveRequest) -> web.StreamResponse:
     """Make the parts the current version. The body lists them as in S3's CompleteMultipartUpload."""
     uploads = request.files.uploads
     allowed = await _authorized(request, "POST")
-    properties: Mapping[str, str] = {}
+    attributes: Mapping[str, str] = {}
     if await uploads.created_version(allowed) is None:  # a repetition would fail its conditions on its own result
         target = await upload_target(request)
-        properties = properties_of(target.replaced)
+        # Another file than the one that began the upload may have continued it, so the date given now counts.
+        attributes = properties_of(target.replaced) | content_attributes(target.headers)
         allowed = await _authorized(request, "POST", target.headers)
     with committing():
-        result = await uploads.complete(allowed, properties)
+        result = await uploads.complete(allowed, attributes)
         if result.later:
             await result.later
     return reply(204)

@@ -119,6 +119,7 @@ async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, 
         found = (await dav("GET", box, query="search=a")).json["entries"]
         assert (path in [each["path"] for each in found]) == lists, folder
         assert bool((await dav("GET", f"{box}/{folder}", query="space")).json["used"]) == lists, folder
+        assert (await dav.status("GET", path, query="checksum") == 200) == reads, folder
         assert (await dav.status("GET", f"{box}/{folder}", query="zip") == 200) == (lists and reads), folder
         assert ((await zip_of(dav, f"{box}/{folder}", b'["a"]')).status == 200) == reads, folder
         for target, may_share in ((path, reads), (f"{box}/{folder}/", lists)):

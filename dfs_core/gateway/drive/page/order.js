@@ -1,14 +1,12 @@
 // Sort and filter entries. The headings of the columns choose the order, and the browser remembers it.
 
+import { store, stored } from "./storage.js";
+
 const STORED = "dfs-order";
 const byName = new Intl.Collator(undefined, { numeric: true }).compare;
 const headings = [...document.querySelectorAll("[data-sort]")];
 const orders = { files: { column: "name", sign: 1 }, deleted: { column: "time", sign: -1 } };
-try {
-  Object.assign(orders.files, JSON.parse(localStorage.getItem(STORED)));
-} catch {
-  // Some privacy settings forbid the storage.
-}
+Object.assign(orders.files, stored(STORED));
 
 const folded = (text) => text.normalize("NFD").replace(/\p{M}/gu, "").toUpperCase(); // which makes ß equal to ss
 
@@ -42,11 +40,7 @@ export function watchHeadings(showsDeleted, onChange) {
       order.sign = order.column === column ? -order.sign : column === "name" ? 1 : -1;
       order.column = column;
       onChange();
-      try {
-        localStorage.setItem(STORED, JSON.stringify(orders.files));
-      } catch {
-        // As above.
-      }
+      store(STORED, orders.files);
     };
   }
 }

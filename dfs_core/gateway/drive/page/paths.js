@@ -47,3 +47,9 @@ export function freePath(path, isTaken) {
     if (!isTaken(candidate)) return candidate;
   }
 }
+
+/** Return the path from which `freePath` would have made this one. */
+export function unnumbered(path) {
+  const [stem, extension] = splitExtension(nameOf(path));
+  return `${parentOf(path)}${stem.replace(/ \(\d+\)$/, "")}${extension}`;
+}

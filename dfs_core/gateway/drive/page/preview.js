@@ -3,7 +3,7 @@
 import { openDialog } from "./dialogs.js";
 import { button, icon, iconButton, make } from "./elements.js";
 import { extensionOf, kindOf } from "./kinds.js";
-import { contentUrl, download, firstBytes, previewUrl } from "./server.js";
+import { contentUrl, download, previewUrl, readRange } from "./server.js";
 import { sizeText, titleOf } from "./wording.js";
 
 const TEXT_BYTES = 256_000;
@@ -107,7 +107,7 @@ function watchSwipes(stage, step) {
 function contentOf(file) {
   const [kind, src] = [kindOf(file.path), contentUrl(file)];
   // An element does not tell why it failed, so a request finds out whether the file or its format is the reason.
-  const onerror = ({ target }) => firstBytes(file, 1)
+  const onerror = ({ target }) => readRange(file, 0, 1)
     .then(() => "This browser cannot show this file.", (error) => error.message)
     .then((reason) => target.replaceWith(substitute(file, reason)));
   if (file.size === 0) return substitute(file, "This file is empty.");
@@ -151,7 +151,7 @@ function sharpen(picture, file) {
 
 function textOf(file) {
   const sheet = make("pre", { dir: "auto" });
-  firstBytes(file, TEXT_BYTES).then((bytes) => {
+  readRange(file, 0, TEXT_BYTES).then((bytes) => {
     const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[bytes.subarray(0, 2).join()] ?? "utf-8";
     let text;
     try {

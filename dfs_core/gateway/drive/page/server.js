@@ -136,5 +136,10 @@ export async function downloadArchive(folder, entries) {
   make("a", { href, download: "" }).click();
 }
 
-export const firstBytes = async (file, count) =>
-  new Uint8Array(await send("GET", contentUrl(file), { headers: { Range: `bytes=0-${count - 1}` }, read: "arrayBuffer" }));
+const rangeOf = (start, count) => ({ Range: `bytes=${start}-${start + count - 1}` });
+
+export const readRange = async (file, start, count) =>
+  new Uint8Array(await send("GET", contentUrl(file), { headers: rangeOf(start, count), read: "arrayBuffer" }));
+
+export const checksumOfRange = ({ path, etag }, start, count) =>
+  send("GET", urlOf(path, "checksum"), { headers: { ...rangeOf(start, count), ...expecting(etag) } });

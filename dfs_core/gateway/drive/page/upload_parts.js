@@ -1,6 +1,7 @@
 // Upload a large file in parts, so that an interruption costs at most one of them.
 // The browser's storage notes the parts that have arrived. After a reload, those with the same checksum are not sent again.
 
+import { forget, forgetAll, store, stored } from "./storage.js";
 import * as requests from "./upload_requests.js";
 import { persistently } from "./upload_retries.js";
 
@@ -9,8 +10,7 @@ const PARTS_MAX = 10000;
 const NOTE = "upload ";
 const GONE = 410;
 
-/** Browsers compute checksums only for pages from HTTPS or from localhost. */
-export const needsParts = (file) => file.size > PART_BYTES && isSecureContext;
+export const needsParts = (file) => file.size > PART_BYTES && requests.hasChecksums();
 
 export class PartUpload {
   #job;
@@ -27,8 +27,8 @@ export class PartUpload {
   /** Send the missing parts, and make the file current. `attempt` runs each request. */
   async send(attempt, signal, onProgress) {
     const { path, file } = this.#job;
-    this.#noteName = `${NOTE}${file.size} ${file.lastModified} ${path}`;
-    this.#upload ??= withStorage((storage) => JSON.parse(storage.getItem(this.#noteName)));
+    this.#noteName = `${NOTE}${file.size} ${path}`; // without the date, which a picker may change
+    this.#upload ??= stored(this.#noteName);
     try {
       await this.#continue(attempt, signal, onProgress);
     } catch (error) {
@@ -52,7 +52,7 @@ export class PartUpload {
     const upload = this.#upload;
     let sent = 0;
     for (const [at, slice] of this.#slices.entries()) {
-      const checksum = await checksumOf(slice, signal);
+      const checksum = await requests.checksumOf(slice, signal);
       if (upload.parts[at]?.checksum !== checksum) {
         this.#note();
         const etag = await attempt(() => requests.sendPart(upload, at + 1, slice, signal, (bytes) => onProgress(sent + bytes)));
@@ -62,45 +62,27 @@ export class PartUpload {
       onProgress(sent);
     }
     await this.#checkUnchanged(signal);
-    await attempt(() => requests.complete(upload, this.#job.etag, signal));
+    await attempt(() => requests.complete(upload, this.#job, signal));
   }
 
   /** Read the file again, because a browser notices a change at best by its date. */
   async #checkUnchanged(signal) {
     for (const [at, slice] of this.#slices.entries()) {
-      if ((await checksumOf(slice, signal)) !== this.#upload.parts[at].checksum) throw new Error(requests.SOURCE_CHANGED);
+      if ((await requests.checksumOf(slice, signal)) !== this.#upload.parts[at].checksum) throw new Error(requests.SOURCE_CHANGED);
     }
   }
 
   /** The last part is left out. Sending it after a reload shows whether the upload is still open. */
   #note() {
     const parts = this.#upload.parts.slice(0, this.#slices.length - 1);
-    withStorage((storage) => storage.setItem(this.#noteName, JSON.stringify({ ...this.#upload, parts })));
+    store(this.#noteName, { ...this.#upload, parts });
   }
 
   #forget() {
     this.#upload = undefined;
-    withStorage((storage) => storage.removeItem(this.#noteName));
+    forget(this.#noteName);
   }
 }
 
 /** Remove all notes, because they name files. */
-export function forgetParts() {
-  withStorage((storage) => {
-    for (const name of Object.keys(storage)) if (name.startsWith(NOTE)) storage.removeItem(name);
-  });
-}
-
-async function checksumOf(blob, signal) {
-  signal?.throwIfAborted();
-  const digest = await crypto.subtle.digest("SHA-256", await requests.bytesOf(blob));
-  return btoa(String.fromCharCode(...new Uint8Array(digest)));
-}
-
-function withStorage(use) {
-  try {
-    return use(localStorage);
-  } catch {
-    return undefined; // it is full or forbidden, so an upload starts again after a reload
-  }
-}
+export const forgetParts = () => forgetAll(NOTE);

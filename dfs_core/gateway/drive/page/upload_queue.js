@@ -22,7 +22,10 @@ export class UploadQueue extends EventTarget {
   add(jobs) {
     if (!this.isBusy) this.#keep((job) => job.state === "failed");
     this.#folders.clear();
-    for (const job of jobs) this.jobs.push(Object.assign(job, { state: job.isEqual ? "skipped" : "waiting", size: job.file?.size ?? 0, sent: 0 }));
+    for (const job of jobs) {
+      const state = job.error ? "failed" : job.twin ? "skipped" : "waiting";
+      this.jobs.push(Object.assign(job, { state, size: job.file?.size ?? 0, sent: 0 }));
+    }
     this.#advance();
   }
 
@@ -45,7 +48,7 @@ export class UploadQueue extends EventTarget {
   /** Put new jobs in the place of failed ones. The parts of a file stay if it still goes to the same path. */
   replace(failed, jobs) {
     for (const old of failed.filter((job) => job.parts)) {
-      if (jobs.some((job) => job.path === old.path && !job.isEqual)) old.parts = undefined;
+      if (jobs.some((job) => job.path === old.path && !job.twin)) old.parts = undefined;
     }
     this.remove(failed);
     this.add(jobs);
@@ -92,7 +95,7 @@ export class UploadQueue extends EventTarget {
       else await attempt(() => sendWhole(job, signal, onProgress));
     } catch (error) {
       // If only the answer was lost, the next attempt finds the name taken by its own file.
-      if (!error.isConflict || !(await attempt(() => hasArrived(job)))) throw error;
+      if (!error.isConflict || !(await hasArrived(job, attempt))) throw error;
       await job.parts?.discard();
     }
   }

@@ -5,17 +5,34 @@ import { expecting, PAGE_HEADER, RequestError, sentenceOf } from "./server.js";
 
 export const SOURCE_CHANGED = "This file has changed or gone since you chose it. Choose it again.";
 const SILENCE_MS = 120000; // a connection can die without notice
+const DAY_MS = 86_400_000;
 const REASONS = {
   412: "Another file has this name now. Retry to decide which one to keep.",
   413: "A proxy in front of the drive refuses uploads of this size. Ask the person who runs dfs to raise its limit.",
 };
 
-/** Return a time as the drive stores it for an upload. */
-export const wholeSeconds = (ms) => Math.max(0, Math.floor(ms / 1000));
+/** Return the date of a chosen file, unless it is missing or absurd. Some pickers give 0, shifted by the time zone. */
+export function dateOf({ lastModified }) {
+  return lastModified > DAY_MS && lastModified < Date.now() + DAY_MS ? lastModified : undefined;
+}
 
 export const bytesOf = (blob) => blob.arrayBuffer().catch(() => Promise.reject(new Error(SOURCE_CHANGED)));
 
-const headersOf = ({ file, etag }) => ({ ...expecting(etag), "X-OC-Mtime": wholeSeconds(file.lastModified) });
+/** Browsers compute checksums only for pages from HTTPS or from localhost. */
+export const hasChecksums = () => Boolean(crypto.subtle);
+
+export async function checksumOf(blob, signal) {
+  signal?.throwIfAborted();
+  const digest = await crypto.subtle.digest("SHA-256", await bytesOf(blob));
+  return btoa(String.fromCharCode(...new Uint8Array(digest)));
+}
+
+/** Without a date, the file gets the time of its upload. */
+function headersOf({ file, etag }) {
+  const date = dateOf(file);
+  return { ...expecting(etag), ...(date && { "X-OC-Mtime": Math.floor(date / 1000) }) };
+}
+
 const stepUrl = ({ id, path }, step) => urlOf(path, `${step}&upload=${id}`);
 
 export const sendWhole = (job, signal, onProgress) =>
@@ -28,10 +45,10 @@ export const begin = async (job) => JSON.parse(await send("POST", urlOf(job.path
 export const sendPart = (upload, number, body, signal, onProgress) =>
   send("POST", stepUrl(upload, `part=${number}`), { body, signal, onProgress });
 
-export function complete(upload, etag, signal) {
+export function complete(upload, job, signal) {
   const parts = upload.parts.map((part, at) => `<Part><PartNumber>${at + 1}</PartNumber><ETag>${part.etag}</ETag></Part>`);
   const body = new Blob([`<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`]);
-  return send("POST", stepUrl(upload, "complete"), { headers: expecting(etag), body, signal });
+  return send("POST", stepUrl(upload, "complete"), { headers: headersOf(job), body, signal });
 }
 
 export const cancel = (upload) => send("POST", stepUrl(upload, "cancel"));

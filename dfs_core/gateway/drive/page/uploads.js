@@ -31,8 +31,10 @@ export async function startUploads(folder, sources) {
 async function plan(folder, sources) {
   const { signal } = planning;
   const show = (obstacle) => (obstacle ? notify(`${obstacle.message} ${CONTINUES}`, { problem: true }) : clearNotice());
+  const showComparison = (left) =>
+    (left && !signal.aborted ? notify(`Comparing ${counted(left, "file")} with what is already here…`, { lasting: true }) : clearNotice());
   try {
-    return await planUploads(folder, await sources, (request) => persistently(request, signal, show));
+    return await planUploads(folder, await sources, (request) => persistently(request, signal, show), showComparison);
   } catch (error) {
     if (!signal.aborted) report(error);
     return [];
@@ -121,7 +123,7 @@ function drawJobs(jobs, sharedReason) {
     if (list.children[at] !== row) list.insertBefore(row, list.children[at] ?? null);
     const sending = job.sent < job.size ? `${sizeText(job.sent)} of ${sizeText(job.size)}` : "Saving…";
     const failed = sharedReason ? "Not uploaded" : job.error?.message;
-    const texts = { failed, sending, waiting: "Waiting", done: sizeText(job.size), skipped: "Skipped: same size and date" };
+    const texts = { failed, sending, waiting: "Waiting", done: sizeText(job.size), skipped: "Skipped: same content" };
     setText(row.querySelector("small"), texts[job.obstacle ? "waiting" : job.state]);
   });
 }
