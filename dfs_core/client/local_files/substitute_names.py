@@ -14,6 +14,8 @@ from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.client.local_files import confined_disk as disk
 
 _UNPORTABLE = re.compile(r'[\x00-\x1f\x7f"*:<>?\\|\ud800-\udfff]|[. ]$')
+_WINDOWS_DEVICE = re.compile(r"(con|conin\$|conout\$|prn|aux|nul|(com|lpt)[0-9¹²³]) *(\.|$)", re.IGNORECASE)
+_WINDOWS_NAME_BYTES = 2 * 255  # in UTF-16
 _PORTABLE_NAME_BYTES = 143  # the maximum name length in eCryptfs; elsewhere it is 255
 _STEM_BYTES_MAX = 100
 _ENDING_MAX = 10
@@ -30,6 +32,15 @@ def substitute_name(name: str) -> str:
         stem, dot, ending = stem + dot + ending, "", ""
     stem = stem.encode("utf-8")[:_STEM_BYTES_MAX].decode("utf-8", "ignore")
     return f"{stem}~{blake3(os.fsencode(name)).hexdigest()[:8]}{dot}{ending}"
+
+
+def windows_name(name: str) -> str:
+    """Return `name`, or its substitute if Windows does not allow it."""
+    if _WINDOWS_DEVICE.match(name):
+        return f"_{substitute_name(name)}"  # the substitute for "aux.tar.gz" still begins with "aux."
+    if _UNPORTABLE.search(name) or len(name.encode("utf-16-le")) > _WINDOWS_NAME_BYTES:
+        return substitute_name(name)
+    return name
 
 
 def is_portable_name(name: str) -> bool:

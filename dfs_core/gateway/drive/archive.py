@@ -16,6 +16,7 @@ import msgspec
 
 from dfs_core.client import KeyEntry
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
+from dfs_core.gateway.drive.archive_names import ArchiveNames
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Item, is_file
@@ -39,6 +40,7 @@ class Archive:
         self._files = request.files
         self._depth = folder.count("/") + 1 if folder else 0
         self._pages = pages
+        self._names = ArchiveNames()
 
     async def collect(self, paths: Sequence[str]) -> int:
         """List the selection `paths`, and return the archive's length. Fails if a file is missing or denied."""
@@ -132,8 +134,7 @@ class Archive:
         return prefixes
 
     def _member(self, entry: KeyEntry) -> Member:
-        name = entry.key.split("/", self._depth)[-1]
-        name = name.replace("\\", "%5C")  # Windows would take it for a separator, and follow "..\"
+        name = self._names.of(entry.key.split("/", self._depth)[-1])
         permissions = entry.mode & 0o777
         mtime_s = entry.mtime_ns // 10**9
         if is_folder_key(entry.key):

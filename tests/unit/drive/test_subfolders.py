@@ -3,6 +3,7 @@
 import asyncio
 import io
 import json
+import re
 import stat
 import unicodedata
 import zipfile
@@ -10,6 +11,7 @@ from urllib.parse import quote
 
 import pytest
 
+from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.gateway.drive import name_search, page_routes
 from dfs_core.gateway.drive.archive import Archive
 from dfs_core.gateway.drive.zip_format import Directory, Member
@@ -106,6 +108,21 @@ async def test_an_archive_has_the_own_files_under_safe_names(world, visitor, dav
     assert members(await zip_of(limited, f"{box}/own", selection)) == {"deep/b": b"own/deep/b", "old": b""}
     token = (await limited("POST", f"{box}/own", selection, query="zip")).json["selection"]
     assert await dav.status("GET", f"{box}/own", query=f"zip={token}") == 404
+
+
+async def test_an_archive_has_each_file_under_a_name_of_its_own_that_windows_allows(world, dav, box):
+    allowed = ["console.txt", ".a b", "Ärzte~1", "100%", "a_b", "a%3Ab"]
+    refused = [*(f"a{sign}b" for sign in '<>:"|?*\t\\'), "a.", "a ", "CON", "aux.tar.gz", "Com1 .txt", "x" * 256]
+    alike = ["a%5Cb", substitute_name("a:b")]
+    paths = [f"in/{name}" for name in allowed + refused + alike] + ["in/what?/1", "in/what?/2", "in/nul/3"]
+    await store(world, box, *paths)
+    found = members(await dav("GET", f"{box}/in", query="zip"))
+    names = {content.decode(): name for name, content in found.items()}
+    assert sorted(names) == sorted(paths)
+    assert [names[f"in/{name}"] for name in allowed] == [f"in/{name}" for name in allowed]
+    assert [names[f"in/what?/{name}"] for name in "12"] == [f"in/{substitute_name('what?')}/{name}" for name in "12"]
+    for part in "/".join(found).split("/"):
+        assert not re.search(r'[<>:"|?*\t\\]|[. ]$|.{256}|^(con|aux|nul|com1) *(\.|$)', part, re.IGNORECASE)
 
 
 async def test_a_selection_with_a_missing_or_malformed_name_gives_no_archive(dav, box):
