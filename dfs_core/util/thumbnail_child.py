@@ -1,18 +1,22 @@
 """The child process that turns pictures into small JPEGs. The parent's side is `gateway/drive/thumbnail_process.py`.
 
 It writes READY, and then answers requests until its input ends. A request is a REQUEST followed by the file. A response
-is a RESPONSE followed by the JPEG, which is empty if the file is damaged, too large or of another format.
+is a RESPONSE followed by the JPEG, which is empty if the file is damaged, too large or of another format. The
+parent remembers that answer, so the process ends without one if its own lack of resources may be the reason.
 """
 
 from __future__ import annotations
 
 import contextlib
 import io
+import mmap
 import resource
 import struct
 import sys
+import threading
 from typing import TYPE_CHECKING
 
+from dfs_core.util.malloc import use_one_heap
 from dfs_core.util.pictures import DECODE_ERRORS, open_picture, upright
 
 if TYPE_CHECKING:
@@ -21,10 +25,13 @@ if TYPE_CHECKING:
 READY = b"ready"
 REQUEST = struct.Struct("!II")  # the longest side of the thumbnail, and the length of the file
 RESPONSE = struct.Struct("!I")  # the length of the JPEG
-MEMORY_MAX = 384 * 2**20
+MEMORY_MAX = 640 * 2**20
+_PICTURE_MEMORY = 512 * 2**20  # enough for a picture within the limits on pixels
 _FORMATS = ("JPEG", "PNG", "GIF", "WEBP")  # few, because a flaw in any of their decoders is open to every uploader
 _PIXELS_MAX = 26_000_000  # that must be decoded: a large JPEG is decoded at a fraction of its size
+_HEIC_PIXELS_MAX = 65_000_000  # the panoramas of iPhones; a pixel takes 8 bytes, where one of a WebP takes 16
 _QUALITY = 78
+_NEARLY_WHITE = 224
 
 
 def _thumbnail(content: bytes, side: int) -> bytes:
@@ -33,7 +40,7 @@ def _thumbnail(content: bytes, side: int) -> bytes:
     image = open_picture(io.BytesIO(content), _FORMATS)
     scale = side / max(image.size)
     image.draft("RGB", (max(1, int(image.width * scale)), max(1, int(image.height * scale))))
-    if image.width * image.height > _PIXELS_MAX:
+    if image.width * image.height > (_HEIC_PIXELS_MAX if image.format == "HEIF" else _PIXELS_MAX):
         return b""
     profile = image.info.get("icc_profile")
     image = upright(image)
@@ -41,13 +48,21 @@ def _thumbnail(content: bytes, side: int) -> bytes:
     if image.mode != mode:
         image = image.convert(mode)
     image.thumbnail((side, side))
-    sheet = Image.new("RGB", image.size, "white")  # a new image has none of the original's metadata
+    sheet = Image.new("RGB", image.size, _background(image))  # a new image has none of the original's metadata
     sheet.paste(image, mask=image if mode == "RGBA" else None)
     if profile:
         _convert_to_srgb(sheet, profile)
     output = io.BytesIO()
     sheet.save(output, "JPEG", quality=_QUALITY, optimize=True)
     return output.getvalue()
+
+
+def _background(image: Image) -> str:
+    """Return the colour for the transparent parts of `image`: white, unless all the rest would vanish on it."""
+    if image.mode != "RGBA" or not image.getbbox():
+        return "white"
+    counts = image.convert("L").histogram(mask=image.getchannel("A"))
+    return "white" if any(counts[:_NEARLY_WHITE]) else "dimgray"
 
 
 def _convert_to_srgb(image: Image, profile: bytes) -> None:
@@ -67,6 +82,17 @@ def _limit_resources() -> None:
             resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_MAX, MEMORY_MAX))
 
 
+def _require_resources() -> None:
+    """Raise OSError or RuntimeError unless there are the memory and a thread to decode a picture.
+
+    Decoders report the lack of either with the same errors as a damaged file.
+    """
+    mmap.mmap(-1, _PICTURE_MEMORY, mmap.MAP_PRIVATE).close()  # costs nothing, since no page is touched
+    thread = threading.Thread()
+    thread.start()
+    thread.join()
+
+
 def _send(data: bytes) -> None:
     sys.stdout.buffer.write(data)
     sys.stdout.buffer.flush()
@@ -77,6 +103,7 @@ def main() -> None:
 
     Image.MAX_IMAGE_PIXELS = None  # it would refuse the JPEGs of 200-megapixel cameras
     Image.preinit()  # while bytecode can still be written, which shortens the next start
+    use_one_heap()  # or each thread of the HEIC decoder keeps memory of its own, until none is left
     _limit_resources()
     _send(READY)
     while header := sys.stdin.buffer.read(REQUEST.size):
@@ -87,6 +114,8 @@ def main() -> None:
         except DECODE_ERRORS:
             jpeg = b""
         del content
+        if not jpeg:
+            _require_resources()
         _send(RESPONSE.pack(len(jpeg)) + jpeg)
 
 

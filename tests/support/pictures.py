@@ -6,6 +6,7 @@ import struct
 import zlib
 
 from PIL import Image
+from PIL.ExifTags import Base
 
 
 def encoded(image: Image.Image, kind: str = "JPEG", **options) -> bytes:
@@ -18,6 +19,17 @@ def photo(seed: object = 0, size: tuple[int, int] = (400, 300), kind: str = "JPE
     """Return a picture whose content differs for each `seed`."""
     colours = Image.frombytes("RGB", (4, 3), random.Random(str(seed)).randbytes(36))
     return encoded(colours.resize(size, Image.Resampling.NEAREST), kind)
+
+
+def iphone_photo(size: tuple[int, int]) -> bytes:
+    """Return an upright HEIC, which is stored sideways and in tiles. This needs `pillow_heif`."""
+    import pillow_heif
+
+    pillow_heif.register_heif_opener()
+    exif = Image.Exif()
+    exif[Base.Orientation] = 6
+    options = {"quality": 40, "tile_size": 512, "enc_params": {"preset": "ultrafast"}}
+    return encoded(Image.new("RGB", size, "red"), "HEIF", exif=exif.tobytes(), **options)
 
 
 def huge_png(side: int) -> bytes:

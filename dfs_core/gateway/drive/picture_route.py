@@ -12,10 +12,12 @@ from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.history import History
 from dfs_core.gateway.drive.responses import PROTECTION, extension_of
+from dfs_core.gateway.drive.thumbnails import CACHE_BYTES, HEIC_EXTENSIONS
 from dfs_core.gateway.metadata import matches
 from dfs_core.gateway.request import S3Response
 
-_SIDES = ("320", "1600")
+_SIDES = [str(side) for side in CACHE_BYTES]
+_NO_HEIC = 'This drive cannot show HEIC photos, as iPhones take them. Ask its owner to install the extra "heic" of dfs.'
 
 _Read = Callable[[str], Awaitable[S3Response]]  # authorizes and answers a GET or a HEAD
 
@@ -26,14 +28,17 @@ async def picture(request: DriveRequest) -> web.StreamResponse:
         raise DriveError(400, f"The parameter picture must be {' or '.join(_SIDES)}.")
     entry, read = await _original(request)
     await read("HEAD")  # a cached thumbnail and a 304 need the same rights as the original
-    if extension_of(request.path) not in request.thumbnails.extensions:
+    extension = extension_of(request.path)
+    if extension not in request.thumbnails.extensions:
+        if request.thumbnails.enabled and extension in HEIC_EXTENSIONS:
+            raise DriveError(415, _NO_HEIC)
         raise DriveError(415, "This drive makes no thumbnails for this kind of file.")
     headers = PROTECTION | {"etag": f'"{entry.hash[:32]}-{side}"'}
     if matches(request.headers.get("if-none-match", ""), headers["etag"]):
         return web.Response(status=304, headers=headers)
     jpeg = await request.thumbnails.get(entry, int(side), partial(read, "GET"), request.check_connected)
     if not jpeg:
-        raise DriveError(415, "This picture is damaged, or too large for a thumbnail.")
+        raise DriveError(415, "This picture is damaged, or too large for a preview.")
     return web.Response(headers=headers | {"content-type": "image/jpeg"}, body=jpeg)
 
 

@@ -27,7 +27,11 @@ _JPEG_BYTES_MAX = 8 * 2**20
 
 
 class DecoderFailed(Exception):
-    """The child process has ended, or has exceeded a limit."""
+    """The child process has ended, or has exceeded a limit. This says nothing about the picture."""
+
+
+class DecoderTimedOut(DecoderFailed):
+    """The child process has exceeded TIME_MAX_S."""
 
 
 class ThumbnailProcess:
@@ -53,8 +57,11 @@ class ThumbnailProcess:
 
     @classmethod
     async def start(cls) -> ThumbnailProcess:
-        """Return a process that is ready. Raises OSError or DecoderFailed, for which no picture is to blame."""
-        process = cls()
+        """Return a process that is ready. Raises DecoderFailed."""
+        try:
+            process = cls()
+        except OSError as error:
+            raise DecoderFailed(f"the decoder cannot start: {error}") from None
         try:
             await asyncio.to_thread(process._read, len(READY))
         except BaseException:
@@ -114,7 +121,7 @@ class ThumbnailProcess:
             selector.register(pipe, event)
             while not selector.select(_POLL_S):
                 if time.monotonic() > deadline:
-                    raise DecoderFailed("the decoder took too long")
+                    raise DecoderTimedOut("the decoder took too long")
                 if self._resident_bytes() > MEMORY_MAX:
                     raise DecoderFailed("the decoder took too much memory")
 

@@ -3,6 +3,7 @@
 import asyncio
 import io
 import struct
+import sys
 
 import psutil
 import pytest
@@ -10,12 +11,13 @@ from PIL import Image, ImageCms, ImageOps
 from PIL.ExifTags import GPS, IFD, Base
 
 from dfs_core.gateway.drive import thumbnail_process, thumbnails
-from tests.support.pictures import encoded, photo, unusable_pictures
+from tests.support.pictures import encoded, iphone_photo, photo, unusable_pictures
 from tests.support.waiting import eventually_sync
 
 pytestmark = [pytest.mark.integration, pytest.mark.real_time]
 
 SMALL = "picture=320"
+LARGE = "picture=1600"
 
 
 def decoders() -> list[psutil.Process]:
@@ -60,10 +62,13 @@ async def test_all_orientations_are_upright_and_no_metadata_remain(dav, box, kin
 
 async def test_unusual_pictures_keep_their_colours(dav, box):
     red = Image.new("RGB", (40, 30), "red")
+    white_logo = Image.new("RGBA", (40, 30))
+    white_logo.paste("white", (20, 20, 40, 30))
     srgb = ImageCms.ImageCmsProfile(ImageCms.createProfile("sRGB")).tobytes()
     red_is_blue = srgb.replace(b"rXYZ", b"?XYZ").replace(b"bXYZ", b"rXYZ").replace(b"?XYZ", b"bXYZ")
     for content, colour in (
         (encoded(Image.new("RGBA", (40, 30)), "PNG"), (255, 255, 255)),
+        (encoded(white_logo, "PNG"), (105, 105, 105)),
         (encoded(Image.new("I;16", (40, 30), 0x8000), "PNG"), (128, 128, 128)),
         (encoded(red.convert("CMYK")), (255, 0, 0)),
         (encoded(red.resize((4000, 1))), (255, 0, 0)),
@@ -80,7 +85,7 @@ async def test_unusual_pictures_keep_their_colours(dav, box):
 async def test_there_are_two_sizes_and_a_browser_can_revalidate_them(dav, box):
     path = f"{box}/a.jpg"
     several_chunks = photo(size=(2000, 1000)) + bytes(5 * 2**20)
-    assert (await thumbnail(dav, path, several_chunks, "picture=1600")).size == (1600, 800)
+    assert (await thumbnail(dav, path, several_chunks, LARGE)).size == (1600, 800)
     assert await dav.status("GET", path, query="picture=321") == 400
     etag = (await dav("GET", path, query=SMALL)).headers["etag"]
     assert await dav.status("GET", path, query=SMALL, if_none_match=etag) == 304
@@ -99,30 +104,88 @@ async def test_two_processes_decode_each_file_once_also_an_unusable_one(dav, box
         assert [each.num_fds() for each in decoders()] == [3] * processes
 
 
-async def test_a_full_cache_drops_the_thumbnail_that_was_used_longest_ago(dav, box, monkeypatch):
+async def test_a_full_cache_drops_the_tile_that_was_used_longest_ago_and_none_for_a_preview(dav, box, monkeypatch):
     await thumbnail(dav, f"{box}/a.jpg", photo() + b"a")
-    monkeypatch.setattr(thumbnails, "CACHE_BYTES", 2.9 * len((await dav("GET", f"{box}/a.jpg", query=SMALL)).body))
+    tile = (await dav("GET", f"{box}/a.jpg", query=SMALL)).body
+    monkeypatch.setattr(thumbnails, "CACHE_BYTES", dict.fromkeys((320, 1600), 2.9 * len(tile)))
     for name in "bac":
         await thumbnail(dav, f"{box}/{name}.jpg", photo() + name.encode())
+        await thumbnail(dav, f"{box}/preview.jpg", photo((box, name)), LARGE)
     kill_decoders()
     for name, processes in (("a", 0), ("b", 1)):
         assert await dav.status("GET", f"{box}/{name}.jpg", query=SMALL) == 200
         assert len(decoders()) == processes
 
 
-@pytest.mark.parametrize(("limit", "reason"), [("TIME_MAX_S", "too long"), ("MEMORY_MAX", "too much memory")])
-async def test_a_decoder_that_exceeds_a_limit_is_replaced(dav, box, monkeypatch, caplog, limit, reason):
+async def used_decoder(dav, box) -> psutil.Process:
     kill_decoders()
-    await thumbnail(dav, f"{box}/before.jpg", photo((box, 1)))
-    await dav("PUT", f"{box}/a.jpg", photo((box, 2)))
+    await thumbnail(dav, f"{box}/before.jpg", photo((box, "before")))
     (decoder,) = decoders()
+    return decoder
+
+
+@pytest.mark.parametrize(("limit", "reason"), [("TIME_MAX_S", "too long"), ("MEMORY_MAX", "too much memory")])
+async def test_a_decoder_that_exceeds_a_limit_is_replaced_and_the_picture_is_not_blamed(
+    dav, box, monkeypatch, caplog, limit, reason
+):
+    await dav("PUT", f"{box}/a.jpg", photo(box))
+    decoder = await used_decoder(dav, box)
     decoder.suspend()
     with monkeypatch.context() as patch:
         patch.setattr(thumbnail_process, limit, 0)
-        assert await dav.status("GET", f"{box}/a.jpg", query=SMALL) == 415
+        assert await dav.status("GET", f"{box}/a.jpg", query=SMALL) == 503
     assert reason in caplog.text and not decoder.is_running()
-    assert await dav.status("GET", f"{box}/a.jpg", query=SMALL) == 415
-    await thumbnail(dav, f"{box}/after.jpg", photo((box, 3)))
+    assert await dav.status("GET", f"{box}/a.jpg", query=SMALL) == 200
+
+
+@pytest.mark.parametrize("command", [["/no/such/python"], [sys.executable, "-c", "print(end='ready')"]])
+async def test_a_decoder_that_cannot_start_or_ends_is_not_held_against_the_picture(dav, box, monkeypatch, command):
+    await dav("PUT", f"{box}/a.jpg", photo(box))
+    kill_decoders()
+    with monkeypatch.context() as patch:
+        patch.setattr(thumbnail_process, "python_command", lambda _: command)
+        assert await dav.status("GET", f"{box}/a.jpg", query=SMALL) == 503
+    assert await dav.status("GET", f"{box}/a.jpg", query=SMALL) == 200
+
+
+@pytest.mark.needs("linux")
+async def test_a_new_decoder_takes_over_from_a_full_one(dav, box):
+    decoder = await used_decoder(dav, box)
+    decoder.rlimit(psutil.RLIMIT_DATA, (decoder.memory_info().data + 20 * 2**20,) * 2)
+    progressive = encoded(Image.new("RGB", (5000, 4000)), progressive=True)  # out of memory, libjpeg reports damage
+    assert (await thumbnail(dav, f"{box}/a.jpg", progressive)).size == (320, 256)
+    assert not decoder.is_running()
+
+
+async def test_a_picture_on_which_a_decoder_hangs_leaves_the_other_one_free(dav, box, monkeypatch):
+    await dav("PUT", f"{box}/a.jpg", photo(box))
+    decoder = await used_decoder(dav, box)
+    decoder.suspend()
+    requests, asked = asyncio.Semaphore(0), thumbnails.Thumbnails.get
+
+    async def get(*arguments):
+        requests.release()
+        return await asked(*arguments)
+
+    monkeypatch.setattr(thumbnails.Thumbnails, "get", get)
+    waiting = [asyncio.create_task(dav.status("GET", f"{box}/a.jpg", query=SMALL)) for _ in range(3)]
+    for _ in waiting:
+        await requests.acquire()
+    await thumbnail(dav, f"{box}/other.jpg", photo((box, "other")))
+    assert not any(each.done() for each in waiting)
+    decoder.kill()
+    assert await asyncio.gather(*waiting) == [200] * 3
+
+
+@pytest.mark.needs("linux", "pillow_heif")
+async def test_one_decoder_shows_a_row_of_48_megapixel_heics_and_keeps_none_of_their_memory(dav, box):
+    decoder = await used_decoder(dav, box)
+    content = iphone_photo((8064, 6048))
+    for number in range(4):
+        padded = content + struct.pack("!I4sI", 12, b"free", number)  # for a hash of its own
+        assert (await thumbnail(dav, f"{box}/a.HEIC", padded, LARGE)).size == (1200, 1600)
+    assert await dav.status("GET", f"{box}/a.HEIC", query=SMALL) == 200
+    assert decoders() == [decoder] and decoder.memory_info().data < 150 * 2**20
 
 
 @pytest.mark.needs("linux")
