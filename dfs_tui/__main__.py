@@ -181,6 +181,7 @@ def _run(options: argparse.Namespace) -> int:
     with Shutdown(splash.restore, is_process=True) as shutdown, splash:
         gc.disable()  # until the imports are done; modules are never freed, so collecting would waste time
         from dfs_core.local import DfsError
+        from dfs_core.util.malloc import use_one_heap
         from dfs_tui.app.dashboard import DfsApp
         from dfs_tui.app.event_bridge import Bridge
         from dfs_tui.app.preference_files import state_path
@@ -189,6 +190,7 @@ def _run(options: argparse.Namespace) -> int:
         from dfs_tui.startup.terminal_background import Background
         from dfs_tui.startup.terminal_capabilities import Capabilities
 
+        use_one_heap()  # or each preview of a HEIC leaves memory behind in the threads of its decoder
         clock = SystemClock()
         try:
             clusters = clusters_of(options)

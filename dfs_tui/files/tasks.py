@@ -83,6 +83,8 @@ async def load_preview(
     while True:
         try:
             return await asyncio.to_thread(render_preview, entry.key, file, width, height, text_bytes=text_bytes)
+        except MemoryError:
+            return "this machine has too little free memory for a preview"
         except PieceMissing as piece:
             try:
                 file.add(piece.start, await read(piece))

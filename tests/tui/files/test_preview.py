@@ -7,12 +7,15 @@ import random
 import struct
 import tarfile
 import zipfile
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from PIL import Image
 from rich.color import Color
 
 from dfs_tui.files.preview import PIECE_BYTES, PartialFile, PieceMissing, render_preview
+from dfs_tui.files.tasks import load_preview
 from dfs_tui.files.terminal_images import Graphics
 from dfs_tui.widgets.cells import text_of
 from dfs_tui.widgets.format import Terminal
@@ -115,6 +118,13 @@ def test_a_picture_is_drawn_in_half_blocks(kind):
     top, bottom = found.lines[0][0][1].color.triplet, found.lines[-1][0][1].color.triplet
     assert top.red > 200 > 60 > top.blue
     assert bottom.blue > 200 > 60 > bottom.red
+
+
+async def test_a_lack_of_memory_is_reported_as_such(monkeypatch):
+    data = saved(Image.new("RGB", (20, 10)), "PNG")
+    monkeypatch.setattr(Image.Image, "convert", Mock(side_effect=MemoryError))
+    entry = SimpleNamespace(key="a.png", size=len(data))
+    assert "too little free memory" in await load_preview(entry, AsyncMock(return_value=data), 40, 20, 1000)
 
 
 def photograph():
