@@ -65,7 +65,7 @@ help:
 	@echo "make mutants      check that the tests catch small changes to the source; ONLY=dfs_core/store runs a subset"
 	@echo "make build        install dfs-core and dfs-tui into .venv, and build a wheel in dist/"
 	@echo "make packages     build a .deb and an archive with their own Python in dist/; ARCH='amd64 arm64' builds both,"
-	@echo "                  FORMATS=archive only one format, and FAST=1 compresses less"
+	@echo "                  FORMATS=archive only one format, HEIC=1 adds the extra heic, and FAST=1 compresses less"
 	@echo "make test-packages  build the packages, install them outside the checkout and run nodes from them"
 	@echo "make bench        run the benchmarks; results are printed and saved in bench/results/"
 	@echo "make screenshots  take the manual's pictures; ALL=1 adds other views in screenshots/all/"
@@ -123,10 +123,11 @@ build: $(INSTALLED_DEV)
 	$(BIN)/python -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir dist .
 
 packages: $(INSTALLED)
-	@$(BIN)/python -m tools.packages $(if $(ARCH),--arch $(ARCH)) $(if $(FORMATS),--formats $(FORMATS)) $(if $(FAST),--fast)
+	@$(BIN)/python -m tools.packages $(if $(ARCH),--arch $(ARCH)) $(if $(FORMATS),--formats $(FORMATS)) $(if $(HEIC),--heic) $(if $(FAST),--fast)
 
 test-packages: $(INSTALLED_DEV)
 	$(BIN)/python -m tools.packages --formats archive $(if $(shell command -v dpkg-deb),deb) --fast
+	$(BIN)/python -m tools.packages --formats archive --heic --fast --output build/packages/heic
 	$(BIN)/python -m pytest tests/packages
 
 run: $(INSTALLED)

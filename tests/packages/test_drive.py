@@ -8,6 +8,7 @@ import ssl
 import subprocess
 import sys
 import sysconfig
+import urllib.error
 import urllib.request
 import zipfile
 from pathlib import Path
@@ -17,7 +18,7 @@ from PIL import Image, ImageCms
 
 from dfs_core import __version__
 from tests.support.cli import draw_base_port
-from tests.support.pictures import encoded
+from tests.support.pictures import encoded, iphone_photo
 from tests.support.waiting import eventually_sync
 from tools.packages.project import ROOT, native_architecture
 
@@ -28,6 +29,15 @@ def from_deb(place: Path) -> list[str | Path]:
     package = ROOT / f"dist/dfs_{__version__}_{native_architecture().debian}.deb"
     subprocess.run(["dpkg-deb", "--extract", package, place], check=True)
     return [place / "usr/bin/dfs-core"]
+
+
+def from_archive_with_heic(place: Path) -> list[str | Path]:
+    archive = ROOT / f"build/packages/heic/dfs-{__version__}-linux-{native_architecture().debian}.tar.gz"
+    place.mkdir()
+    subprocess.run(["tar", "--extract", "--strip-components=1", "--file", archive, "--directory", place], check=True)
+    for library, title in (("libheif", "LESSER"), ("libde265", "LESSER"), ("x265", "Version 2")):
+        assert title in (place / "share/doc/dfs/licenses" / library / "COPYING").read_text()
+    return [place / "bin/dfs-core"]
 
 
 def from_wheel(place: Path) -> list[str | Path]:
@@ -41,7 +51,9 @@ def from_wheel(place: Path) -> list[str | Path]:
     return [place / "bin/python", "-m", "dfs_core"]
 
 
-@pytest.mark.parametrize("install", [from_wheel, pytest.param(from_deb, marks=pytest.mark.needs("dpkg-deb"))])
+@pytest.mark.parametrize(
+    "install", [from_wheel, from_archive_with_heic, pytest.param(from_deb, marks=pytest.mark.needs("dpkg-deb"))]
+)
 def test_a_node_serves_the_page_and_takes_an_upload(install, tmp_path):
     program, port = install(tmp_path / "installed"), draw_base_port()
     user = {"HOME": str(tmp_path), "PATH": os.defpath, "DFS_MDNS": "off"}
@@ -72,5 +84,12 @@ def test_a_node_serves_the_page_and_takes_an_upload(install, tmp_path):
             picture = encoded(Image.new("RGB", (640, 480)), kind, icc_profile=profile)
             fetch(f"/family/a.{kind}", method="PUT", data=picture, headers=login)
             assert Image.open(io.BytesIO(fetch(f"/family/a.{kind}?picture=320", headers=login))).size == (320, 240)
+        fetch("/family/a.HEIC", method="PUT", data=iphone_photo((640, 480)), headers=login)
+        if install is from_deb:
+            with pytest.raises(urllib.error.HTTPError) as refusal:
+                fetch("/family/a.HEIC?picture=320", headers=login)
+            assert b'the extra "heic"' in refusal.value.read()
+        else:
+            assert Image.open(io.BytesIO(fetch("/family/a.HEIC?picture=320", headers=login))).size == (240, 320)
     finally:
         run("local", "down")

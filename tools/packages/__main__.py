@@ -30,6 +30,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tools.packages", description="Build the packages of dfs.")
     parser.add_argument("--arch", nargs="+", choices=known, help="default: that of this machine")
     parser.add_argument("--formats", nargs="+", choices=_FORMATS, default=list(_FORMATS))
+    parser.add_argument("--heic", action="store_true", help="add the extra heic, whose licence is the GPL")
     parser.add_argument("--fast", action="store_true", help="compress less, for tests")
     parser.add_argument("--output", type=Path, default=ROOT / "dist", metavar="DIR")
     options = parser.parse_args()
@@ -37,12 +38,12 @@ def main() -> None:
     try:
         native = native_architecture()
         for name in options.arch or [native.debian]:
-            _build(known[name], options.formats, options.output.absolute(), fast=options.fast)
+            _build(known[name], options.formats, options.output.absolute(), fast=options.fast, heic=options.heic)
     except BuildError as error:
         sys.exit(f"The packages were not built: {error}")
 
 
-def _build(architecture: Architecture, wanted: list[str], output: Path, *, fast: bool) -> None:
+def _build(architecture: Architecture, wanted: list[str], output: Path, *, fast: bool, heic: bool) -> None:
     require_program("micromamba", "it as its documentation describes; it downloads Python from conda-forge")
     require_program("readelf", "the package binutils")
     strip_program(architecture)  # fails before the downloads
@@ -51,7 +52,7 @@ def _build(architecture: Architecture, wanted: list[str], output: Path, *, fast:
     print(f"Building for {architecture.debian}; the first build of a day takes a few minutes", flush=True)
     python = build_python(_CACHE)
     tree = _CACHE / "stage/dfs"
-    assemble(tree, runtime(_CACHE, python, architecture), python)
+    assemble(tree, runtime(_CACHE, python, architecture, heic=heic), python)
     output.mkdir(parents=True, exist_ok=True)
     for name in wanted:
         path = _FORMATS[name](tree, architecture, output, fast=fast)

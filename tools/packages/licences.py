@@ -8,11 +8,12 @@ import shutil
 from collections.abc import Iterator
 from importlib import metadata
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from tools.packages.project import ROOT, SITE_PACKAGES, BuildError, write
 
 DIRECTORY = "share/doc/dfs/licenses"
+HEIC_CODECS = ("libde265", "x265")  # conda packages with the texts that the wheel of pillow-heif lacks
 
 _LICENCE_FILE = re.compile(r"licen[cs]e|copying|notice|authors|sboms", re.IGNORECASE)
 _APACHE_2 = re.compile(r".*apache.*2(\.0)?", re.IGNORECASE)
@@ -36,6 +37,7 @@ def collect(tree: Path, prefix: Path, copied: set[str]) -> None:
     """
     wheels = list(_wheels(tree))
     wheels.append(_multiple_ciphers(wheels, prefix))
+    wheels += _heic_libraries(wheels, prefix)
     components = sorted([*_conda_packages(prefix, copied), *wheels], key=lambda each: each.name.lower())
     if bare := [each.name for each in components if not each.texts and each.licence != _PUBLIC_DOMAIN]:
         raise BuildError(f"these components come without the text of their licence: {', '.join(bare)}")
@@ -47,10 +49,17 @@ def collect(tree: Path, prefix: Path, copied: set[str]) -> None:
     write(tree / DIRECTORY / "INDEX", "".join(f"{each.name} {each.version}: {each.licence}\n" for each in components))
 
 
+def _conda_records(prefix: Path) -> list[dict[str, Any]]:
+    return [json.loads(path.read_text(encoding="utf-8")) for path in (prefix / "conda-meta").glob("*.json")]
+
+
+def _licence_directories(prefix: Path) -> dict[str, Path]:
+    return {each["name"]: Path(each["extracted_package_dir"], "info/licenses") for each in _conda_records(prefix)}
+
+
 def _conda_packages(prefix: Path, copied: set[str]) -> Iterator[Component]:
-    records = [json.loads(path.read_text(encoding="utf-8")) for path in (prefix / "conda-meta").glob("*.json")]
-    directories = {record["name"]: Path(record["extracted_package_dir"], "info/licenses") for record in records}
-    for record in records:
+    directories = _licence_directories(prefix)
+    for record in _conda_records(prefix):
         if copied.intersection(record["files"]):
             directory = directories[record["name"]]
             texts = {text.relative_to(directory): text for text in directory.rglob("*") if text.is_file()}
@@ -85,6 +94,21 @@ def _multiple_ciphers(wheels: list[Component], scratch: Path) -> Component:
     write(text, f"MIT License\n\nCopyright (c) Ulrich Telle\n\n{terms}")
     version = f"in apsw-sqlite3mc {by_name['apsw-sqlite3mc'].version}"
     return Component("sqlite3-multiple-ciphers", version, "MIT", {Path("LICENSE"): text})
+
+
+def _heic_libraries(wheels: list[Component], prefix: Path) -> list[Component]:
+    """Return the libraries in the wheel of pillow-heif, if that is among `wheels`. It only links to their licences."""
+    wheel = next((each for each in wheels if each.name.lower().replace("_", "-") == "pillow-heif"), None)
+    if wheel is None:
+        return []
+    directories = _licence_directories(prefix)
+    lesser_gpl = {Path("COPYING"): directories["libde265"] / "COPYING"}
+    version = f"in pillow-heif {wheel.version}"
+    return [
+        Component("libheif", version, "LGPL-3.0-or-later", lesser_gpl),
+        Component("libde265", version, "LGPL-3.0-or-later", lesser_gpl),
+        Component("x265", version, "GPL-2.0-or-later", {Path("COPYING"): directories["x265"] / "COPYING"}),
+    ]
 
 
 def _licence_name(wheel: metadata.Distribution) -> str:

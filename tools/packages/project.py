@@ -18,8 +18,7 @@ DEBIAN_PREFIX = "/usr/lib/dfs"
 STANDARD_LIBRARY = f"lib/python{PYTHON}"
 SITE_PACKAGES = f"{STANDARD_LIBRARY}/site-packages"
 
-# The first three are for developers. The wheels for `heic` contain x265, which would put the packages under the GPL.
-_OMITTED_EXTRAS = ("test", "dev", "bench", "heic")
+_DEVELOPER_EXTRAS = ("test", "dev", "bench")
 
 
 class BuildError(Exception):
@@ -46,10 +45,14 @@ def native_architecture() -> Architecture:
     raise BuildError("the build needs Linux on amd64 or arm64")
 
 
-def requirements() -> list[str]:
-    """Return the dependencies of dfs, with those of every extra that the packages contain."""
+def requirements(*, heic: bool = False) -> list[str]:
+    """Return the dependencies of dfs, with those of every extra that the packages contain.
+
+    The wheels for `heic` contain x265, which puts the packages under the GPL.
+    """
+    omitted = _DEVELOPER_EXTRAS if heic else (*_DEVELOPER_EXTRAS, "heic")
     project = PYPROJECT["project"]
-    extras = [needs for name, needs in project["optional-dependencies"].items() if name not in _OMITTED_EXTRAS]
+    extras = [needs for name, needs in project["optional-dependencies"].items() if name not in omitted]
     return [*project["dependencies"], *(requirement for needs in extras for requirement in needs)]
 
 

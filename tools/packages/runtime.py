@@ -39,7 +39,7 @@ _UNUSED = (
 )
 
 # Libraries that the target system provides: glibc and libgcc.
-_SYSTEM_LIBRARY = re.compile(r"ld-linux.*|lib(c|m|dl|rt|util|pthread|resolv|gcc_s)\.so\.\d")
+_SYSTEM_LIBRARY = re.compile(r"ld-linux.*|lib(c|m|mvec|dl|rt|util|pthread|resolv|gcc_s)\.so\.\d")
 
 
 def build_python(cache: Path) -> Path:
@@ -53,24 +53,27 @@ def build_python(cache: Path) -> Path:
     return _cached(cache / "python", needs, create) / "bin/python"
 
 
-def runtime(cache: Path, python: Path, architecture: Architecture) -> Path:
+def runtime(cache: Path, python: Path, architecture: Architecture, *, heic: bool) -> Path:
     """Return the directory of the runtime for `architecture`. `python` is the result of `build_python`."""
+    wheels = requirements(heic=heic)
+    for_licences = licences.HEIC_CODECS if heic else ()
 
     def create(tree: Path) -> None:
         prefix = cache / "environment"
         remove(prefix)
-        _create_environment(prefix, "--platform", architecture.conda, "--relocate-prefix", DEBIAN_PREFIX)
+        _create_environment(prefix, "--platform", architecture.conda, "--relocate-prefix", DEBIAN_PREFIX, *for_licences)
         copied = _copy_python(prefix, tree)
         run(strip_program(architecture), "--strip-unneeded", *_binaries(tree))
         _use_system_certificates(tree / "lib/libcrypto.so.3")
-        _install_wheels(python, tree, architecture)
+        _install_wheels(python, tree, architecture, wheels)
         _check_libraries(tree)
         licences.collect(tree, prefix, copied)
         compile_modules(python, tree, tree / STANDARD_LIBRARY)
         remove(prefix)
 
     sources = [(Path(__file__).parent / name).read_text() for name in ("runtime.py", "licences.py", "project.py")]
-    return _cached(cache / f"runtime-{architecture.debian}", [*requirements(), *sources], create)
+    name = f"runtime-{architecture.debian}{'-heic' if heic else ''}"
+    return _cached(cache / name, [*wheels, *sources], create)
 
 
 def compile_modules(python: Path, tree: Path, *directories: Path) -> None:
@@ -153,12 +156,12 @@ def _use_system_certificates(libcrypto: Path) -> None:
     write(libcrypto, code)
 
 
-def _install_wheels(python: Path, tree: Path, architecture: Architecture) -> None:
+def _install_wheels(python: Path, tree: Path, architecture: Architecture, wheels: list[str]) -> None:
     tags = ["manylinux2014", *(f"manylinux_2_{minor}" for minor in range(17, GLIBC_MINOR + 1))]
     platforms = [f"--platform={tag}_{architecture.machine}" for tag in tags]
     site = tree / SITE_PACKAGES
     options = ("--no-compile", "--only-binary=:all:", "--ignore-installed", "--target", site)
-    run(python, "-I", "-m", "pip", "install", *options, *platforms, *requirements())
+    run(python, "-I", "-m", "pip", "install", *options, *platforms, *wheels)
     remove(site / "bin")  # scripts whose first line names the Python of the build
     for path in tree.rglob("*"):
         path.chmod(0o755 if path.is_dir() or path.name == BUNDLED_PYTHON else 0o644)
