@@ -459,5 +459,7 @@ async def test_a_key_that_may_only_read_is_offered_no_changes(world, page, key):
     await world.put("a.txt")
     await page.load(login_link(page.url, await world.client.create_access("reader", True, world.folder)))
     await page.click("Actions for a.txt")
-    await page.expect("[...front().querySelectorAll('button')].map(one => one.textContent)", ["Select", "Download"])
+    await page.expect(
+        "[...front().querySelectorAll('button')].map(one => one.textContent)", ["Select", "Download", "Share"]
+    )
     assert "Upload" not in await page.value("document.body.innerText")

@@ -4,9 +4,11 @@
 import * as changes from "./changes.js";
 import { report, showMenu } from "./dialogs.js";
 import { byId } from "./elements.js";
+import { showShare } from "./links.js";
 import { isOneFile, linkTo } from "./paths.js";
 import * as server from "./server.js";
 import { showVersions } from "./versions.js";
+import { visit } from "./visit.js";
 
 const download = (entries, folder) => (isOneFile(entries) ? server.download(entries[0]) : server.downloadArchive(folder, entries).catch(report));
 
@@ -21,6 +23,7 @@ export function commandsFor(entries, view) {
   return [
     view.deleted && { label: "Restore", icon: "restore", key: "r", run: () => changes.restore(entries) },
     (!view.deleted || isOneFile(entries)) && { label: "Download", icon: "download", key: "d", run: () => download(entries, view.folder) },
+    single && !view.deleted && !visit && { label: "Share", icon: "link", key: "s", run: () => showShare(single) },
     single && mayChange && mayWrite && { label: "Rename", icon: "rename", key: "F2", run: () => changes.rename(single) },
     mayChange && { label: "Move", icon: "move", key: "m", run: () => changes.move(entries) },
     isOneFile(entries) && (view.deleted || mayDelete) && {
@@ -41,7 +44,7 @@ export function placeCommands(view) {
   const go = (deleted) => () => (location.hash = linkTo(view.origin, deleted));
   if (view.deleted) return [{ label: "Back to the files", icon: "folder", key: "t", run: go(false) }];
   return [
-    { label: "Deleted files", icon: "restore", key: "t", style: "plain", run: go(true) },
+    !visit && { label: "Deleted files", icon: "restore", key: "t", style: "plain", run: go(true) },
     view.mayWrite && { label: "New folder", icon: "new-folder", key: "n", run: () => changes.createFolder(view.folder) },
     view.mayWrite && { label: "Upload", icon: "upload", key: "u", style: "primary", run: upload },
   ].filter(Boolean);

@@ -22,6 +22,8 @@ const ICONS = {
   restore: "M8 5 4 9l4 4M4 9h10a5 5 0 0 1 0 10h-4",
   select: `${circle(12, 12, 8.5)}M8.5 12l2.5 2.5 4.5-5`,
   warning: `${circle(12, 12, 8.5)}M12 7.5v5M12 16v.1`,
+  link: "M10 14a4 4 0 0 0 5.7 0l3.5-3.5a4 4 0 0 0-5.7-5.7L12 6.3M14 10a4 4 0 0 0-5.7 0l-3.5 3.5a4 4 0 0 0 5.7 5.7L12 17.7",
+  copy: "M9 9h11v11H9zM5.5 15H4V4h11v1.5",
   search: `${circle(10.5, 10.5, 6)}M15 15l5 5`,
   person: `${circle(12, 8, 3.5)}M5 20a7 6 0 0 1 14 0`,
   keyboard: `${FRAME}M7 10h.1M12 10h.1M17 10h.1M8 15h8`,

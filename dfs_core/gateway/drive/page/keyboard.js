@@ -4,6 +4,7 @@ import { commandsFor, placeCommands } from "./commands.js";
 import { buttonRow, openDialog } from "./dialogs.js";
 import { button, byId, make } from "./elements.js";
 import { clearFilter, grid, view } from "./listing.js";
+import { visit } from "./visit.js";
 
 const KEYS = [
   [["↑", "↓"], "Go to another row"],
@@ -15,9 +16,12 @@ const KEYS = [
   [["Space"], "Select; Shift and the arrows select more"],
   [["Ctrl A"], "Select all"],
   [["Esc"], "Close, or clear the selection or the filter"],
+  [["D"], "Download"],
+];
+const MEMBER_KEYS = [
   [["U"], "Upload"],
   [["N"], "New folder"],
-  [["D"], "Download"],
+  [["S"], "Share"],
   [["F2"], "Rename"],
   [["M"], "Move"],
   [["V"], "Versions"],
@@ -28,7 +32,7 @@ const KEYS = [
 ];
 
 export function showKeys() {
-  const rows = KEYS.flatMap(([keys, effect]) => [make("dt", {}, ...keys.map((key) => make("kbd", {}, key))), make("dd", {}, effect)]);
+  const rows = [...KEYS, ...(visit ? [] : MEMBER_KEYS)].flatMap(([keys, effect]) => [make("dt", {}, ...keys.map((key) => make("kbd", {}, key))), make("dd", {}, effect)]);
   const dialog = openDialog("keys", "Keyboard", make("dl", { tabindex: 0 }, ...rows), buttonRow(button({ label: "Close", run: () => dialog.close() })));
 }
 

@@ -11,6 +11,7 @@ import { foldersTo, isFolder, linkTo, parentOf, placeOf } from "./paths.js";
 import { openPreview } from "./preview.js";
 import * as server from "./server.js";
 import { loadDeleted, loadFound } from "./subfolders.js";
+import { visit } from "./visit.js";
 import { counted, printable, quoted, sizeText, timeText, titleOf } from "./wording.js";
 
 const TYPING_MS = 250;
@@ -127,7 +128,7 @@ function sort() {
 
 function drawHeading() {
   const { folder, deleted, origin } = view;
-  const above = ["", ...foldersTo(folder)].slice(0, deleted ? undefined : -1);
+  const above = ["", ...foldersTo(folder)].slice(visit ? 1 : 0, deleted ? undefined : -1);
   const title = deleted ? "Deleted files" : titleOf(folder);
   byId("title").textContent = title;
   document.title = `${title} – dfs`;

@@ -4,6 +4,7 @@ import * as changes from "./changes.js";
 import { clearNotice, notify, report, showMenu } from "./dialogs.js";
 import { byId, icon, make } from "./elements.js";
 import { showKeys } from "./keyboard.js";
+import { showLinks } from "./links.js";
 import * as listing from "./listing.js";
 import * as server from "./server.js";
 import { clearSpace, showSpace } from "./space.js";
@@ -11,6 +12,8 @@ import { forgetParts } from "./upload_parts.js";
 import { retryNow } from "./upload_retries.js";
 import { chosenSources, droppedSources } from "./upload_sources.js";
 import { endUploads, queue, startUploads, stopUploads } from "./uploads.js";
+import { visit } from "./visit.js";
+import { startVisit } from "./visit_page.js";
 import { printable, quoted } from "./wording.js";
 
 const REFRESH_MS = 1000;
@@ -123,6 +126,7 @@ form.onsubmit = signIn;
 form.reveal.onchange = () => (form.secret.type = form.reveal.checked ? "text" : "password");
 byId("account").onclick = () => showMenu(`Signed in as ${printable(user)}`, [
   matchMedia("(any-hover: hover), (pointer: none)").matches && { label: "Keyboard", icon: "keyboard", run: showKeys },
+  { label: "Your links", icon: "link", run: showLinks },
   { label: "Sign out", icon: "leave", run: () => signOut().catch(report) },
 ].filter(Boolean), byId("account"));
 for (const input of ["choose-files", "choose-folder"].map(byId)) {
@@ -140,6 +144,10 @@ addEventListener("hashchange", () => (location.hash.startsWith("#login=") ? star
 changes.events.addEventListener("change", showSpace);
 addEventListener("online", () => listing.refresh());
 document.addEventListener("visibilitychange", () => document.hidden || listing.refresh());
-watchDrops();
-watchUploads();
-start();
+if (visit) {
+  startVisit();
+} else {
+  watchDrops();
+  watchUploads();
+  start();
+}

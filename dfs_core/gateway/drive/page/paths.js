@@ -1,5 +1,7 @@
 // Paths of the cluster, and their addresses. A path has no leading slash; that of a folder ends with one, and the top is "".
 
+import { visit } from "./visit.js";
+
 export const isFolder = (path) => path === "" || path.endsWith("/");
 export const isOneFile = (entries) => entries.length === 1 && !isFolder(entries[0].path);
 export const partsOf = (path) => path.split("/").filter(Boolean);
@@ -15,14 +17,15 @@ export const foldersTo = (folder) => partsOf(folder).map((_, at, parts) => `${pa
 /** Tell whether a URL can name the path. Browsers resolve "..", so a request for it would act on another folder. */
 export const isAddressable = (path) => !/(^|\/)\.{1,2}(\/|$)|(^|\/)\//.test(path);
 
-export const urlOf = (path, query = "") => `/${path.split("/").map(encodeURIComponent).join("/")}${query && `?${query}`}`;
+const encode = (path, query) => `/${path.split("/").map(encodeURIComponent).join("/")}${query && `?${query}`}`;
+export const urlOf = (path, query = "") => (visit?.base ?? "") + encode(path, query);
 
 /** Return the link within the page to a folder, to its deleted files, or to the preview of a file. */
-export const linkTo = (path, deleted = false) => `#${urlOf(path, deleted ? "deleted" : "")}`;
+export const linkTo = (path, deleted = false) => `#${visit?.secret ?? ""}${encode(path, deleted ? "deleted" : "")}`;
 
 /** Return the place that a link of `linkTo` names. Anything else is the top. */
 export function placeOf(link) {
-  const [, encoded = "", query] = /^#\/([^?]*)(\?deleted)?$/.exec(link) ?? [];
+  const [, encoded = "", query] = /^#\w*\/([^?]*)(\?deleted)?$/.exec(link) ?? [];
   let path = "";
   try {
     path = decodeURIComponent(encoded);
@@ -30,7 +33,8 @@ export function placeOf(link) {
     // A link that was cut in the middle of a character leads to the top.
   }
   if (!isAddressable(path)) path = "";
-  return isFolder(path) ? { folder: path, deleted: Boolean(query) } : { folder: parentOf(path), deleted: false, file: path };
+  if (visit && !path.startsWith(visit.top)) path = visit.top;
+  return isFolder(path) ? { folder: path, deleted: Boolean(query) && !visit } : { folder: parentOf(path), deleted: false, file: path };
 }
 
 /** Split a file name before the dot of its extension. */

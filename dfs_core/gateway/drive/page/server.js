@@ -3,6 +3,7 @@
 import { make } from "./elements.js";
 import { extensionOf } from "./kinds.js";
 import { isAddressable, isFolder, nameOf, parentOf, pathIn, urlOf } from "./paths.js";
+import { visit } from "./visit.js";
 
 export const PAGE_HEADER = { "X-Dfs-Page": "1" };
 const CHANGED = "Somebody has changed this file meanwhile. Look at it again first.";
@@ -19,18 +20,19 @@ const REASONS = {
   507: "The storage is full. Deleting files here does not help until the person who runs dfs frees their space. Ask them to make room.",
 };
 
-/** Fires "signedout" when the drive no longer accepts the login. */
+/** Fires "signedout" when the drive no longer accepts the login, and "ended" when it no longer accepts a visitor's link. */
 export const events = new EventTarget();
 
-/** A failed request, with a message for the user. The status is 0 if no answer came. */
+/** A failed request, with a message for the user. The status is 0 if no answer came. A null reason selects the drive's text. */
 export class RequestError extends Error {
   constructor(status, text = "", reasons = {}) {
-    super(reasons[status] ?? REASONS[status] ?? (text.trim().slice(0, 300) || `The drive refused this (status ${status}).`));
+    super({ ...REASONS, ...reasons }[status] ?? (text.trim().slice(0, 300) || `The drive refused this (status ${status}).`));
     this.status = status;
     this.isTemporary = [0, 401, 408, 429].includes(status) || (status >= 500 && ![501, 507].includes(status));
     this.isConflict = status === 412;
     this.isNameTaken = this.message === TAKEN;
     if (status === 401) events.dispatchEvent(new Event("signedout"));
+    if (status === 410 && visit) events.dispatchEvent(new CustomEvent("ended", { detail: this.message }));
   }
 }
 
@@ -64,9 +66,16 @@ export const signInWithToken = (token) =>
 
 export const signOut = () => send("POST", "/?logout");
 
+export const openLink = (secret) => send("POST", urlOf("", "login"), { headers: { authorization: `Bearer ${secret}` } });
+
+/** Return the login's `links`, and in `unavailable` why it can create none. A link is {id, path, expires_ms, url}. */
+export const links = () => json("/?links");
+export const share = (path, seconds) => send("POST", urlOf(path, `share=${seconds}`), { reasons: { 409: null }, read: "json" });
+export const unshare = (id) => send("POST", `/?unshare=${id}`);
+
 /** Return the entries of a folder, and what the login may do there. `hidden` adds files such as .DS_Store. */
 export async function list(folder, { hidden = false } = {}) {
-  const whoCreates = parentOf(folder) ? "" : " Only the person who runs dfs can create a folder at the top.";
+  const whoCreates = parentOf(folder) || visit ? "" : " Only the person who runs dfs can create a folder at the top.";
   const url = urlOf(folder, hidden ? "list&hidden" : "list");
   const listing = await json(url, { 404: `This folder does not exist, or it is not shared with you.${whoCreates}` });
   const entries = listing.entries.map(({ name, folder: holdsFiles, size, modified_ms: time, etag }) =>

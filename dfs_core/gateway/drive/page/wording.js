@@ -1,6 +1,7 @@
 // Turn names, sizes and times into the texts that people read.
 
 import { nameOf } from "./paths.js";
+import { visit } from "./visit.js";
 
 const UNITS = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
@@ -10,7 +11,7 @@ const MOMENT = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeSty
 /** Replace control characters, and the marks of direction with which "gpj.exe" could pose as "exe.jpg". */
 export const printable = (name) => name.replace(/[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu, "\ufffd");
 
-export const titleOf = (path) => printable(nameOf(path)) || "All files";
+export const titleOf = (path) => printable(nameOf(path)) || (visit ? "Shared with you" : "All files");
 export const quoted = (path) => `“${titleOf(path)}”`;
 export const counted = (count, noun) => `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
 

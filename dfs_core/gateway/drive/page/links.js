@@ -1,0 +1,98 @@
+// The dialogs in which a member shares a file or folder, and sees and ends their links.
+
+import { buttonRow, notify, openDialog, report } from "./dialogs.js";
+import { button, iconButton, make } from "./elements.js";
+import { isFolder, parentOf } from "./paths.js";
+import * as server from "./server.js";
+import { counted, printable, quoted, titleOf } from "./wording.js";
+
+const DAYS = [1, 7, 30];
+const USUAL_DAYS = 7;
+const END = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+
+const problemText = (error) => make("p", { class: "problem", role: "alert" }, error.message);
+
+function copy(link) {
+  const done = () => notify("The link is copied.");
+  const refused = () => report(new Error(`The browser did not allow copying. The link is ${link.url}`));
+  Promise.resolve().then(() => navigator.clipboard.writeText(link.url)).then(done, refused);
+}
+
+export async function showShare({ path }) {
+  const body = make("div", { class: "body" }, make("p", { class: "quiet" }, "Loading…"));
+  const dialog = openDialog("question share", `Share ${quoted(path)}`, body);
+  const close = (label) => button({ label, run: () => dialog.close() });
+
+  function showLink(link) {
+    const field = make("input", { value: link.url, readonly: true, "aria-label": "Link", onfocus: () => field.select() });
+    const send = navigator.share && button({ label: "Send", run: () => navigator.share({ url: link.url }).catch(() => {}) });
+    const copying = button({ label: "Copy link", style: "primary", run: () => copy(link) });
+    const hint = `It works until ${END.format(link.expires_ms)}. To end it sooner, choose your name, then Your links.`;
+    body.replaceChildren(field, make("p", { class: "quiet" }, hint), buttonRow(close("Close"), send, copying));
+    copying.focus();
+  }
+
+  function showChoice() {
+    const effect = isFolder(path)
+      ? "Anybody who has the link can look at this folder and download it, including files that are added later."
+      : "Anybody who has the link can look at this file and download it, including later changes.";
+    const choices = DAYS.map((days) =>
+      make("label", {}, make("input", { type: "radio", name: "days", value: days, checked: days === USUAL_DAYS }), counted(days, "day")));
+    const problem = make("p", { class: "problem", role: "alert", hidden: true });
+    const create = button({ label: "Create link", style: "primary", run: async () => {
+      create.disabled = true;
+      try {
+        showLink(await server.share(path, body.querySelector(":checked").value * 86400));
+      } catch (error) {
+        problem.textContent = error.message;
+        problem.hidden = create.disabled = false;
+      }
+    } });
+    const duration = make("fieldset", {}, make("legend", {}, "The link works for"), ...choices);
+    body.replaceChildren(make("p", {}, effect), duration, problem, buttonRow(close("Cancel"), create));
+    create.focus();
+  }
+
+  try {
+    const { unavailable } = await server.links();
+    if (unavailable) body.replaceChildren(make("p", {}, unavailable), buttonRow(close("Close")));
+    else showChoice();
+  } catch (error) {
+    body.replaceChildren(problemText(error), buttonRow(close("Close")));
+  }
+}
+
+export async function showLinks() {
+  const list = make("ul", { class: "choices" }, make("li", { class: "quiet" }, "Loading…"));
+  const close = button({ label: "Close", run: () => dialog.close() });
+  const dialog = openDialog("links", "Your links", list, buttonRow(close));
+
+  async function end(link) {
+    await server.unshare(link.id).then(() => notify(`The link to ${quoted(link.path)} has ended.`), report);
+    await load();
+    close.focus();
+  }
+
+  function row(link) {
+    const place = parentOf(link.path) && `in ${printable(parentOf(link.path).slice(0, -1))}`;
+    const ending = button({ label: "End", run: () => end(link) });
+    ending.ariaLabel = `End the link to ${titleOf(link.path)}`;
+    return make("li", {},
+      make("div", { class: "lines" },
+        make("span", {}, titleOf(link.path)), place && make("small", {}, place), make("small", {}, `until ${END.format(link.expires_ms)}`)),
+      link.url && iconButton({ label: `Copy the link to ${titleOf(link.path)}`, icon: "copy", run: () => copy(link) }),
+      ending);
+  }
+
+  async function load() {
+    try {
+      const { links } = await server.links();
+      const none = make("li", { class: "quiet" }, "You have no links. To make one, choose ⋯ beside a name, then Share.");
+      list.replaceChildren(...(links.length ? links.map(row) : [none]));
+    } catch (error) {
+      list.replaceChildren(make("li", {}, problemText(error)));
+    }
+  }
+
+  await load();
+}

@@ -1,0 +1,67 @@
+"""Sharing a link, opening it and ending it in Chromium, on a real node."""
+
+import io
+import zipfile
+
+import pytest
+
+from dfs_core.gateway.drive.login_token import login_link
+from tests.support.pictures import photo
+from tests.support.waiting import TEST_TIMEOUT_S
+
+from .test_file_page import PICTURE_WIDTH, downloaded, key, page, shared_page
+
+__all__ = ["key", "page", "shared_page"]
+
+pytestmark = [pytest.mark.needs("chromium"), pytest.mark.timeout(TEST_TIMEOUT_S), pytest.mark.xdist_group("links")]
+
+REQUESTED = "performance.getEntriesByType('resource').map(each => each.name).join()"
+REFRESHED = "dispatchEvent(new Event('online')) && front().innerText"
+
+
+async def share(page, name: str) -> str:
+    """Share an entry of the open folder, and return the link with the address at which the test reaches the drive."""
+    await page.click(f"Actions for {name}", "Share", "Create link")
+    await page.shows("It works until")
+    link = await page.value("front().querySelector('input').value")
+    await page.click("Close")
+    return link.replace("https://files.example.org", page.url)
+
+
+async def test_two_links_open_beside_a_login_until_one_is_ended(world, page, key, tmp_path):
+    for name in ("Übung #1/1.jpg", "Übung #1/3.jpg", "Übung #1/day two/2.jpg", "alone.jpg"):
+        await world.put(name, data=photo(size=(60, 40)))
+    await page.load(login_link(page.url, key))
+    folder, file = await share(page, "Übung #1"), await share(page, "alone.jpg")
+
+    async with page.browser.other_page():
+        await page.prepare()
+        await page.load(folder)
+        await page.shows_tiles()
+        async with page.browser.other_page():
+            await page.prepare()
+            await page.load(file)
+            await page.expect(PICTURE_WIDTH, 60)
+        await page.click("day two", "2.jpg")
+        await page.expect(PICTURE_WIDTH, 60)
+        await page.load(await page.value("location.href"))
+        await page.expect(PICTURE_WIDTH, 60)
+        await page.click("Close", "Back to the enclosing folder", "Actions for day two")
+        assert (await page.value("front().innerText")).split("\n") == ["day two", "Select", "Download"]
+        await page.click("Download")
+        archive = zipfile.ZipFile(io.BytesIO(await downloaded(tmp_path / "downloads/day two.zip")))
+        assert archive.namelist() == ["day two/2.jpg"]
+        text = await page.value("document.body.innerText")
+        assert not [word for word in ("Upload", "Deleted", "free", "All files", key.name, world.folder) if word in text]
+        assert folder.partition("#")[2] not in await page.value(REQUESTED)
+        assert await page.value("faults") == []
+
+    await page.click(f"Signed in as {key.name}", "Your links", "End the link to Übung #1")
+    await page.shows("has ended.")
+    await page.expect(f"fetch('{folder.partition('#')[0]}?list').then(answer => answer.status)", 410)
+    await page.load(folder)
+    await page.shows("This link has expired or was ended.")
+    await page.load(file)
+    await page.expect(PICTURE_WIDTH, 60)
+    await world.client.revoke_access(key.name)
+    await page.expect(f"({REFRESHED}).includes('This link has expired or was ended.')")
