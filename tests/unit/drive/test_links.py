@@ -7,7 +7,9 @@ import pytest
 from yarl import URL
 
 from dfs_core.catalog import apply_cluster
+from dfs_core.client import InvalidInput
 from dfs_core.gateway.drive.link_visits import ENDED
+from dfs_core.gateway.drive.server import Drive
 from tests.support.drive import Visitor, new_link, opened, serving, visiting
 from tests.support.virtual_time import advance
 from tests.support.waiting import eventually
@@ -38,6 +40,14 @@ async def test_a_link_ends(world, dav, box, how):
     remaining = [each.id for each in await world.client.list_links(dav.key.access_key_id)]
     assert remaining == [other["id"]] * (how != "issuer")
     assert await dav.status("GET", f"{box}/second") == (401 if how == "issuer" else 200)
+
+
+async def test_a_key_that_is_imported_again_does_not_get_its_links_back(world, visitor, box):
+    credentials = {"key_id": box, "secret": "a secret that is long enough"}
+    await new_link(visitor(await world.client.create_access(box, **credentials)), f"{box}/first")
+    await world.client.revoke_access(box)
+    await world.client.create_access(box, **credentials)
+    assert await world.client.list_links(box) == []
 
 
 async def test_a_link_needs_its_own_secret_and_leaves_the_cookie_of_a_member_alone(dav, box, caplog):
@@ -72,6 +82,9 @@ async def test_a_link_needs_a_public_address_a_valid_duration_and_room(world, da
     async with serving(world.client, url="") as url:
         refusal = await Visitor(dav.http, url, dav.key)("POST", f"{box}/first", query="share=60")
     assert refusal.status == 409 and b"drive_url" in refusal.body
+    for address in ("files.example.org", "http://files.example.org", "https://example.org/files"):
+        with pytest.raises(InvalidInput, match="https://HOST"):
+            Drive(world.client, url=address)
     for seconds in ("", "0", "-1", "1.5", 30 * 86400 + 1):
         assert await dav.status("POST", f"{box}/first", query=f"share={seconds}") == 400
     assert await dav.status("POST", "", query="share=60") == 400
