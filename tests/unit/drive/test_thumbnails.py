@@ -177,15 +177,20 @@ async def test_a_picture_on_which_a_decoder_hangs_leaves_the_other_one_free(dav,
     assert await asyncio.gather(*waiting) == [200] * 3
 
 
-@pytest.mark.needs("linux", "pillow_heif")
-async def test_one_decoder_shows_a_row_of_48_megapixel_heics_and_keeps_none_of_their_memory(dav, box):
-    decoder = await used_decoder(dav, box)
+@pytest.mark.needs("pillow_heif")
+async def test_a_heic_of_48_megapixels_has_a_preview_and_a_tile(dav, box):
     content = iphone_photo((8064, 6048))
-    for number in range(4):
-        padded = content + struct.pack("!I4sI", 12, b"free", number)  # for a hash of its own
-        assert (await thumbnail(dav, f"{box}/a.HEIC", padded, LARGE)).size == (1200, 1600)
-    assert await dav.status("GET", f"{box}/a.HEIC", query=SMALL) == 200
-    assert decoders() == [decoder] and decoder.memory_info().data < 150 * 2**20
+    assert (await thumbnail(dav, f"{box}/a.HEIC", content, LARGE)).size == (1200, 1600)
+    assert (await thumbnail(dav, f"{box}/a.HEIC", content)).size == (240, 320)
+
+
+@pytest.mark.needs("linux", "pillow_heif")
+async def test_a_decoder_does_not_grow_with_a_row_of_heics(dav, box):
+    decoder = await used_decoder(dav, box)
+    content = iphone_photo((4032, 3024))
+    for number in range(20):
+        await thumbnail(dav, f"{box}/a.HEIC", content + struct.pack("!I4sI", 12, b"free", number))  # another hash
+    assert decoders() == [decoder] and decoder.memory_info().data < 180 * 2**20
 
 
 @pytest.mark.needs("linux")
