@@ -4,6 +4,7 @@
 
 If `copyparty` is in PATH (`pip install copyparty pillow`), it shows the same photos, in turns with the drive. A round
 has new servers and empty caches. The exit code is 1 if a target is missed. Linux only, since it reads /proc.
+The tiles of videos are measured only if `ffmpeg` is in PATH.
 """
 
 from __future__ import annotations
@@ -35,13 +36,16 @@ from tests.browser.file_page import DESKTOP, PHONE, FilePage
 from tests.support.drive import Visitor
 from tests.support.pictures import photo, unusable_pictures
 from tests.support.waiting import eventually_sync
+from tests.support.weak_link import weak_link
 
 DEFAULTS = (3, 10_000)
 PHOTOS = 60
 UNUSABLE = 200
+VIDEOS = 30
 PHOTO_SIZE = (4000, 3000)
 RESOURCES = "performance.getEntriesByType('resource')"
-TRANSFERRED_KB = f"{RESOURCES}.reduce((sum, each) => sum + each.transferSize, 0) / 1000"
+PREVIEWS = f"{RESOURCES}.filter(each => each.name.includes('picture=1600'))"
+KB = ".reduce((sum, each) => sum + each.transferSize, 0) / 1000"
 # Once every tile on the screen has its picture: their number, and when the last one arrived.
 FIRST_SCREEN = """(() => {
   const bottom = document.getElementById('scroller')?.getBoundingClientRect().bottom ?? innerHeight;
@@ -62,6 +66,18 @@ def write_photos(folder: Path) -> None:
         picture = ImageChops.add(picture, grain, offset=-128)
     for number in range(PHOTOS):
         ImageChops.offset(picture, 61 * number, 0).save(folder / f"IMG_{number:04}.jpg", quality=90)
+
+
+def make_video(file: Path) -> bytes:
+    """Return 100 MB of grainy Full HD with sound, by repeating two seconds. Its index is at the end, as a phone's is."""
+    clip = file.with_name("clip.mp4")
+    sources = ("-f", "lavfi", "-i", "testsrc2=s=1920x1080:r=30,noise=alls=12:allf=t", "-f", "lavfi", "-i", "sine")
+    coding = ("-t", "2", "-c:v", "libx264", "-preset", "ultrafast", "-pix_fmt", "yuv420p")
+    rate = ("-b:v", "16M", "-maxrate", "16M", "-bufsize", "16M")
+    subprocess.run(["ffmpeg", "-v", "error", *sources, *coding, *rate, clip], check=True)
+    repetition = ("-stream_loop", "-1", "-i", clip, "-c", "copy", "-fs", "100M")
+    subprocess.run(["ffmpeg", "-v", "error", *repetition, file], check=True)
+    return file.read_bytes()
 
 
 async def fill(client: Client, photos: Path, files: int) -> None:
@@ -129,11 +145,10 @@ async def scroll_through(page: FilePage, url: str) -> None:
 
 async def traffic(page: FilePage, pid: int, url: str, files: int) -> AsyncIterator[Figure]:
     await scroll_through(page, url)
-    scrolled = await page.value(TRANSFERRED_KB)
-    yield Figure(f"scroll through {PHOTOS} photos, with the page", scrolled, "kB", 2000)
+    yield Figure(f"scroll through {PHOTOS} photos, with the page", await page.value(RESOURCES + KB), "kB", 2000)
     await page.press("ArrowLeft", "Enter")
-    await page.expect(f"{RESOURCES}.filter(each => each.name.includes('picture=1600')).length", 2)
-    yield Figure("open a photo, and prefetch the next", await page.value(TRANSFERRED_KB) - scrolled, "kB", 1500)
+    await page.expect(f"{PREVIEWS}.length", 2)
+    yield Figure("open a photo, and prefetch the next", await page.value(PREVIEWS + KB), "kB", 1500)
     decoders = [each.pid for each in psutil.Process(pid).children()]
     before = used_s(decoders)
     await first_screen(page, f"{url}/#/bench/photos/")
@@ -142,6 +157,17 @@ async def traffic(page: FilePage, pid: int, url: str, files: int) -> AsyncIterat
     await page.shows_tiles()
     requests = await page.value(f"{RESOURCES}.filter(each => each.name.includes('picture=')).length")
     yield Figure(f"requested at first, of {files:,} pictures", requests, "tiles", 60)
+
+
+async def video_tiles(page: FilePage, node: LocalNode, url: str, video: bytes) -> Figure:
+    async with Client.connect(node.control) as client:
+        await client.store("bench/videos/0.mp4", video)
+        for number in range(1, VIDEOS):
+            await client.copy("bench/videos/0.mp4", f"bench/videos/{number}.mp4")
+    async with weak_link(url) as link:  # it also counts bytes that the browser discards
+        await page.load(f"{link.url}/#/bench/videos/")
+        await page.expect("document.querySelectorAll('#rows canvas').length", VIDEOS)
+    return Figure(f"tiles of {VIDEOS} videos of 100 MB, with the page", link.received / 1e6, "MB", 30)
 
 
 async def memory_after_unusable(pid: int, url: str, key: AccessKey) -> Figure:
@@ -170,6 +196,8 @@ async def figures(photos: Path, node: LocalNode, rounds: int, files: int) -> Asy
             async for figure in traffic(page, pid, url, files):
                 yield figure
             yield await memory_after_unusable(pid, url, key)
+            if shutil.which("ffmpeg"):
+                yield await video_tiles(page, node, url, make_video(photos.with_name("video.mp4")))
         async for figure in cold_starts(page, node, photos, rounds):
             yield figure
 

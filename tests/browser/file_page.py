@@ -20,8 +20,9 @@ window.faults = [];
 for (const kind of ["error", "unhandledrejection", "securitypolicyviolation"]) {
   addEventListener(kind, (event) => faults.push(String(event.reason?.stack ?? event.message ?? event.blockedURI)));
 }
-// A notice stays, however slow the machine is.
-window.setTimeout = ((real) => (run, ms) => (ms >= 10000 ? 0 : real(run, ms)))(setTimeout);
+// However slow the machine is, a notice stays and nothing times out. The pauses between retries, 2^n seconds, do end.
+const ends = (ms) => !(ms >= 10000) || Number.isInteger(Math.log2(ms / 1000));
+window.setTimeout = ((real) => (run, ms) => (ends(ms) ? real(run, ms) : 0))(setTimeout);
 window.front = () => [...document.querySelectorAll("dialog[open]")].at(-1) ?? document.body;
 window.spot = (label) => {
   for (const control of front()?.querySelectorAll("button:enabled, a, input, label") ?? []) {
@@ -115,11 +116,14 @@ class FilePage:
         await self.expect("document.activeElement.matches('input')")
         await self.browser.call("Input.insertText", text=text)
 
-    async def swipe(self, pixels: int) -> None:
+    async def swipe(self, pixels: int, y: float = 300) -> None:
         for kind, points in (("touchStart", [200]), ("touchMove", [200 + pixels]), ("touchEnd", [])):
             await self.browser.call(
-                "Input.dispatchTouchEvent", type=kind, touchPoints=[{"x": x, "y": 300} for x in points]
+                "Input.dispatchTouchEvent", type=kind, touchPoints=[{"x": x, "y": y} for x in points]
             )
+
+    async def mouse(self, kind: str, x: int, y: int, **more: object) -> None:
+        await self.browser.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, **more)
 
     async def choose(self, *files: Path) -> None:
         """Answer the browser's file chooser."""

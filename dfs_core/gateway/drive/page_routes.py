@@ -32,8 +32,9 @@ from dfs_core.gateway.spool import Spool
 
 DELETED_PER_PAGE = 500
 _PAGE_POLICY = (
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; connect-src 'self';"
-    " frame-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self' blob:;"
+    " connect-src 'self'; frame-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none';"
+    " require-trusted-types-for 'script'"
 )
 _STATIC_TYPES = {
     "html": "text/html; charset=utf-8",
@@ -78,11 +79,10 @@ async def _session(request: DriveRequest) -> web.StreamResponse:
 async def _list(request: DriveRequest) -> web.StreamResponse:
     if (folder := await request.files.folder(request.path)) is None:
         raise DriveError(404)
-    rights = await _rights(request, {folder.path})
+    head = await _head(request, {folder.path})
     shows_hidden = "hidden" in request.http.query
 
     async def document() -> AsyncIterator[str]:
-        head = {**rights, "thumbnails": request.thumbnails.extensions}
         yield json.dumps({**head, "entries": []}).removesuffix("]}")
         separator = ""
         async for page in request.files.children(folder.path):
@@ -94,12 +94,13 @@ async def _list(request: DriveRequest) -> web.StreamResponse:
     return await send_texts(request.http, 200, JSON, document())
 
 
-async def _rights(request: DriveRequest, folders: set[str]) -> dict[str, bool]:
-    """Return which changes the page should offer: those that the key may make in one of `folders`."""
-    return {
+async def _head(request: DriveRequest, folders: set[str]) -> dict[str, object]:
+    """Return what the page should offer: thumbnails, and the changes that the key may make in one of `folders`."""
+    rights = {
         right: any([await request.permissions.may(method, f"{folder}/new") for folder in folders])
         for right, method in (("may_write", "PUT"), ("may_delete", "DELETE"))
     }
+    return {**rights, "thumbnails": request.thumbnails.extensions}
 
 
 def row_of(item: Item) -> dict[str, object]:
@@ -147,9 +148,9 @@ async def _checksum(request: DriveRequest) -> web.StreamResponse:
 
 async def _search(request: DriveRequest) -> web.StreamResponse:
     items, more = await search(request, Words(request.http.query["search"]))
-    rights = await _rights(request, {parent_of(item.path) for item in items})
+    head = await _head(request, {parent_of(item.path) for item in items})
     return json_reply(
-        {**rights, "entries": [row_of(item) | {"path": request.shown_path(item.path)} for item in items], "more": more}
+        {**head, "entries": [row_of(item) | {"path": request.shown_path(item.path)} for item in items], "more": more}
     )
 
 
@@ -192,7 +193,9 @@ async def _trash(request: DriveRequest) -> web.StreamResponse:
     query = request.http.query
     words = Words(query["name"]) if query.get("name") else None
     found, cursor = await DeletedFiles(request).page(query["trash"], words, limit=DELETED_PER_PAGE)
-    return json_reply({"entries": [*map(_deleted_row, found)], "next": cursor})
+    return json_reply(
+        {"entries": [*map(_deleted_row, found)], "next": cursor, "thumbnails": request.thumbnails.extensions}
+    )
 
 
 def _deleted_row(entry: DeletedEntry) -> dict[str, object]:

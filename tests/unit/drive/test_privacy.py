@@ -40,7 +40,7 @@ async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(peo
             found += [await one("GET", path, query="list&hidden"), await one("GET", path, query="links")]
             if path.startswith(other):
                 found += [await one("POST", path, query="share=60")]
-            found += [await one("GET", path, query=query) for query in ("checksum", "excerpt")]
+            found += [await one("GET", path, query="checksum")]
             used = await one("GET", path, query="space")
             found += [used._replace(body=used.json["used"])]
             found += [await one("PUT", mine, b"mine", If=f"</{path}> ([*])")]

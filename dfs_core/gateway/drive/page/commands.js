@@ -43,8 +43,10 @@ const upload = (anchor) =>
 export function placeCommands(view) {
   const go = (deleted) => () => (location.hash = linkTo(view.origin, deleted));
   if (view.deleted) return [{ label: "Back to the files", icon: "folder", key: "t", run: go(false) }];
+  const hasArchive = view.folder && view.entries?.length && !view.searched;
   return [
     !visit && { label: "Deleted files", icon: "restore", key: "t", style: "plain", run: go(true) },
+    hasArchive && { label: "Download", icon: "download", run: () => download([{ path: view.folder }], view.folder) },
     view.mayWrite && { label: "New folder", icon: "new-folder", key: "n", run: () => changes.createFolder(view.folder) },
     view.mayWrite && { label: "Upload", icon: "upload", key: "u", style: "primary", run: upload },
   ].filter(Boolean);

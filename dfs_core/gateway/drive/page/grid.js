@@ -215,7 +215,7 @@ export class Grid {
 }
 
 const range = (start, end) => Array.from({ length: end - start }, (_, at) => start + at);
-const looksSame = (a, b) => b !== undefined && ["path", "label", "link", "size", "files", "time", "etag"].every((name) => a[name] === b[name]);
+const looksSame = (a, b) => b !== undefined && ["path", "label", "link", "size", "files", "time", "etag", "version"].every((name) => a[name] === b[name]);
 
 function makeRow(entry, index) {
   const label = printable(entry.label);

@@ -1,31 +1,33 @@
 // Whether a folder is shown as a list or as tiles, and the button that changes that.
 
 import { byId, icon } from "./elements.js";
-import { kindOf } from "./kinds.js";
+import { forgetAll, store, stored } from "./storage.js";
 
+const CHOICE = "tiles "; // followed by a folder: whether the user wants tiles there
 const toggle = byId("layout");
-const chosen = new Map(); // by folder: whether the user wants tiles
 
-// Videos do not count, because a phone stores one beside every live photo.
-function areMostlyPictures(entries) {
-  const counted = entries.filter(({ path }) => kindOf(path) !== "video");
-  return counted.filter((entry) => entry.hasThumbnail).length > counted.length / 2;
-}
+// A third is enough, because each photo may have a RAW file and a sidecar beside it.
+const areManyPictures = (entries) => 3 * entries.filter((entry) => entry.hasThumbnail).length >= entries.length;
+
+/** Remove the stored choices, because they name folders. */
+export const forgetLayouts = () => forgetAll(CHOICE);
 
 /** Return whether the entries of `view` are tiles, and let the button offer the other layout, which calls `onChange`. */
 export function chooseLayout(view, onChange) {
   const entries = view.entries ?? [];
   // The first answer stays while the folder is open, so that an upload does not rearrange it under the finger.
-  if (entries.length && !view.searched) view.opensAsTiles ??= areMostlyPictures(entries);
+  if (entries.length && !view.searched) view.opensAsTiles ??= areManyPictures(entries);
+  view.choseTiles ??= stored(CHOICE + view.folder);
   const hasPictures = entries.some((entry) => entry.hasThumbnail);
-  const asTiles = hasPictures && (chosen.get(view.folder) ?? view.opensAsTiles);
+  const asTiles = hasPictures && (view.choseTiles ?? (view.searched ? areManyPictures(entries) : view.opensAsTiles));
   const label = asTiles ? "Show as a list" : "Show as tiles";
   if (toggle.title !== label) toggle.replaceChildren(icon(asTiles ? "list" : "tiles"));
   toggle.title = label;
   toggle.setAttribute("aria-label", label);
   toggle.hidden = !hasPictures;
   toggle.onclick = () => {
-    chosen.set(view.folder, !asTiles);
+    view.choseTiles = !asTiles;
+    store(CHOICE + view.folder, view.choseTiles);
     onChange();
   };
   return asTiles;

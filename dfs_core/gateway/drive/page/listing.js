@@ -5,6 +5,7 @@ import { commandsFor, placeCommands } from "./commands.js";
 import { closeDialogs, notify, report, showMenu } from "./dialogs.js";
 import { button, byId, icon, iconButton, make, setText } from "./elements.js";
 import { Grid } from "./grid.js";
+import { isPictureOrVideo, isSidecar } from "./kinds.js";
 import { chooseLayout } from "./layout.js";
 import { filtered, sorted, watchHeadings } from "./order.js";
 import { foldersTo, isFolder, linkTo, parentOf, placeOf } from "./paths.js";
@@ -212,8 +213,11 @@ async function open(entry) {
   }
 }
 
-function showFile(entry) {
-  const shown = grid.entries.filter(({ path }) => !isFolder(path));
+/** Return the files among which a preview steps, if it begins with the file `path`. */
+const stepsFrom = (path) => grid.entries.filter((entry) => !isFolder(entry.path) && !(isPictureOrVideo(path) && isSidecar(entry.path)));
+
+function showFile(entry, firstPath = entry.path) {
+  const shown = stepsFrom(firstPath);
   const files = shown.includes(entry) ? shown : [entry];
   const place = view;
   const dialog = (preview = openPreview(files, files.indexOf(entry), {
@@ -224,6 +228,7 @@ function showFile(entry) {
       grid.reveal(file);
     },
   }));
+  dialog.firstPath = firstPath;
   dialog.closed.then(() => {
     if (preview !== dialog) return;
     preview = undefined;
@@ -247,10 +252,12 @@ async function afterChange({ detail: path }) {
   const last = preview;
   if (!last) return document.querySelector("dialog[open]") || document.activeElement === filter || grid.focus();
   if (document.querySelectorAll("dialog[open]").length > 1) return; // a new preview would cover the other dialog
-  if (!grid.current || isFolder(grid.current.path)) return last.close();
+  const steps = new Set(stepsFrom(last.firstPath));
+  const next = grid.entries.slice(grid.entries.indexOf(grid.current)).find((entry) => steps.has(entry)) ?? [...steps].at(-1);
+  if (!next) return last.close();
   preview = undefined;
   last.close();
-  showFile(grid.current);
+  showFile(next, last.firstPath);
 }
 
 /** Show all rows again, and stay with the one that the user has found. */

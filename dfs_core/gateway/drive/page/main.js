@@ -4,6 +4,7 @@ import * as changes from "./changes.js";
 import { clearNotice, notify, report, showMenu } from "./dialogs.js";
 import { byId, icon, make } from "./elements.js";
 import { showKeys } from "./keyboard.js";
+import { forgetLayouts } from "./layout.js";
 import { showLinks } from "./links.js";
 import * as listing from "./listing.js";
 import * as server from "./server.js";
@@ -76,6 +77,7 @@ async function signOut() {
   if (!(await stopUploads())) return;
   await server.signOut();
   forgetParts();
+  forgetLayouts();
   history.replaceState(null, "", "/");
   showLogin();
 }

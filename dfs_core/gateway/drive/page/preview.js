@@ -1,15 +1,17 @@
 // Show a file over the listing, with a way to the next and the previous one.
 
 import { openDialog } from "./dialogs.js";
-import { button, icon, iconButton, make } from "./elements.js";
+import { button, iconButton, make } from "./elements.js";
 import { extensionOf, kindOf } from "./kinds.js";
-import { contentUrl, download, previewUrl, readRange } from "./server.js";
-import { sizeText, titleOf } from "./wording.js";
+import { contentOf, isScaled, originalOf, stopLoading } from "./preview_content.js";
+import { titleOf } from "./wording.js";
+import { resetZoom, watchZoom } from "./zoom.js";
 
-const TEXT_BYTES = 256_000;
 const PREFETCH_BYTES = 12_000_000;
 const ZOOM_FOR_ORIGINAL = 1.5;
+const ORIGINAL_AFTER_MS = 2000;
 const SWIPE_PIXELS = 60;
+const PLAYER_CONTROLS_PIXELS = 80;
 
 /**
  * Show `files[index]`; a file is {path, size} and perhaps {version}. Return the dialog.
@@ -26,6 +28,8 @@ export function openPreview(files, index, { detail, commands, onShow }) {
   close.classList.add("close");
   const dialog = openDialog("preview", "", subtitle, close, stage, make("div", { class: "steps" }, previous, place, next), tools);
   let ahead; // the picture that the next step in the same direction will show
+  let original; // of the picture on screen, once it is wanted
+  let lingering;
 
   function show(direction) {
     const file = files[index];
@@ -38,8 +42,11 @@ export function openPreview(files, index, { detail, commands, onShow }) {
     next.setAttribute("aria-disabled", index === files.length - 1);
     if (tools.contains(document.activeElement)) stage.focus();
     tools.replaceChildren(...commands(file).map((command) => button({ ...command, style: "plain" })));
-    stopMedia(stage);
+    stopMedia();
+    resetZoom(stage);
     stage.replaceChildren(content);
+    // A browser saves and copies the picture that it shows, and a page learns of that too late.
+    if (!navigator.connection?.saveData) lingering = setTimeout(sharpen, ORIGINAL_AFTER_MS);
     stage.scrollTop = 0;
     ahead = undefined;
     content.decode?.().then(() => content.isConnected && prefetch(files[index + direction]), () => {});
@@ -58,9 +65,23 @@ export function openPreview(files, index, { detail, commands, onShow }) {
     show(by);
   }
 
-  function showOriginalIfZoomed() {
-    const picture = stage.querySelector("img");
-    if (picture && visualViewport.scale > ZOOM_FOR_ORIGINAL) sharpen(picture, files[index]);
+  /** Replace a scaled picture with its original, once that has arrived, and only if the browser can show it. */
+  async function sharpen() {
+    const [picture, file] = [stage.querySelector("img[data-scaled]"), files[index]];
+    if (!picture) return;
+    picture.removeAttribute("data-scaled");
+    if (!(await mayDecode(file)) || !picture.isConnected) return;
+    original = originalOf(file);
+    original.onload = ({ target }) => picture.replaceWith(target);
+  }
+
+  const sharpenIfZoomed = () => visualViewport.scale > ZOOM_FOR_ORIGINAL && sharpen();
+
+  function stopMedia() {
+    clearTimeout(lingering);
+    if (original) stopLoading(original);
+    original = undefined;
+    stage.querySelectorAll("img, video, audio").forEach(stopLoading);
   }
 
   dialog.onkeydown = (event) => {
@@ -72,29 +93,30 @@ export function openPreview(files, index, { detail, commands, onShow }) {
     command.run();
   };
   watchSwipes(stage, step);
-  visualViewport.addEventListener("resize", showOriginalIfZoomed);
+  watchZoom(stage, sharpen);
+  stage.oncontextmenu = () => void sharpen();
+  visualViewport.addEventListener("resize", sharpenIfZoomed);
   dialog.closed.then(() => {
-    visualViewport.removeEventListener("resize", showOriginalIfZoomed);
-    stopMedia(stage);
+    visualViewport.removeEventListener("resize", sharpenIfZoomed);
+    stopMedia();
   });
   show(1);
   stage.focus();
   return dialog;
 }
 
-/** End the download of a picture or film that is no longer needed, which would otherwise delay the next one. */
-function stopLoading(media) {
-  media.onerror = null;
-  media.removeAttribute("src");
-  media.load?.();
-}
+/** Tell whether a picture is worth loading. Most browsers have no HEIC decoder, and those that list their decoders say so. */
+const mayDecode = async (file) =>
+  !["heic", "heif"].includes(extensionOf(file.path)) || ((await globalThis.ImageDecoder?.isTypeSupported("image/heic")) ?? true);
 
-const stopMedia = (stage) => stage.querySelectorAll("img, video, audio").forEach(stopLoading);
+/** A finger on a player's controls moves its slider. A video has them at the bottom. */
+const isOnControls = ({ target, clientY }) =>
+  target.matches("video, audio") && clientY > target.getBoundingClientRect().bottom - PLAYER_CONTROLS_PIXELS;
 
 function watchSwipes(stage, step) {
   let start;
-  stage.addEventListener("touchstart", ({ touches, target }) => {
-    const isFree = touches.length === 1 && visualViewport.scale < 1.05 && !target.matches("video, audio");
+  stage.addEventListener("touchstart", ({ touches }) => {
+    const isFree = touches.length === 1 && visualViewport.scale < 1.05 && !isOnControls(touches[0]);
     start = isFree ? touches[0] : undefined;
   }, { passive: true });
   stage.addEventListener("touchend", ({ changedTouches: [end] }) => {
@@ -102,71 +124,4 @@ function watchSwipes(stage, step) {
     const [across, down] = [end.clientX - start.clientX, end.clientY - start.clientY];
     if (Math.abs(across) > Math.max(SWIPE_PIXELS, 2 * Math.abs(down))) step(-Math.sign(across));
   });
-}
-
-function contentOf(file) {
-  const [kind, src] = [kindOf(file.path), contentUrl(file)];
-  // An element does not tell why it failed, so a request finds out whether the file or its format is the reason.
-  const onerror = ({ target }) => readRange(file, 0, 1)
-    .then(() => "This browser cannot show this file.", (error) => error.message)
-    .then((reason) => target.replaceWith(substitute(file, reason)));
-  if (file.size === 0) return substitute(file, "This file is empty.");
-  if (kind === "picture") return pictureOf(file, onerror);
-  if (kind === "video" || kind === "audio") return make(kind, { src, controls: true, playsinline: true, preload: "metadata", onerror });
-  if (kind === "pdf") {
-    // In a frame, phones show no page of a PDF or only the first.
-    if (navigator.pdfViewerEnabled && !matchMedia("(pointer: coarse)").matches) return make("iframe", { src, title: titleOf(file.path) });
-    return substitute(file, "", make("a", { class: "button primary", href: src, target: "_blank", rel: "noopener" }, "Open the PDF"));
-  }
-  // Files such as README have no extension, so the content decides.
-  if (kind === "text" || !/.\.[^/]+$/.test(titleOf(file.path))) return textOf(file);
-  return substitute(file, "There is no preview for this kind of file.");
-}
-
-// A GIF would lose its motion. Only the listing of a folder tells `hasThumbnail`, so other files are simply tried.
-const isScaled = (file) => file.hasThumbnail !== false && extensionOf(file.path) !== "gif";
-
-function imageOf(file, attributes) {
-  const image = make("img", { alt: titleOf(file.path), "aria-busy": "true", ...attributes });
-  image.addEventListener("load", () => image.removeAttribute("aria-busy"));
-  return image;
-}
-
-const originalOf = (file, onerror) => imageOf(file, { src: contentUrl(file), onerror });
-
-/** Return the picture at the size of a screen. If the drive cannot scale it, the browser may still show the original. */
-function pictureOf(file, onerror) {
-  if (!isScaled(file)) return originalOf(file, onerror);
-  const showOriginal = ({ target }) => target.isConnected && target.replaceWith(originalOf(file, onerror));
-  return imageOf(file, { src: previewUrl(file), "data-scaled": "", onerror: showOriginal });
-}
-
-/** Replace a scaled picture with its original, once that has arrived, and only if the browser can show it. */
-function sharpen(picture, file) {
-  if (!picture.hasAttribute("data-scaled")) return;
-  picture.removeAttribute("data-scaled");
-  const original = originalOf(file);
-  original.onload = () => picture.replaceWith(original);
-}
-
-function textOf(file) {
-  const sheet = make("pre", { dir: "auto" });
-  readRange(file, 0, TEXT_BYTES).then((bytes) => {
-    const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[bytes.subarray(0, 2).join()] ?? "utf-8";
-    let text;
-    try {
-      text = new TextDecoder(encoding, { fatal: true }).decode(bytes, { stream: true });
-    } catch {
-      text = new TextDecoder("windows-1252").decode(bytes);
-    }
-    if (text.includes("\0")) throw new Error("There is no preview for this kind of file.");
-    sheet.textContent = text;
-    if (file.size > TEXT_BYTES) sheet.append(make("small", {}, `These are the first ${sizeText(TEXT_BYTES)}. Download the file to read the rest.`));
-  }).catch((error) => sheet.replaceWith(substitute(file, error.message)));
-  return sheet;
-}
-
-function substitute(file, reason, action) {
-  action ??= make("button", { class: "primary", onclick: () => download(file) }, icon("download"), `Download (${sizeText(file.size)})`);
-  return make("div", { class: "placeholder" }, icon(kindOf(file.path)), reason && make("p", {}, reason), action);
 }

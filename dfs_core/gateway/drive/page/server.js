@@ -1,7 +1,7 @@
 // The requests to the drive. Each change is conditional, so it fails rather than replace something that the user has not seen.
 
 import { make } from "./elements.js";
-import { extensionOf } from "./kinds.js";
+import { extensionOf, kindOf } from "./kinds.js";
 import { isAddressable, isFolder, nameOf, parentOf, pathIn, urlOf } from "./paths.js";
 import { visit } from "./visit.js";
 
@@ -73,6 +73,12 @@ export const links = () => json("/?links");
 export const share = (path, seconds) => send("POST", urlOf(path, `share=${seconds}`), { reasons: { 409: null }, read: "json" });
 export const unshare = (id) => send("POST", `/?unshare=${id}`);
 
+/** Return the entries that a URL can name, with `hasThumbnail`. The drive scales pictures, and the browser draws videos. */
+function usable(entries, { thumbnails }) {
+  for (const entry of entries) entry.hasThumbnail = kindOf(entry.path) === "video" || thumbnails.includes(extensionOf(entry.path));
+  return entries.filter(({ path }) => isAddressable(path));
+}
+
 /** Return the entries of a folder, and what the login may do there. `hidden` adds files such as .DS_Store. */
 export async function list(folder, { hidden = false } = {}) {
   const whoCreates = parentOf(folder) || visit ? "" : " Only the person who runs dfs can create a folder at the top.";
@@ -80,8 +86,7 @@ export async function list(folder, { hidden = false } = {}) {
   const listing = await json(url, { 404: `This folder does not exist, or it is not shared with you.${whoCreates}` });
   const entries = listing.entries.map(({ name, folder: holdsFiles, size, modified_ms: time, etag }) =>
     (holdsFiles ? { path: `${folder}${name}/`, label: name } : { path: folder + name, label: name, size, time, etag }));
-  for (const entry of entries) entry.hasThumbnail = listing.thumbnails.includes(extensionOf(entry.path));
-  return { entries: entries.filter(({ path }) => isAddressable(path)), mayWrite: listing.may_write, mayDelete: listing.may_delete };
+  return { entries: usable(entries, listing), mayWrite: listing.may_write, mayDelete: listing.may_delete };
 }
 
 /** Return the first entries in a folder and its subfolders whose names match `text`, and whether there are `more`. */
@@ -90,14 +95,14 @@ export async function search(folder, text, signal) {
   const rights = { mayWrite: found.may_write, mayDelete: found.may_delete };
   const entries = found.entries.map(({ path, folder: holdsFiles, size, modified_ms: time, etag }) =>
     (holdsFiles ? { path: `${path}/`, rights } : { path, size, time, etag, rights }));
-  return { entries: entries.filter(({ path }) => isAddressable(path)), more: found.more };
+  return { entries: usable(entries, found), more: found.more };
 }
 
 /** Return a page of what was deleted below a folder, and the cursor of the `next`. With `text`, the single files that match. */
 export async function deleted(folder, text, cursor, signal) {
   const page = await send("GET", urlOf(folder, `trash=${cursor}&name=${encodeURIComponent(text)}`), { signal, read: "json" });
   const entries = page.entries.map(({ path, version, files, size, deleted_ms: time }) => ({ path, version, files, size, time }));
-  return { entries: entries.filter(({ path }) => isAddressable(path)), next: page.next };
+  return { entries: usable(entries, page), next: page.next };
 }
 
 const sendSelection = (folder, entries, query) =>
@@ -136,6 +141,11 @@ const pictureUrl = (file, side) => contentUrl(file).replace("?", `?picture=${sid
 export const tileUrl = (file) => pictureUrl(file, 320);
 export const previewUrl = (file) => pictureUrl(file, 1600);
 
+
+/** Return the error with which the drive answers `url`, if any. A picture or video does not tell why it has failed. */
+export const refusalOf = (url) =>
+  send("GET", url, { headers: rangeOf(0, 1), reasons: { 503: null } }).then(() => undefined, (error) => error);
+
 export const download = (file) => make("a", { href: contentUrl(file), download: nameOf(file.path) }).click();
 
 /** Download entries that lie below `folder` as one ZIP archive. */
@@ -147,8 +157,8 @@ export async function downloadArchive(folder, entries) {
 
 const rangeOf = (start, count) => ({ Range: `bytes=${start}-${start + count - 1}` });
 
-export const readRange = async (file, start, count) =>
-  new Uint8Array(await send("GET", contentUrl(file), { headers: rangeOf(start, count), read: "arrayBuffer" }));
+export const readRange = async (file, start, count, signal) =>
+  new Uint8Array(await send("GET", contentUrl(file), { headers: rangeOf(start, count), signal, read: "arrayBuffer" }));
 
 export const checksumOfRange = ({ path, etag }, start, count) =>
   send("GET", urlOf(path, "checksum"), { headers: { ...rangeOf(start, count), ...expecting(etag) } });

@@ -1,0 +1,102 @@
+// The element that shows a file in a preview, or that says why there is none.
+
+import { icon, make } from "./elements.js";
+import { extensionOf, kindOf } from "./kinds.js";
+import { Retries } from "./media_retries.js";
+import { contentUrl, download, previewUrl, readRange, refusalOf } from "./server.js";
+import { sizeText, titleOf } from "./wording.js";
+
+const TEXT_BYTES = 256_000;
+
+export function contentOf(file, retries = new Retries()) {
+  const [kind, src] = [kindOf(file.path), contentUrl(file)];
+  const onerror = ({ target }) => showFailure(target, file, retries);
+  if (file.size === 0) return substitute(file, "This file is empty.");
+  if (kind === "picture") return pictureOf(file, onerror);
+  if (kind === "video") return videoOf(file, onerror);
+  if (kind === "audio") return playerOf("audio", file, { onerror });
+  if (kind === "pdf") {
+    // In a frame, phones show no page of a PDF or only the first.
+    if (navigator.pdfViewerEnabled && !matchMedia("(pointer: coarse)").matches) return make("iframe", { src, title: titleOf(file.path) });
+    return substitute(file, "", make("a", { class: "button primary", href: src, target: "_blank", rel: "noopener" }, "Open the PDF"));
+  }
+  // Files such as README have no extension, so the content decides.
+  if (kind === "text" || !/.\.[^/]+$/.test(titleOf(file.path))) return textOf(file);
+  return substitute(file, "There is no preview for this kind of file.");
+}
+
+/** Put the reason in the place of an element that has failed, and try again if that may help. */
+async function showFailure(element, file, retries) {
+  if (!element.isConnected) return;
+  const isPicture = kindOf(file.path) === "picture";
+  const refusal = (await refusalOf(contentUrl(file))) ?? (isPicture ? await refusalOf(previewUrl(file)) : undefined);
+  const pauseMs = retries.pauseAfter(refusal);
+  const tryAgain = (shown) => shown.isConnected && shown.replaceWith(contentOf(file, retries));
+  if (pauseMs === 0) return tryAgain(element);
+  const ownFault = isPicture ? "This browser cannot show this file." : "This browser cannot play this file.";
+  const note = substitute(file, refusal?.message ?? ownFault);
+  element.replaceWith(note);
+  if (pauseMs) setTimeout(() => tryAgain(note), pauseMs);
+}
+
+const playerOf = (tag, file, handlers) =>
+  make(tag, { src: contentUrl(file), controls: true, playsinline: true, preload: "metadata", ...handlers });
+
+/** A browser that lacks the codec of the picture, often HEVC, reports no error and plays only the sound. */
+function videoOf(file, onerror) {
+  const onloadedmetadata = ({ target }) => {
+    if (target.videoWidth) return;
+    const note = substitute(file, "This browser cannot play this video, only its sound. Download it to watch it.");
+    note.append(playerOf("audio", file));
+    target.replaceWith(note);
+    stopLoading(target);
+  };
+  return playerOf("video", file, { onerror, onloadedmetadata });
+}
+
+/** End the download of a picture or film that is no longer needed, which would otherwise delay the next one. */
+export function stopLoading(media) {
+  media.onerror = null;
+  media.removeAttribute("src");
+  media.load?.();
+}
+
+// A GIF or WebP would lose its motion. The list of versions does not tell `hasThumbnail`, so its files are simply tried.
+export const isScaled = (file) => file.hasThumbnail !== false && !["gif", "webp"].includes(extensionOf(file.path));
+
+function imageOf(file, attributes) {
+  const image = make("img", { alt: titleOf(file.path), "aria-busy": "true", ...attributes });
+  image.addEventListener("load", () => image.removeAttribute("aria-busy"));
+  return image;
+}
+
+export const originalOf = (file, onerror) => imageOf(file, { src: contentUrl(file), onerror });
+
+/** Return the picture at the size of a screen. If the drive cannot scale it, the browser may still show the original. */
+function pictureOf(file, onerror) {
+  if (!isScaled(file)) return originalOf(file, onerror);
+  const showOriginal = ({ target }) => target.isConnected && target.replaceWith(originalOf(file, onerror));
+  return imageOf(file, { src: previewUrl(file), "data-scaled": "", onerror: showOriginal });
+}
+
+function textOf(file) {
+  const sheet = make("pre", { dir: "auto" });
+  readRange(file, 0, TEXT_BYTES).then((bytes) => {
+    const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[bytes.subarray(0, 2).join()] ?? "utf-8";
+    let text;
+    try {
+      text = new TextDecoder(encoding, { fatal: true }).decode(bytes, { stream: true });
+    } catch {
+      text = new TextDecoder("windows-1252").decode(bytes);
+    }
+    if (text.includes("\0")) throw new Error("There is no preview for this kind of file.");
+    sheet.textContent = text;
+    if (file.size > TEXT_BYTES) sheet.append(make("small", {}, `These are the first ${sizeText(TEXT_BYTES)}. Download the file to read the rest.`));
+  }).catch((error) => sheet.replaceWith(substitute(file, error.message)));
+  return sheet;
+}
+
+function substitute(file, reason, action) {
+  action ??= make("button", { class: "primary", onclick: () => download(file) }, icon("download"), `Download (${sizeText(file.size)})`);
+  return make("div", { class: "placeholder" }, icon(kindOf(file.path)), reason && make("p", {}, reason), action);
+}
