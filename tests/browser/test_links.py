@@ -48,9 +48,10 @@ async def test_two_links_open_beside_a_login_until_one_is_ended(world, page, key
         await page.expect(PICTURE_WIDTH, 60)
         await page.click("Close", "Back to the enclosing folder", "Actions for day two")
         assert (await page.value("front().innerText")).split("\n") == ["day two", "Select", "Download"]
+        await page.press("Escape")
         await page.click("Download")
-        archive = zipfile.ZipFile(io.BytesIO(await downloaded(tmp_path / "downloads/day two.zip")))
-        assert archive.namelist() == ["day two/2.jpg"]
+        archive = zipfile.ZipFile(io.BytesIO(await downloaded(tmp_path / "downloads/Übung #1.zip")))
+        assert archive.namelist() == ["Übung #1/1.jpg", "Übung #1/3.jpg", "Übung #1/day two/2.jpg"]
         text = await page.value("document.body.innerText")
         assert not [word for word in ("Upload", "Deleted", "free", "All files", key.name, world.folder) if word in text]
         assert folder.partition("#")[2] not in await page.value(REQUESTED)

@@ -14,7 +14,10 @@ from dfs_core.catalog.untrusted_snapshot import delete_catalog
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.encoding.commands import GrantAccess, Remove, RevokeAccess, SetMember
 from dfs_core.errors import DfsError, InvalidInput
+from dfs_core.model.layout import LEVEL_LINKS
 from dfs_core.model.raft_types import NOOP, LogEntry
+from dfs_core.model.shared_links import LINK, link_id
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.server import force_quorum, quorum_survey
 from dfs_core.server.members import abandoned_log
 from dfs_core.server.quorum_survey import QuorumSurvey
@@ -468,14 +471,20 @@ def test_a_survivor_that_returns_repeats_a_lost_revocation(tmp_path):
         for name in ("kept", "leaked"):
             grant = GrantAccess(token(16), name, name, False, "", left.ready.full.recovery.keyring.current, 0)
             assert not (await cluster.ask(left, left.ready.full.consensus.propose(grant))).reason
+        await cluster.ask(left, FeatureLevels(left.ready.full.context).require(LEVEL_LINKS))
+        link = link_id(token(16))
+        grant = GrantAccess(token(16), link, link, True, "", grant.epoch, 0, LINK, "9" * 15, b"kept", b"path")
+        assert not (await cluster.ask(left, left.ready.full.consensus.propose(grant))).reason
         await kill(cluster, left)
         await cluster.until(lambda: any(each.ready.full.consensus.leads for each in dead), "there is a leader", 20.0)
-        await cluster.ask(laptop, laptop.ready.full.consensus.propose(RevokeAccess(token(16), "leaked")))
+        for id_ in ("leaked", link):
+            await cluster.ask(laptop, laptop.ready.full.consensus.propose(RevokeAccess(token(16), id_)))
         await kill(cluster, laptop, *dead)
         assert (await cluster.force_quorum(left, dead)).access_keys == ("kept", "leaked")
         await cluster.start(left)
         await cluster.start(laptop)
         keys = left.ready.full.catalog.access_keys
         await cluster.until(lambda: [key.name for key in keys()] == ["kept"], "the key is revoked again", 30.0)
+        await cluster.until(lambda: not left.ready.full.catalog.links(), "the link is ended again", 30.0)
 
     run_scenario(9, tmp_path, scenario, intermittent=1)

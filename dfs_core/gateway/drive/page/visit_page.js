@@ -33,8 +33,7 @@ export async function startVisit() {
   document.body.classList.toggle("one-file", !visit.top);
   byId("files").hidden = false;
   listing.reset([]);
-  // A picture or a download that fails does not tell the page why. The answer fires "ended" if that is the reason.
+  // A tile or a download that fails does not tell the page why. This request fires "ended" once the link has ended.
   const check = () => byId("files").hidden || document.hidden || server.list("").catch(() => {});
   setInterval(check, CHECK_MS);
-  addEventListener("error", ({ target }) => target.closest?.(".stage") && check(), { capture: true });
 }
