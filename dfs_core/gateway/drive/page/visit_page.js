@@ -33,7 +33,7 @@ export async function startVisit() {
   document.body.classList.toggle("one-file", !visit.top);
   byId("files").hidden = false;
   listing.reset([]);
-  // A tile or a download that fails does not tell the page why. This request fires "ended" once the link has ended.
+  // A download that fails does not tell the page why. This request fires "ended" once the link has ended.
   const check = () => byId("files").hidden || document.hidden || server.list("").catch(() => {});
   setInterval(check, CHECK_MS);
 }
