@@ -6,10 +6,12 @@ which no server, proxy or Referer gets. The page exchanges it for a cookie that 
 
 from __future__ import annotations
 
+import asyncio
 import hmac
 import logging
 import re
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 
 from aiohttp import web
@@ -36,6 +38,7 @@ _TEXTS = {403: _READ_ONLY, 404: "", 412: "", 416: "The file has no such range."}
 _FAILED = "The storage is not available at the moment. Try again in a minute."
 _URL = re.compile(rf"/\.({ID_PATTERN})(/.*)")
 _COOKIE = "dfs-link"
+_RECHECK_S = 0.25  # together with the time for which a lookup is cached, this stays below a second
 _SHARED_ROUTES = (("GET", "list"), ("GET", "search"), ("GET", "picture"), ("HEAD", "picture"))
 
 _Handler = Callable[[DriveRequest], Awaitable[web.StreamResponse]]
@@ -95,7 +98,21 @@ class LinkVisits:
         path = shared.removesuffix("/")
         if url != "/" and path_of(url).partition("/")[0] != name_of(path):
             raise DriveError(404)
-        return await handler(DriveRequest(http, files, Locks(), self._thumbnails, url=url, base=parent_of(path)))
+        request = DriveRequest(http, files, Locks(), self._thumbnails, url=url, base=parent_of(path))
+        watching = asyncio.create_task(self._abort_at_end(http, id_, secret))
+        try:
+            return await handler(request)
+        finally:
+            watching.cancel()
+
+    async def _abort_at_end(self, http: web.BaseRequest, id_: str, secret: str) -> None:
+        """Cut the connection once the link is no longer known to be valid. An archive could otherwise run for hours."""
+        with suppress(DriveError, DfsError, S3Error):
+            while True:
+                await asyncio.sleep(_RECHECK_S)
+                await self._open(http, id_, secret)
+        if http.transport is not None:
+            http.transport.abort()
 
     async def _open(self, http: web.BaseRequest, id_: str, secret: str) -> tuple[str, Files]:
         """Return the link's path and what it may read. Raises DriveError if it has ended, or `secret` is wrong."""

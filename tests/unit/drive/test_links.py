@@ -2,7 +2,9 @@
 
 import json
 import logging
+import random
 
+import aiohttp
 import pytest
 from yarl import URL
 
@@ -40,6 +42,20 @@ async def test_a_link_ends(world, dav, box, how):
     remaining = [each.id for each in await world.client.list_links(dav.key.access_key_id)]
     assert remaining == [other["id"]] * (how != "issuer")
     assert await dav.status("GET", f"{box}/second") == (401 if how == "issuer" else 200)
+
+
+@pytest.mark.parametrize("path", ["film", "?zip"])
+async def test_a_running_download_ends_with_its_link(world, dav, box, path):
+    await world.client.store(f"{box}/film", random.randbytes(24 * 2**20))  # more than the sockets hold
+    link = await new_link(dav, f"{box}/")
+    guest = await opened(link, dav)
+    async with guest.http.get(f"{guest.url}/{box}/{path}", headers=guest.login) as download:
+        await advance(2)
+        await download.content.readexactly(2**20)
+        assert await dav.status("POST", "", query=f"unshare={link['id']}") == 204
+        await advance(1)
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await download.read()
 
 
 async def test_a_key_that_is_imported_again_does_not_get_its_links_back(world, visitor, box):
