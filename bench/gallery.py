@@ -69,7 +69,7 @@ def write_photos(folder: Path) -> None:
 
 
 def make_video(file: Path) -> bytes:
-    """Return 100 MB of grainy Full HD with sound, by repeating two seconds. Its index is at the end, as a phone's is."""
+    """Return 100 MB of grainy Full HD with sound, by repeating two seconds. Its index is at the end."""
     clip = file.with_name("clip.mp4")
     sources = ("-f", "lavfi", "-i", "testsrc2=s=1920x1080:r=30,noise=alls=12:allf=t", "-f", "lavfi", "-i", "sine")
     coding = ("-t", "2", "-c:v", "libx264", "-preset", "ultrafast", "-pix_fmt", "yuv420p")

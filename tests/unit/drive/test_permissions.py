@@ -155,6 +155,9 @@ async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, 
         assert await dav.status("GET", picture.key, query="picture=320") in ((200,) if reads else (403, 404)), folder
         earlier = await dav.status("GET", picture.key, query=f"picture=320&version={picture.version}")
         assert earlier == await dav.status("GET", picture.key, query=f"version={picture.version}"), folder
+        await client.remove(picture.key)
+        deleted_tile = await dav.status("GET", picture.key, query=f"picture=320&version={picture.version}")
+        assert (deleted_tile == 200) == has_history, folder
         for step, method, query in UPLOAD_STEPS:
             allowed = await s3(key, method, f"{path}?{query}", NO_PARTS * (step == "complete"))
             status = await dav.status("POST", path, NO_PARTS, query=f"{step}&upload=1")

@@ -46,7 +46,7 @@ export function openPreview(files, index, { detail, commands, onShow }) {
     resetZoom(stage);
     stage.replaceChildren(content);
     // A browser saves and copies the picture that it shows, and a page learns of that too late.
-    if (!navigator.connection?.saveData) lingering = setTimeout(sharpen, ORIGINAL_AFTER_MS);
+    if (!navigator.connection?.saveData) lingering = setInterval(sharpenIfLoaded, ORIGINAL_AFTER_MS);
     stage.scrollTop = 0;
     ahead = undefined;
     content.decode?.().then(() => content.isConnected && prefetch(files[index + direction]), () => {});
@@ -75,10 +75,11 @@ export function openPreview(files, index, { detail, commands, onShow }) {
     original.onload = ({ target }) => picture.replaceWith(target);
   }
 
+  const sharpenIfLoaded = () => stage.querySelector("[aria-busy]") || sharpen();
   const sharpenIfZoomed = () => visualViewport.scale > ZOOM_FOR_ORIGINAL && sharpen();
 
   function stopMedia() {
-    clearTimeout(lingering);
+    clearInterval(lingering);
     if (original) stopLoading(original);
     original = undefined;
     stage.querySelectorAll("img, video, audio").forEach(stopLoading);

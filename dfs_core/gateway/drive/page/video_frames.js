@@ -8,7 +8,7 @@ import { contentUrl, readRange } from "./server.js";
 const SHORTER_SIDE = 320;
 const KEPT_MAX = 100;
 const READ_BYTES_MIN = 32 * 1024;
-const BEGINNINGS_BYTES = [512 * 1024, 2 * 2 ** 20];
+const BEGINNINGS_BYTES = [256, 512, 768, 1024, 2048].map((kib) => kib * 1024);
 const PATIENCE_MS = 60_000;
 const kept = new Map(); // by URL, the oldest first, so that scrolling back loads nothing
 
@@ -28,9 +28,11 @@ async function loadFrame(file, signal) {
   if (excerpt) return draw(excerpt);
   // WebM and other formats for streaming play from their beginning alone.
   const type = extensionOf(file.path) === "webm" ? "video/webm" : "video/mp4";
-  for (const count of BEGINNINGS_BYTES) {
-    const frame = await draw(new Blob([await read(0, count)], { type }));
-    if (frame || count >= file.size) return frame;
+  let beginning = new Blob();
+  for (const end of BEGINNINGS_BYTES) {
+    beginning = new Blob([beginning, await read(beginning.size, end - beginning.size)], { type });
+    const frame = await draw(beginning);
+    if (frame || end >= file.size) return frame;
   }
 }
 
