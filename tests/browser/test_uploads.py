@@ -144,11 +144,11 @@ async def test_a_large_upload_continues_by_itself_with_a_restarted_drive(world, 
     assert await is_stored(world, film)
 
 
-@pytest.mark.parametrize("meanwhile", ["dated anew", "changed", "expired"])
+@pytest.mark.parametrize("meanwhile", ["new date", "changed", "expired"])
 async def test_after_a_reload_only_equal_parts_are_used(world, page, link, film, meanwhile):
     await page.browser.value("Event.prototype.preventDefault = () => {}")  # the page would ask before it is left
     await page.load(page.url)
-    if meanwhile == "dated anew":
+    if meanwhile == "new date":
         os.utime(film, (2e8, 2e8))
     if meanwhile == "changed":
         change_unnoticed(film)
@@ -159,7 +159,7 @@ async def test_after_a_reload_only_equal_parts_are_used(world, page, link, film,
     await page.choose(film)
     await page.click("Replace")
     await page.shows("1 file uploaded")
-    assert (link.sent < FILM_BYTES + 3 * MIB) == (meanwhile == "dated anew")
+    assert (link.sent < FILM_BYTES + 3 * MIB) == (meanwhile == "new date")
     assert await is_stored(world, film)
     assert (await world.client.find(world.key(film.name)))[0].mtime_ns == film.stat().st_mtime_ns
 
