@@ -411,6 +411,7 @@ async def test_previews_follow_the_order_and_an_earlier_version_can_be_seen_and_
     await page.expect(PICTURE_WIDTH, 10)
     await page.click("Restore")
     await page.shows("Restored “1.png”")
+    await page.expect("document.querySelector('#rows img')?.naturalWidth", 10)  # the new tile has replaced the old one
     await page.click("1.png")
     await page.expect(PICTURE_WIDTH, 10)
     assert (await contents(world))["1.png"] == picture(10)
