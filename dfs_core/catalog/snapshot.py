@@ -14,7 +14,7 @@ The last part of this module restarts a lost cluster from a snapshot.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -40,7 +40,7 @@ from dfs_core.db.connection import (
 )
 from dfs_core.db.page_usage import page_usage
 from dfs_core.encoding.commands import BeginGeneration, KeepSnapshot
-from dfs_core.errors import IntegrityError, StoreError
+from dfs_core.errors import IntegrityError, StoreError, StoreFull
 from dfs_core.model.raft_types import Configuration, HardState, LogEntry, SnapshotPlace
 
 
@@ -128,6 +128,19 @@ def install_snapshot(source: Path, catalog: Path) -> SnapshotInfo:
     with closing(Applier(catalog)) as applier:
         applier.install(source)
     return info
+
+
+def erase_deleted_rows(catalog: Path) -> None:
+    """Erase what purged files have left in a catalog that was installed from a stored snapshot, and is not in use.
+
+    The log segments of a snapshot replay purges, which only delete rows, even if the cluster has erased them since. If
+    the disk has no room for a copy of the catalog, the work is left to the node's next erasure. Raises StoreError if
+    the catalog cannot be written.
+    """
+    with closing(Applier(catalog)) as applier, suppress(StoreFull):
+        applier.forget_refused_keys(applier.applied_index)
+        applier.unused_space.rewrite(lambda: None)
+        applier.unused_space.empty_wal()
 
 
 def _read_info(connection: Connection, path: Path) -> SnapshotInfo:

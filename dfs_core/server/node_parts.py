@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from dfs_core.catalog.snapshot import SnapshotInfo
+from dfs_core.catalog.snapshot import SnapshotInfo, erase_deleted_rows
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.encoding.control_messages import PendingFree
 from dfs_core.model.disk_report import are_all_lost
@@ -384,4 +384,6 @@ async def _rescue_catalog(
     await asyncio.to_thread(path.unlink, missing_ok=True)
     newest_first = sorted(pointers.pointers, key=lambda each: each.rank, reverse=True)
     sheet, spare = RecoverySheet(local.info.cluster, local.keyring.secrets), path.with_suffix(".sealed")
-    return (await rescue_catalog(sheet, newest_first, chunk_service.chunks.fetcher, spare, path)).snapshot
+    rescued = await rescue_catalog(sheet, newest_first, chunk_service.chunks.fetcher, spare, path)
+    await asyncio.to_thread(erase_deleted_rows, path)
+    return rescued.snapshot

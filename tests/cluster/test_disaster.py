@@ -8,15 +8,17 @@ from random import Random
 import pytest
 
 from dfs_core.catalog.log import LogStore
-from dfs_core.encoding.commands import Condemn, SetMember, SetPresence, SetSetting
+from dfs_core.encoding.commands import Condemn, Remove, SetMember, SetPresence, SetSetting
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES
 from dfs_core.replication.log.voters import VoterManager
+from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.force_quorum import NEXT_LOG_NAME, force_quorum
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
 from tests.simulation.simulation import restore_from, snapshot_catalog, storing_vaults
 from tests.support.autolock import also_with_encrypted_nodes
+from tests.support.raw_search import files_with
 
 from .test_repair import all_are, all_chunks_placed
 
@@ -317,14 +319,16 @@ def test_five_nodes_restart_in_any_order_after_a_power_cut(tmp_path):
 
 @pytest.mark.parametrize("laptops", [0, 1])
 @also_with_encrypted_nodes
-def test_a_single_voter_rebuilds_its_catalog_from_a_stored_snapshot(tmp_path, laptops):
+def test_a_single_voter_rebuilds_its_catalog_from_a_stored_snapshot(tmp_path, laptops, monkeypatch):
     """The start of its log is compacted, and no other node has a catalog that reaches that index."""
 
     async def work(cluster: SimCluster) -> None:
         node, *others = cluster.nodes
         for laptop in others:
             await cluster.stop(laptop)
-        await store(cluster, FILES)
+        await store(cluster, {**FILES, "purged name": b"x"})
+        await cluster.ask(node, node.ready.full.recovery.snapshot_worker.take())  # the base of the next one
+        await cluster.ask(node, node.ready.full.consensus.propose(Remove(bytes(16), "purged name", 0, purge=True)))
         await cluster.ask(node, node.ready.full.recovery.snapshot_worker.take())
         await cluster.ask(node, node.ready.store("later", b"in the log only"))
         index = node.ready.full.catalog.snapshots()[-1].taken_at
@@ -340,7 +344,9 @@ def test_a_single_voter_rebuilds_its_catalog_from_a_stored_snapshot(tmp_path, la
         await cluster.until(lambda: node.ready.full.consensus.leads, "the catalog is rebuilt", 60.0)
         for key, content in {**FILES, "later": b"in the log only"}.items():
             assert await cluster.ask(node, node.ready.retrieve(key)) == content
+        assert not any(name.startswith("catalog") for name in files_with(node.data_dir, [b"purged name"]))
 
+    monkeypatch.setattr(snapshot_base, "WHOLE_BELOW_BYTES", 0)
     run_scenario(5, tmp_path, work, nodes=1, intermittent=laptops)
 
 

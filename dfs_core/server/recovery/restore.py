@@ -39,6 +39,7 @@ from dfs_core.catalog.query import VERSION_MAX, CatalogReader
 from dfs_core.catalog.snapshot import (
     SnapshotInfo,
     begin_log,
+    erase_deleted_rows,
     first_free_index,
     install_snapshot,
     keep_restored_snapshot,
@@ -404,6 +405,7 @@ def create_restored_node(
         state="joined",
         addresses=list(own_addresses(config.listen, port, config.advertise)) if port else [],
     )
+    erase_deleted_rows(directory.path / "catalog.sqlite")
     _keep_snapshot(directory.path / "catalog.sqlite", installed.rescued, token(16))
     _write_new_log(directory.path, sheet, me, installed, token)
     directory.replace_document(CONFIG_NAME, render_config(settings).encode())

@@ -14,11 +14,12 @@ from dfs_core.encoding.commands import Remove
 from dfs_core.limits import KIB
 from dfs_core.model.ids import Address, split_addresses
 from dfs_core.model.version_retention import Policy
-from dfs_core.replication.workers import expiry
+from dfs_core.replication.workers import expiry, snapshot_base
 from dfs_core.replication.workers.expiry_search import SearchState
 from dfs_core.server import Node
 from dfs_core.server.maintenance import erasure
 from dfs_core.store.node_state import NodeState
+from tests.support.lost_cluster import LostCluster
 from tests.support.raw_search import files_with
 from tests.support.virtual_time import advance, advance_until
 from tests.world import CHUNK, World
@@ -120,6 +121,21 @@ async def test_an_offline_node_delays_the_erasure_and_needs_no_snapshot(cluster,
     assert not files_with(cluster.place / "n1", marks), "the others need no second request"
     await free(cluster)
     await assert_gone(cluster, marks)
+
+
+async def test_a_restore_does_not_bring_purged_files_back(tmp_path, monkeypatch):
+    """The snapshot consists of a base and of log entries, which store the file, purge it and refuse a change."""
+    monkeypatch.setattr(snapshot_base, "WHOLE_BELOW_BYTES", 0)
+    async with LostCluster(tmp_path) as cluster:
+        await cluster.full.store(MARK, b"x")
+        await cluster.full.store("later", b"x")
+        assert (await cluster.run("rm", "--purge", MARK))[0] == 0
+        refusal = await cluster.full.full.consensus.propose(Remove(os.urandom(16), MARK, 0))
+        assert MARK in refusal.text
+        await cluster.take_snapshot()
+        await cluster.come_back()
+        assert files_with(cluster.place, [b"later"])
+        assert not files_with(cluster.place, [MARK.encode()])
 
 
 async def test_the_only_full_node_keeps_its_damaged_log_and_free_names_it(cluster):
