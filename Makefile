@@ -59,8 +59,8 @@ help:
 	@echo "make dashboards   compare the dashboard with the command line on real nodes, SEEDS=20 times (a minute each)"
 	@echo "make space        add and delete data on small disks, and check the space account, SEEDS=20 times (two minutes each)"
 	@echo "make thrash       kill, pause, disconnect and fill up NODES=5 real nodes for SECONDS=300"
-	@echo "make thrash-long  upgrade, damage and restore ten real nodes and a vault that are in use for MINUTES=60;"
-	@echo "                  they hold GB=12 of the files in SOURCES='/usr /opt'"
+	@echo "make thrash-long  upgrade, encrypt, reboot, damage and restore NODES=10 real nodes and a vault that are in use"
+	@echo "                  for MINUTES=60; they hold GB=12 of the files in SOURCES='/usr /opt'"
 	@echo "make ablation     disable each safeguard in turn, and find a simulation seed that fails without it"
 	@echo "make mutants      check that the tests catch small changes to the source; ONLY=dfs_core/store runs a subset"
 	@echo "make build        install dfs-core and dfs-tui into .venv, and build a wheel in dist/"
@@ -218,8 +218,9 @@ thrash: $(INSTALLED_DEV)
 MINUTES ?= 60
 GB ?= 12
 SOURCES ?= /usr /opt
+thrash-long: NODES = 10
 thrash-long: $(INSTALLED_DEV)
-	$(BIN)/python -m tests.thrash.long --minutes $(MINUTES) --gigabytes $(GB) $(if $(DIR),--directory $(DIR)) $(SOURCES)
+	$(BIN)/python -m tests.thrash.long --minutes $(MINUTES) --gigabytes $(GB) --nodes $(NODES) $(if $(DIR),--directory $(DIR)) $(SOURCES)
 
 ablation: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.ablations --search

@@ -1,4 +1,4 @@
-"""Run ten nodes and a vault with everything on, and restore them from the vault. Exits with 1 if a check fails."""
+"""Run full nodes and a vault with everything on, and restore them from the vault. Exits with 1 if a check fails."""
 
 import argparse
 import asyncio
@@ -8,6 +8,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+from tests.thrash.long.cluster import FULL_NODES
 from tests.thrash.long.life import Plan
 from tests.thrash.long.report import say
 from tests.thrash.long.run import LongRun
@@ -18,6 +19,7 @@ def main() -> int:
     parser.add_argument("sources", nargs="+", type=Path, help="directories with real files; they are only read")
     parser.add_argument("--minutes", type=float, default=60, help="how long the workloads run at least")
     parser.add_argument("--gigabytes", type=float, default=12, help="store sources until they have this much")
+    parser.add_argument("--nodes", type=int, choices=FULL_NODES, default=10, help="the number of full nodes")
     parser.add_argument("--directory", type=Path, help="keep the data here, or resume the run that has left it")
     options = parser.parse_args()
     if sys.platform != "linux" or not all(map(shutil.which, ("git", "restic"))):
@@ -28,7 +30,8 @@ def main() -> int:
     root = options.directory or Path(tempfile.mkdtemp(prefix="dfs-long-", dir="/var/tmp"))
     root.mkdir(exist_ok=True)
     say(f"data and logs are in {root}")
-    plan = Plan(60 * options.minutes, 1e9 * options.gigabytes, [source.resolve() for source in options.sources])
+    sources = [source.resolve() for source in options.sources]
+    plan = Plan(60 * options.minutes, 1e9 * options.gigabytes, sources, options.nodes)
     failures = asyncio.run(LongRun(root.resolve(), plan).run())
     if failures:
         say("\n".join([f"these checks have failed; see {root}", *failures]))

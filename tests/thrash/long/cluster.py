@@ -1,4 +1,4 @@
-"""Ten full nodes and a vault with default settings, and three spare machines for the restore."""
+"""Full nodes and a vault with default settings, and three spare machines for the restore."""
 
 import asyncio
 import json
@@ -9,17 +9,17 @@ from tests.support.cli import draw_base_port
 from tests.thrash.long.machine import Machine
 from tests.thrash.long.report import PATIENCE_S, say, until
 
-FULL_NODES = 10
+FULL_NODES = range(6, 15)  # enough for two with several disks, and few enough for one block of ports
 
 
 class Cluster:
     """The machines in the directory `root`, which may be left from an earlier run."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, nodes: int) -> None:
         port = _base_port(root)
-        self.full = [Machine(root, f"n{number}", port + number) for number in range(1, FULL_NODES + 1)]
+        self.full = [Machine(root, f"n{number}", port + number) for number in range(1, nodes + 1)]
         self.vault = Machine(root, "vault", port)
-        self.spare = [Machine(root, f"new{number}", port + FULL_NODES + number) for number in (1, 2, 3)]
+        self.spare = [Machine(root, f"new{number}", port + nodes + number) for number in (1, 2, 3)]
         self.members = [*self.full, self.vault]
         self.machines = [*self.members, *self.spare]
 
@@ -34,6 +34,7 @@ class Cluster:
         self.drive_address = f"127.0.0.1:{self.spare[-1].port + 2}"
         for machine in (self.gateway, self.spare[0]):
             machine.environment |= {"DFS_S3": self.s3_address, "DFS_DRIVE": self.drive_address}
+            machine.environment["DFS_DRIVE_URL"] = f"http://{self.drive_address}"
         self.sheet = root / "sheet.txt"
         self._access_key = root / "access-key.json"
 

@@ -3,7 +3,6 @@
 import shutil
 
 from tests.support.emergencies import PROCEDURES
-from tests.support.keyboard import answering_yes
 from tests.thrash.long.backups import Backups
 from tests.thrash.long.cluster import Cluster, join, until_healthy
 from tests.thrash.long.machine import Machine
@@ -30,7 +29,7 @@ async def restore(cluster: Cluster) -> None:
     shutil.copy(cluster.sheet, new.directory / "sheet.txt")
     (block,) = _PROCEDURE.blocks
     for command in block:
-        await _type(new, command, VAULT=cluster.vault.address)
+        await new.type(command, VAULT=cluster.vault.address)
     await new.start()  # with the Debian package, the command does this
 
     async def reaches_vault() -> bool:
@@ -45,12 +44,6 @@ async def rebuild(cluster: Cluster, backups: Backups) -> None:
     for machine in others:
         await join(machine, new)
     await backups.store_papers(new)
-    await _type(new, next(command for command in _PROCEDURE.inline if "lift" in command))
+    await new.type(next(command for command in _PROCEDURE.inline if "lift" in command))
     await until_healthy(new, 3 * PATIENCE_S)
     say(await new.dfs("health"))
-
-
-async def _type(machine: Machine, command: str, **variables: str) -> None:
-    with answering_yes() as keyboard:
-        done = await machine.attempt("/bin/sh", "-uc", command, keyboard=keyboard, **variables)
-    say(f"{machine.name}$ {command}\n{done.stderr}{machine.output_of(done)}")

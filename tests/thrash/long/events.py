@@ -1,7 +1,8 @@
-"""What happens to a machine: an upgrade, a crash, and the loss of a disk."""
+"""What happens to a machine: an upgrade, a crash, a reboot, and the loss of a disk."""
 
 import asyncio
 import json
+import re
 import shutil
 import signal
 
@@ -10,6 +11,8 @@ from tests.released.program import LAST_RELEASE, ROOT
 from tests.thrash.long.cluster import add_disk, until_healthy
 from tests.thrash.long.machine import Machine
 from tests.thrash.long.report import repeated, say, until
+
+_NOTICED_S = 30.0  # until the leader has counted again, the cluster is HEALTHY although copies are missing
 
 
 async def upgrade(machine: Machine) -> None:
@@ -25,6 +28,18 @@ async def crash(machine: Machine, down_s: float) -> None:
     say(f"killing {machine.name}")
     await machine.restart(signal.SIGKILL, down_s)
     say(f"{machine.name} is back")
+
+
+async def reboot(machine: Machine, down_s: float) -> None:
+    """Cut the power of a machine. If its node has autolock, another node must unlock it."""
+    say(f"switching {machine.name} off")
+    has_autolock = machine.disk_key() is not None
+    logged = machine.log.stat().st_size
+    machine.lose_memory()
+    await machine.restart(signal.SIGKILL, down_s)
+    keepers = re.findall(r"unlocked by (\w+)", machine.log.read_bytes()[logged:].decode())
+    assert len(keepers) == has_autolock, keepers
+    say(f"{machine.name} is back" + "".join(f", unlocked by {keeper}" for keeper in keepers))
 
 
 async def lose_a_disk(machine: Machine) -> None:
@@ -47,6 +62,7 @@ async def lose_a_disk(machine: Machine) -> None:
     await until("the node misses its disk", is_lost)
     await repeated(lambda: machine.dfs("disk", "remove", disk))
     await add_disk(machine, "c")
+    await asyncio.sleep(_NOTICED_S)
     await until_healthy(machine)
     assert not list(disk.iterdir()), "the node has written into the empty mount point"
     say("the disk is replaced, and the cluster is HEALTHY")

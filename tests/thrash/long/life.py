@@ -1,7 +1,8 @@
 """The working life of the cluster: all workloads run at once, while things happen to the machines.
 
-The first half has the fill and the upgrade, and lasts longer if they need it. In the second half most processes keep
-running, so that a leak can show. Pauses are in minutes of a run of one hour, and shrink with a shorter one.
+The first half has the fill, the upgrade, the new features and a power cut, and lasts longer if they need it. In the
+second half most processes keep running, so that a leak can show. Pauses are in minutes of a run of one hour, and shrink
+with a shorter one.
 """
 
 import asyncio
@@ -12,14 +13,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 
-from tests.thrash.long import events
+from tests.thrash.long import events, switches
 from tests.thrash.long.backups import REAL_FILES, Backups
 from tests.thrash.long.cluster import Cluster, until_healthy
 from tests.thrash.long.damage import Damage, scrub
 from tests.thrash.long.dashboard import Dashboard
 from tests.thrash.long.ledger import Ledger
+from tests.thrash.long.links import Links
 from tests.thrash.long.machine import Machine
-from tests.thrash.long.report import PATIENCE_S, Failures, say
+from tests.thrash.long.purges import Purges
+from tests.thrash.long.report import PATIENCE_S, Failures, repeated, say
 from tests.thrash.long.resources import Resources
 from tests.thrash.long.restic import Restic
 from tests.thrash.long.synced_folder import SyncedFolder
@@ -31,6 +34,7 @@ class Plan:
     seconds: float
     size_bytes: float
     sources: list[Path]
+    nodes: int
 
 
 class Life:
@@ -44,20 +48,23 @@ class Life:
         self._over = asyncio.Event()
         self._damage = Damage(ledger, cluster.desk, self._rng)
         self._dashboard = Dashboard(cluster.desk)
+        self._drive = WebDav(ledger, cluster, self._rng)
+        self.links = Links(ledger, cluster, self._drive, self._rng)
         self.backups = Backups(ledger, cluster.backing_up, self._rng)
+        self.purges = Purges(ledger, cluster, self._rng)
         self.restic = Restic(cluster, self._rng)
 
     async def run(self) -> None:
-        drive = WebDav(self._ledger, self._cluster, self._rng)
-        folder = SyncedFolder(self._ledger, self._cluster.syncing, drive, self._rng)
-        for workload in (drive, folder, self.restic):
+        folder = SyncedFolder(self._ledger, self._cluster.syncing, self._drive, self._rng)
+        for workload in (self._drive, folder, self.restic, self.links):
             await workload.set_up()
         with contextlib.closing(self._dashboard):
             await asyncio.gather(
-                self._repeat("WebDAV", drive.round, pause=1),
+                self._repeat("WebDAV", self._drive.round, pause=1),
                 self._repeat("the synced folder", folder.round, pause=1.5),
                 self._repeat("backups", self.backups.round, pause=2),
                 self._repeat("restic", self.restic.round, pause=4),
+                self._repeat("purges", self.purges.round, pause=2),
                 self._repeat("the dashboard", lambda: self._dashboard.round(self._minute_s / 2), pause=0.01),
                 self._both_halves(),
             )
@@ -77,7 +84,7 @@ class Life:
 
     async def _both_halves(self) -> None:
         say("the first half begins")
-        await asyncio.gather(self._fill(), self._upgrade_between_crashes(), self._pause(30))
+        await asyncio.gather(self._fill(), self._modernise(), self._pause(30))
         say("the second half begins")
         await asyncio.gather(self._wear_out(), self._watch_resources())
         self._over.set()
@@ -96,6 +103,13 @@ class Life:
         with self._recorded("the size"):
             assert stored >= self._plan.size_bytes, "the sources are too small"
 
+    async def _modernise(self) -> None:
+        await self._upgrade_between_crashes()
+        await self._use_links()  # these must outlast the new secret
+        await self._turn_everything_on()
+        await self._use_links()
+        await self._reboot_one_and_all()
+
     async def _upgrade_between_crashes(self) -> None:
         cluster = self._cluster
         await self._pause(2)
@@ -112,6 +126,39 @@ class Life:
             await self._crash(await cluster.leader())
         for machine in (cluster.gateway, cluster.syncing[0], cluster.vault):
             await self._crash(machine)
+
+    async def _use_links(self) -> None:
+        with self._recorded("links"):
+            await self.links.share_and_end()
+
+    async def _turn_everything_on(self) -> None:
+        """Nothing waits for the chunks that the switch moves, so that the later steps overlap with the move."""
+        cluster = self._cluster
+        with self._recorded("the switch to placement groups"):
+            await until_healthy(cluster.desk, 2 * PATIENCE_S)
+            await switches.switch_to_groups(cluster.desk)
+        with self._recorded("freeing space"):
+            await repeated(lambda: cluster.desk.type("dfs-core free"))
+        for machine in cluster.full:
+            with self._recorded(f"autolock on {machine.name}"):
+                await switches.turn_on_autolock(machine, cluster)
+        with self._recorded("the new secret"):
+            await switches.rotate(cluster)
+
+    async def _reboot_one_and_all(self) -> None:
+        cluster = self._cluster
+        with self._recorded("finding the leader"):
+            await self._reboot(await cluster.leader())
+        with self._recorded("the status before the power cut"):
+            await switches.until_safe_from_power_cuts(cluster.desk)
+        await asyncio.gather(*map(self._reboot, cluster.members))
+        with self._recorded("health after the power cut"):
+            await until_healthy(cluster.desk, 2 * PATIENCE_S)
+        await self._pause(5)  # new processes first fill their caches and open their connections
+
+    async def _reboot(self, machine: Machine) -> None:
+        with self._recorded(f"the reboot of {machine.name}"):
+            await events.reboot(machine, down_s=self._minute_s / 2)
 
     async def _crash(self, machine: Machine) -> None:
         with self._recorded(f"the crash of {machine.name}"):
@@ -136,9 +183,9 @@ class Life:
     async def _damage_and_crash(self, machines: list[Machine]) -> None:
         for machine in machines:
             await self._damage_chunks(machine)
-        for machine in 2 * machines:
+        for event, machine in itertools.product((self._crash, self._reboot), machines):
             await self._pause(2)
-            await self._crash(machine)
+            await event(machine)
 
     async def _damage_chunks(self, machine: Machine) -> None:
         with self._recorded(f"damage on {machine.name}"):

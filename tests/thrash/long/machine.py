@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import shlex
 import shutil
 import signal
@@ -11,9 +12,12 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
 
+from dfs_core.autolock.slots import read_slots
 from dfs_core.client import Client, NodeStatus
 from tests.released.program import ROOT
-from tests.thrash.long.report import PATIENCE_S, Refused, repeated
+from tests.support.keyboard import answering_yes
+from tests.support.memory_folder import MEMORY
+from tests.thrash.long.report import PATIENCE_S, Refused, repeated, say
 from tests.thrash.nodes import ThrashNode
 
 T = TypeVar("T")
@@ -22,7 +26,7 @@ _COMMAND_S_MAX = 3600.0  # one command may store gigabytes
 
 
 class Machine(ThrashNode):
-    """Its programs see only its own home directory, and no service manager."""
+    """Its programs see only its own home directory and key memory, and no service manager."""
 
     def __init__(self, root: Path, name: str, port: int) -> None:
         super().__init__(name, root / name, port)
@@ -30,6 +34,7 @@ class Machine(ThrashNode):
         self.disks = self.directory / "disks"
         self.programs = self.directory / "bin"
         self.programs.mkdir(parents=True, exist_ok=True)
+        self._key_memory = MEMORY / f"dfs-long-{port}"
         self.sync_service: subprocess.Popen[bytes] | None = None
         self.environment = {
             "PATH": str(self.programs),
@@ -41,6 +46,8 @@ class Machine(ThrashNode):
             "DFS_DATA_DIR": str(self.data_dir),
             "DFS_LISTEN": self.address,
             "DFS_NAME": name,
+            "DFS_KEY_MEMORY": str(self._key_memory),
+            "DFS_TEST_MACHINE": name,
             "DFS_MDNS": "off",
             "AWS_EC2_METADATA_DISABLED": "true",
         }
@@ -95,6 +102,12 @@ class Machine(ThrashNode):
     async def dfs(self, *arguments: str | Path) -> str:
         return await self.run("dfs-core", *arguments)
 
+    async def type(self, command: str, **variables: str) -> None:
+        """Run a shell command, answer its questions with yes, and show its output."""
+        with answering_yes() as keyboard:
+            done = await self.attempt("/bin/sh", "-uc", command, keyboard=keyboard, **variables)
+        say(f"{self.name}$ {command}\n{done.stderr}{self.output_of(done)}")
+
     def connect(self) -> contextlib.AbstractAsyncContextManager[Client]:
         return Client.connect(self.control, timeout_s=60)
 
@@ -117,6 +130,7 @@ class Machine(ThrashNode):
         return self.process is not None and bool(self.ready_file.read_bytes())
 
     async def start(self) -> None:
+        self._key_memory.mkdir(exist_ok=True)
         self.ready_file.write_bytes(b"")
         self.process = self._spawn("node", output=self.ready_file, log=self.log)
         await self.until_ready(PATIENCE_S)
@@ -157,6 +171,18 @@ class Machine(ThrashNode):
             await self.start()
             if was_syncing:
                 self.start_sync_service()
+
+    def lose_memory(self) -> None:
+        """Forget the disk key and the id of the running kernel, as a machine does that is switched off."""
+        shutil.rmtree(self._key_memory, ignore_errors=True)
+        self.environment["DFS_TEST_MACHINE"] = os.urandom(8).hex()
+
+    def disk_key(self) -> bytes | None:
+        """Return the key of the unlocked node, or None if it has no autolock."""
+        if read_slots(self.data_dir) is None:
+            return None
+        (file,) = self._key_memory.glob("*/*")
+        return file.read_bytes()
 
     def erase(self) -> None:
         """Delete the data directory and the disks. The logs stay."""

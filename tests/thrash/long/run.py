@@ -3,7 +3,7 @@
 import signal
 from pathlib import Path
 
-from tests.thrash.long import disaster
+from tests.thrash.long import disaster, purges
 from tests.thrash.long.cluster import Cluster, until_healthy
 from tests.thrash.long.ledger import Ledger
 from tests.thrash.long.life import Life, Plan
@@ -18,7 +18,7 @@ class LongRun:
         self._root = root
         self._failures = Failures(root / "failures.txt")
         self._recorded = self._failures.recorded
-        self._cluster = Cluster(root)
+        self._cluster = Cluster(root, plan.nodes)
         self._ledger = Ledger(root / "acknowledged.jsonl")
         self._life = Life(plan, self._cluster, self._ledger, self._failures)
 
@@ -32,6 +32,7 @@ class LongRun:
             for machine in self._cluster.machines:
                 with self._recorded(f"stopping {machine.name}"):
                     await machine.stop(signal.SIGTERM)
+                machine.lose_memory()
         for log in [*self._root.glob("*/*.log"), *self._root.glob("*/dfs-error-*")]:  # the latter are the dashboard's
             with self._recorded(str(log)):
                 assert b"Traceback" not in log.read_bytes(), "it has a traceback"
@@ -47,6 +48,7 @@ class LongRun:
             "restore": lambda: disaster.restore(cluster),
             "check-again": lambda: self._check_files(cluster.spare[0]),
             "rebuild": lambda: disaster.rebuild(cluster, self._life.backups),
+            "search-again": lambda: self._search_purged_names(cluster.spare),
         }
         for name, step in steps.items():
             mark = self._root / f"{name}.done"
@@ -58,12 +60,21 @@ class LongRun:
     async def _check_old_cluster(self) -> None:
         with self._recorded("health at the end"):  # first, because reading repairs what it finds
             await until_healthy(self._cluster.desk)
+        with self._recorded("erasing the purged files"):
+            await purges.erase(self._cluster.desk)
+        await self._search_purged_names(self._cluster.full)
         await self._check_files(self._cluster.desk)
+
+    async def _search_purged_names(self, machines: list[Machine]) -> None:
+        with self._recorded("the search for purged names"):
+            say(f"right: {await self._life.purges.check_absent(machines)}")
 
     async def _check_files(self, machine: Machine) -> None:
         with self._recorded(f"the files, read through {machine.name}"):
             async with machine.connect() as client:
                 say(f"right: {await self._ledger.verify(client)}")
+        with self._recorded("the links"):
+            say(f"right: {await self._life.links.verify()}")
         with self._recorded("restic's repository"):
             say(f"right: {await self._life.restic.verify()}")
 

@@ -35,23 +35,23 @@ class WebDav:
 
         # The listing judges these two, because a repeated request may find its work done and report an error.
         target = self._new_key()
-        await self._request("MOVE", renamed, to=target)
+        await self.request("MOVE", renamed, to=target)
         self._record(target, self._files[renamed])
         self._record(renamed, REMOVED)
-        await self._request("DELETE", deleted)
+        await self.request("DELETE", deleted)
         self._record(deleted, REMOVED)
 
-        listing = await self._request("PROPFIND", f"{_FOLDER}/", depth="1")
+        listing = await self.request("PROPFIND", f"{_FOLDER}/", depth="1")
         differing = {path.lstrip("/") for path in listing.paths} ^ self._files.keys()
         assert not differing, differing
         key = self._rng.choice(sorted(self._files))
-        answer = await self._request("GET", key)
+        answer = await self.request("GET", key)
         assert blake3(answer.body).hexdigest() == self._files[key], (key, answer.status)
 
     async def put(self, key: str) -> str:
         """Upload new content, and return its digest."""
         content = new_content(self._rng)
-        answer = await self._request("PUT", key, content)
+        answer = await self.request("PUT", key, content)
         assert answer.status in (HTTPStatus.CREATED, HTTPStatus.NO_CONTENT), answer
         return blake3(content).hexdigest()
 
@@ -65,14 +65,15 @@ class WebDav:
         else:
             self._files[key] = digest
 
-    async def _request(self, method: str, key: str, body: bytes | None = None, **headers: str) -> Answer:
+    async def request(self, method: str, key: str, body: bytes | None = None, **headers: str | None) -> Answer:
+        """Send a request, with the member's login unless `authorization` is given."""
         access = self._cluster.access_key()
-        login = basic(access["name"], access["secret_access_key"])
+        headers.setdefault("authorization", basic(access["name"], access["secret_access_key"]))
 
         async def send() -> Answer:
             async with aiohttp.ClientSession() as http:
                 visitor = Visitor(http, f"http://{self._cluster.drive_address}")
-                answer = await visitor(method, key, body, authorization=login, **headers)
+                answer = await visitor(method, key, body, **headers)
             if answer.status == HTTPStatus.SERVICE_UNAVAILABLE:
                 raise Refused(f"{method} {key}: {answer.body.decode()}")
             assert answer.status < HTTPStatus.INTERNAL_SERVER_ERROR, answer
