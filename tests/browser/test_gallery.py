@@ -215,6 +215,10 @@ async def test_a_third_of_pictures_opens_as_tiles_and_a_choice_lasts_until_signi
     assert world.folder not in await page.value("Object.keys(localStorage).join()")
 
 
+CAPTIONS = """[...document.querySelectorAll("#rows > div")].map((tile) => [...tile.querySelectorAll(".above, .stem")]
+  .filter((text) => text.checkVisibility({opacityProperty: true})).map((text) => text.textContent))"""
+
+
 async def test_the_open_folder_is_downloaded_and_found_and_deleted_files_have_tiles(world, page, key, tmp_path):
     await world.put("trip/day.jpg", "gone.jpg", data=photo())
     await world.put("trip/day.mov", "gone.mov", data=VIDEOS["upright.mov"])
@@ -227,6 +231,7 @@ async def test_the_open_folder_is_downloaded_and_found_and_deleted_files_have_ti
     await page.write("day")
     await page.click("Search subfolders")
     await page.expect(PICTURED, ["trip/day.jpg", "trip/day.mov"])
+    await page.expect(CAPTIONS, [["trip/", "day"]] * 2)
     await page.click("Deleted files")
     await page.expect(f"{PICTURED}.sort()", ["gone.jpg", "gone.mov"])
     await page.click("Restore gone.jpg")

@@ -147,6 +147,7 @@ function draw(position) {
   const shown = isFiltered ? filtered(view.entries ?? [], filter.value) : (view.entries ?? []);
   grid.show(shown, position, chooseLayout(view, draw));
   byId("grid").classList.toggle("empty", !shown.length);
+  byId("grid").classList.toggle("captioned", Boolean(view.deleted || view.searched));
   const total = view.entries?.length;
   const cut = view.deleted ? "newest" : "only the first";
   const all = view.more ? `${cut} ${total?.toLocaleString()}` : total && counted(total, view.searched ? "result" : "item");
@@ -221,7 +222,11 @@ function showFile(entry, firstPath = entry.path) {
   const files = shown.includes(entry) ? shown : [entry];
   const place = view;
   const dialog = (preview = openPreview(files, files.indexOf(entry), {
-    detail: (file) => `${sizeText(file.size)} · ${place.deleted ? "Deleted: " : ""}${timeText(file.time)}`,
+    detail: (file) => [
+      printable(parentOf(file.label)),
+      sizeText(file.size),
+      `${place.deleted ? "Deleted: " : ""}${timeText(file.time)}`,
+    ].filter(Boolean).join(" · "),
     commands: (file) => commandsFor([file], place),
     onShow: (file) => {
       history.replaceState(history.state, "", file.link);
