@@ -35,10 +35,10 @@ def links(connection: Connection, id_start: str = ID_PREFIX) -> list[LinkRecord]
     return [LinkRecord(*row) for row in connection.execute(_SELECT, (id_start, prefix_upper_bound(id_start), LINK))]
 
 
-def has_versions(connection: Connection, path: str) -> bool:
-    """Return whether a file, or a folder with a slash at its end, has a current or an earlier version."""
+def path_exists(connection: Connection, path: str) -> bool:
+    """Return whether a file, or a folder with a slash at its end, exists now."""
     if path.endswith("/"):
         query, values = "key >= ? AND key < ?", [path, prefix_upper_bound(path)]
     else:
         query, values = "key = ?", [path]
-    return connection.execute(f"SELECT 1 FROM version WHERE {query} LIMIT 1", values).fetchone() is not None
+    return connection.execute(f"SELECT 1 FROM current WHERE {query} LIMIT 1", values).fetchone() is not None

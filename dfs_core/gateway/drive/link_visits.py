@@ -32,7 +32,7 @@ from dfs_core.gateway.request import Peer
 from dfs_core.gateway.server import BROWSER_HEADERS, AccessCache, LookupCache
 from dfs_core.model.shared_links import ID_PATTERN
 
-ENDED = "This link has expired or was ended. Ask the person who sent it for a new one."
+ENDED = "This link has expired, was ended, or is incomplete. Ask the person who sent it for a new one."
 _READ_ONLY = "A link allows only looking and downloading."
 _TEXTS = {403: _READ_ONLY, 404: "", 412: "", 416: "The file has no such range."}  # "" selects the default text
 _FAILED = "The storage is not available at the moment. Try again in a minute."

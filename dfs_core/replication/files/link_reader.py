@@ -1,4 +1,4 @@
-"""Decide which links of the drive have ended. A link ends when it expires, or when its path has no version left.
+"""Decide which links of the drive have ended. A link ends when it expires, or when nothing is left at its path.
 
 The second rule keeps a purged name from staying in the catalog, and a later file of that name from being shared.
 """
@@ -28,7 +28,7 @@ class LinkReader:
         if record.expires_ms <= context.clock.wall() * 1000:
             return None
         path = open_secret(record.sealed_path, key_id=record.id, secrets=self._secrets(), cluster_id=context.cluster)
-        if not context.catalog.has_versions(path):
+        if not context.catalog.path_exists(path):
             return None
         return LinkEntry(record.id, path, record.issuer, record.issuer_id, record.created_ms, record.expires_ms)
 

@@ -42,7 +42,7 @@ class LinksApi:
         if not 1 <= request.valid_s <= VALID_S_MAX:
             raise InvalidInput(f"a link must be valid for between 1 second and {VALID_S_MAX // 86400} days")
         await catch_up_or_fail(context.consensus)
-        if not await asyncio.to_thread(context.catalog.has_versions, request.path):
+        if not await asyncio.to_thread(context.catalog.path_exists, request.path):
             raise Refused("missing", "nothing is stored there yet: add a file first")
         await self._levels.require(LEVEL_LINKS)
         id_ = link_id(self._writer.command_id())

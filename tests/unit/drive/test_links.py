@@ -22,7 +22,7 @@ async def has_ended(guest: Visitor) -> bool:
     return (answer.status, answer.body.decode()) == (410, ENDED)
 
 
-@pytest.mark.parametrize("how", ["member", "owner", "expiry", "issuer", "purge"])
+@pytest.mark.parametrize("how", ["member", "owner", "expiry", "issuer", "move", "purge"])
 async def test_a_link_ends(world, dav, box, how):
     link = await new_link(dav, f"{box}/first", 3 if how == "expiry" else 3600)
     other = await new_link(dav, f"{box}/")
@@ -36,6 +36,8 @@ async def test_a_link_ends(world, dav, box, how):
         assert (await world.run("access", "revoke", link["id"]))[0] == 0
     elif how == "issuer":
         await world.client.revoke_access(dav.key.name)
+    elif how == "move":
+        await world.client.move(f"{box}/first", f"{box}/moved")
     elif how == "purge":
         await world.client.remove(f"{box}/first", purge=True)
     await eventually(lambda: has_ended(guest))
@@ -118,13 +120,13 @@ async def test_the_records_of_ended_links_are_deleted(own_world, monkeypatch):
     monkeypatch.setattr("dfs_core.replication.workers.expiry.LINKS_PERIOD_MS", 0)
     client = own_world.client
     key = await client.create_access("anna")
-    for name in ("kept", "expired", "purged/a"):
+    for name in ("kept", "expired", "deleted/a"):
         await client.store(f"box/{name}", b"1")
     async with visiting(own_world) as visitor:
         kept = await new_link(visitor(key), "box/kept")
-        ended = [await new_link(visitor(key), "box/expired", 1), await new_link(visitor(key), "box/purged/")]
+        ended = [await new_link(visitor(key), "box/expired", 1), await new_link(visitor(key), "box/deleted/")]
     await advance(2)
-    await client.remove("box/purged/a", purge=True)
+    await client.remove("box/deleted/a")
     own_world.resume("expire")
     await advance(3)
     for link in ended:
