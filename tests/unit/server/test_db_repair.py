@@ -260,7 +260,8 @@ def state(tmp_path):
 
 
 @pytest.fixture
-def bench(tmp_path, state):
+def bench(tmp_path, state, monkeypatch):
+    monkeypatch.setattr(catalog_check, "_rebuilt_at", {})  # an earlier test may have had the same path
     return Bench(tmp_path, state)
 
 
