@@ -458,7 +458,7 @@ class AccessCache(LookupCache[AccessKey]):
     """Looks up access keys with their secrets, by their ids."""
 
     def __init__(self, client: Client) -> None:
-        super().__init__(lambda id_: client.find_access(id_))
+        super().__init__(client.find_access)
 
 
 def _with_md5(body: Body) -> Body:

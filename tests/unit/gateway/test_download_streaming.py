@@ -1,6 +1,7 @@
 """Downloads over slow connections."""
 
 import asyncio
+from unittest import mock
 
 import pytest
 from aiohttp import web
@@ -75,7 +76,7 @@ async def blocks():
 async def download(rate: int, most: int, *, encrypted: bool) -> tuple[int, bool]:
     """How many bytes the client got in 1000 s, and whether it was cut off."""
 
-    endpoint = S3Gateway(None)
+    endpoint = S3Gateway(mock.Mock())  # its client is never used
     protocol = connection_to(web.Server(endpoint.handle))
     line = Line(protocol, rate, most, encrypted=encrypted)
     protocol.connection_made(line)
