@@ -87,7 +87,7 @@ def test_a_copied_command_quotes_the_key():
     key = "it's \x1b[31m; rm -rf $HOME"
     items = {item.label: item for item in clipboard.items_of(entry_of(key, 7, 1, 0.0, 3))}
     assert items["Name"].id == key
-    assert shlex.split(items["Command"].id) == ["dfs-core", "retrieve", key]
+    assert shlex.split(items["Command"].id) == ["dfs-core", "get", key]
     assert "Hash" not in items, "it is not known yet"
 
 

@@ -2,7 +2,9 @@
 
 import os
 import shutil
+import tempfile
 from contextlib import closing, contextmanager
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
@@ -260,9 +262,9 @@ def state(tmp_path):
 
 
 @pytest.fixture
-def bench(tmp_path, state, monkeypatch):
-    monkeypatch.setattr(catalog_check, "_rebuilt_at", {})  # an earlier test may have had the same path
-    return Bench(tmp_path, state)
+def bench(tmp_path, state):
+    """The process remembers each rebuild by the catalog's path, and an earlier test may have had this `tmp_path`."""
+    return Bench(Path(tempfile.mkdtemp(dir=tmp_path)), state)
 
 
 async def test_pages_that_only_the_digest_shows_to_be_wrong_are_noticed_at_the_start(tmp_path, state):
