@@ -58,7 +58,7 @@ class OwnJob:
     def save_work(self) -> None:
         """Record what another dashboard needs to continue the job."""
         if isinstance(self.work, UploadRequest):
-            request = replace(self.work, plan=replace(self.work.plan, skipped=()))
+            request = replace(self.work, plan=replace(self.work.plan, skipped=(), counted=b""))
             self.save(request=request, history=self.history, done=self.job.done)
         else:
             self.save(downloads=self.work, done=self.job.done)

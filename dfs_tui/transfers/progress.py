@@ -36,6 +36,7 @@ from dfs_tui.cluster.source import with_names
 from dfs_tui.transfers.plan_choices import PlanChoices
 from dfs_tui.transfers.upload_history import NOT_OWN
 from dfs_tui.transfers.upload_plan import local_roots, placed, reason_of
+from dfs_tui.transfers.vanished_files import VanishedFiles
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
@@ -115,6 +116,7 @@ class UploadTracker:
     def follow(self, plan: Plan) -> None:
         """Take the totals of `plan`, and count the paths that it skips."""
         self._skipped = {one.path: one.why for one in plan.skipped if not one.unread}
+        self._vanished = VanishedFiles(plan)
         self._job.set_total(plan.size_bytes, plan.file_count)
         self._job.clear_problems()
         for path, why in self._skipped.items():
@@ -191,6 +193,18 @@ class UploadTracker:
                 await store_chosen(client, roots, self, self.choices, excluded=self.request.excluded)
         finally:
             self.choices.is_repeated = True
+        await self._fail_vanished(roots)
+
+    async def _fail_vanished(self, roots: Sequence[Root]) -> None:
+        """Fail the files that are gone, if the attempt is short of its count. A renamed file does not make it so."""
+        from dfs_core.client import Problem  # imported here for a faster start
+
+        job = self._job
+        reached = job.files_done - len(job.carried) + len(self.failures) + len(self.left_alone)
+        if reached >= job.files:
+            return
+        for path in await asyncio.to_thread(self._vanished.below, roots):
+            self.failed(Problem(path, FileUnusable(path, "is no longer there")))
 
     async def settle(self, client: Client) -> None:
         """Count the files in flight that the cluster has stored."""
@@ -244,6 +258,7 @@ class UploadTracker:
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         """Record that a file was stored as a new version of its key."""
+        self._vanished.reached(found.path)
         self._note_version(found.key, outcome.version)
         self._count(found.key, found.facts.st_size)
 
@@ -261,6 +276,7 @@ class UploadTracker:
     def unchanged(self, found: Found, _: KeyEntry) -> None:
         """Count a file as done because its key already had the same content."""
         key = found.key
+        self._vanished.reached(found.path)
         self.choices.pending.pop(key, None)
         if not self._history.has_existed(key):
             self._history.versions[key] = NOT_OWN
@@ -271,6 +287,7 @@ class UploadTracker:
         """Record the error of a file that could not be stored. The upload of the other files continues."""
         from dfs_core.client.tree import UnreadFolder  # imported here for a faster start
 
+        self._vanished.reached(problem.name)
         if problem.name in self._skipped:
             return
         if isinstance(problem, UnreadFolder):

@@ -69,6 +69,7 @@ class Plan(msgspec.Struct, frozen=True):
     renamed: tuple[PlannedFile, ...] = ()  # files whose new key is decided already
     left_out: frozenset[str] = frozenset()  # the paths of the files that the user has deselected
     limited_to: frozenset[str] | None = None  # the only files and directories to store, if `left_out` is not known
+    counted: bytes = b""  # the paths of the preview's files, each followed by NUL; not recorded
 
     @property
     def single_key(self) -> str:

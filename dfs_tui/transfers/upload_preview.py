@@ -215,6 +215,7 @@ class Preview:
             skipped=tuple(self.skipped),
             keeps_existing=choices.keeps_existing or renames,
             renamed=renamed,
+            counted=bytes(self._paths),
         )
 
     def fits(self, room_bytes: int) -> bool:
