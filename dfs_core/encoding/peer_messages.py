@@ -636,6 +636,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     activity: ClientActivity | None = None  # None from an older node; never sent to vaults
     autolock: AutolockSetup | None = None  # None without autolock; never sent to vaults
     unlock_refusals: list[UnlockRefusal] = []  # the locked nodes that are asking it in vain
+    disk_losses: int = 0  # how often it has lost a disk since it started, even if that disk is removed or back
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

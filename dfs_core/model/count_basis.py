@@ -10,7 +10,7 @@ import msgspec
 
 
 class CountBasis(msgspec.Struct, frozen=True):
-    """The setting `copies`, the lost disks as NODE:PATH, and the last applied log entry."""
+    """The setting `copies`, each node's latest loss of a disk as NODE:BOOT:NUMBER, and the last applied log entry."""
 
     copies: int = 0  # 0 in the reports of older leaders
     lost_disks: list[str] = []

@@ -50,6 +50,7 @@ class DisksApi:
         events = self._context.events
         for disk in disks.store.disks:
             if not disk.works and disk.path not in self._lost:
+                self._local.info.disk_losses += 1
                 events.record("error", f"the disk {disk.path} cannot be used: {disk.storage.reason}")
             elif disk.works and disk.path in self._lost:
                 events.record("info", f"the disk {disk.path} works again")

@@ -260,16 +260,21 @@ async def test_health_does_not_show_a_count_from_before_a_change_that_needs_copi
     await healthy(own_world)
 
 
-async def test_health_does_not_name_a_lost_disk_as_harmless_before_its_copies_are_replaced(own_world):
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_health_does_not_name_a_lost_disk_as_harmless_before_its_copies_are_replaced(own_world, is_removed):
     own_world.three_disks.add("n2")
     node = await own_world.join("full")
     await own_world.join("vault")
     await own_world.put("a", data=text(20 * CHUNK, "a"))
     await healthy(own_world)
     (own_world.place / "n2-disk-a").rename(own_world.place / "unplugged")
-    await (await own_world.client_of(node)).start_scrub()
+    owner = await own_world.client_of(node)
+    await owner.start_scrub()
     await advance_until(own_world.client.health, lambda found: "cannot be used" in str(found.reasons))
+    if is_removed:
+        await owner.remove_disk(own_world.place / "n2-disk-a")
     for _ in range(40):
+        assert (await owner.health()).state == "DEGRADED"
         assert (await own_world.client.health()).state == "DEGRADED"
         await advance(0.2)
     own_world.resume("resync")

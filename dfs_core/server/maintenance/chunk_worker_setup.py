@@ -13,10 +13,10 @@ from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
 from dfs_core.model.count_basis import CountBasis
-from dfs_core.model.disk_report import DISKS_MAX, are_all_lost
+from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
-from dfs_core.model.storage_state import FAILED, REASON_LENGTH_MAX
+from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, DeletionRecordSource, GcFence, VoterRecordSource
 from dfs_core.replication.chunks.inventory_checksums import Inventory
@@ -365,12 +365,9 @@ class ChunkService:
 
     def count_basis(self) -> CountBasis:
         """Return the circumstances that this node knows of, which the leader's count of the copies must include."""
-        lost = [
-            f"{node}:{disk.path[:REASON_LENGTH_MAX]}"
-            for node, report in sorted(self.reachable_reports().items())
-            for disk in report.disks[:DISKS_MAX]
-            if disk.is_lost
-        ]
+        losses = {node: (report.boot, report.disk_losses) for node, report in self.reachable_reports().items()}
+        losses[self._info.node] = (self._info.boot, self._info.disk_losses)  # its own report may be a second old
+        lost = [f"{node}:{boot}:{count}" for node, (boot, count) in sorted(losses.items()) if count]
         return CountBasis(self._members.layout.copies, lost, self._applier.applied_index if self._applier else 0)
 
     def _deletions_done(self, index: int, chunks: int) -> None:

@@ -12,8 +12,6 @@ from tests.thrash.long.cluster import add_disk, until_healthy
 from tests.thrash.long.machine import Machine
 from tests.thrash.long.report import repeated, say, until
 
-_NOTICED_S = 30.0  # until the leader has counted again, the cluster is HEALTHY although copies are missing
-
 
 async def upgrade(machine: Machine) -> None:
     before = (await machine.status()).version
@@ -62,7 +60,6 @@ async def lose_a_disk(machine: Machine) -> None:
     await until("the node misses its disk", is_lost)
     await repeated(lambda: machine.dfs("disk", "remove", disk))
     await add_disk(machine, "c")
-    await asyncio.sleep(_NOTICED_S)
     await until_healthy(machine)
     assert not list(disk.iterdir()), "the node has written into the empty mount point"
     say("the disk is replaced, and the cluster is HEALTHY")
