@@ -193,18 +193,8 @@ class UploadTracker:
                 await store_chosen(client, roots, self, self.choices, excluded=self.request.excluded)
         finally:
             self.choices.is_repeated = True
-        await self._fail_vanished(roots)
-
-    async def _fail_vanished(self, roots: Sequence[Root]) -> None:
-        """Fail the files that are gone, if the attempt is short of its count. A renamed file does not make it so."""
-        from dfs_core.client import Problem  # imported here for a faster start
-
-        job = self._job
-        reached = job.files_done - len(job.carried) + len(self.failures) + len(self.left_alone)
-        if reached >= job.files:
-            return
-        for path in await asyncio.to_thread(self._vanished.below, roots):
-            self.failed(Problem(path, FileUnusable(path, "is no longer there")))
+        for problem in await asyncio.to_thread(self._vanished.below, roots):
+            self.failed(problem)
 
     async def settle(self, client: Client) -> None:
         """Count the files in flight that the cluster has stored."""

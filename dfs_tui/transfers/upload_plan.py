@@ -69,6 +69,7 @@ class Plan(msgspec.Struct, frozen=True):
     renamed: tuple[PlannedFile, ...] = ()  # files whose new key is decided already
     left_out: frozenset[str] = frozenset()  # the paths of the files that the user has deselected
     limited_to: frozenset[str] | None = None  # the only files and directories to store, if `left_out` is not known
+    picked: dict[str, frozenset[str]] = {}  # the only names to store in each directory that has a deselected file
     counted: bytes = b""  # the paths of the preview's files, each followed by NUL; not recorded
 
     @property
@@ -78,6 +79,9 @@ class Plan(msgspec.Struct, frozen=True):
 
     def wants(self, path: str) -> bool:
         """Return whether the user has chosen the file `path`."""
+        directory, _, name = path.rpartition("/")
+        if directory in self.picked:
+            return name in self.picked[directory]
         if self.limited_to is None:
             return path not in self.left_out
         return not self.limited_to.isdisjoint((path, *folders_above(path)))

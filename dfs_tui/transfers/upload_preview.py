@@ -142,7 +142,18 @@ class Preview:
         if self._failures:
             self.skipped += await asyncio.to_thread(lambda: [*map(_skipped, self._failures)])
         self.skipped.sort(key=lambda one: not one.unread)  # only the first few are shown
+        if self.choices.left_out:
+            self.choices = replace(self.choices, picked=await asyncio.to_thread(self._picked))
         self.is_complete = True
+
+    def _picked(self) -> dict[str, frozenset[str]]:
+        """Return `Plan.picked`. Without it, a deselected file would be stored if it were renamed before its turn."""
+        names: dict[str, list[str]] = {path.rpartition("/")[0]: [] for path in self.choices.left_out}
+        for path, _size in self.listed():
+            directory, _, name = path.rpartition("/")
+            if directory in names and self.choices.wants(path):
+                names[directory].append(name)
+        return {directory: frozenset(found) for directory, found in names.items()}
 
     def _count_link(self, _path: str) -> None:
         self.copied_links += 1

@@ -7,12 +7,16 @@ learn that a pulled memory card has left the upload incomplete.
 from __future__ import annotations
 
 import os
+import re
 from array import array
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from dfs_core.client import FileUnusable
+from dfs_core.client.filename_key_mapping import key_part
+
 if TYPE_CHECKING:
-    from dfs_core.client import Root
+    from dfs_core.client import Problem, Root
     from dfs_tui.transfers.upload_plan import Plan
 
 
@@ -26,13 +30,27 @@ class VanishedFiles:
     def reached(self, path: str) -> None:
         self._reached.append(hash(path))
 
-    def below(self, roots: Sequence[Root]) -> list[str]:
+    def below(self, roots: Sequence[Root]) -> list[Problem]:
         """Return the chosen files of `roots` that were not reached and no longer exist. Does blocking I/O."""
+        from dfs_core.client import Problem  # imported here for a faster start
+
         reached = set(self._reached)
-        tops = tuple(f"{root.path}/" for root in roots)
-        counted = os.fsdecode(self._plan.counted).split("\0")[:-1]
+        counted = (os.fsdecode(found[0]) for found in re.finditer(b"[^\0]+", self._plan.counted))
         missed = (path for path in counted if hash(path) not in reached and self._plan.wants(path))
-        return [path for path in missed if f"{path}/".startswith(tops) and _is_gone(path)]
+        return [
+            Problem(path, FileUnusable(path, "is no longer there"), key)
+            for path in filter(_is_gone, missed)
+            if (key := _key_of(path, roots))
+        ]
+
+
+def _key_of(path: str, roots: Sequence[Root]) -> str:
+    """Return the usual key of the file `path`, or "" if its root is gone too, which has its own failure."""
+    for root in roots:
+        if f"{path}/".startswith(f"{root.path}/"):
+            names = path.removeprefix(root.path).split("/")[1:]
+            return "/".join([root.key, *map(key_part, names)])
+    return ""
 
 
 def _is_gone(path: str) -> bool:

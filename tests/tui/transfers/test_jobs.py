@@ -84,19 +84,13 @@ async def test_counted_files_that_vanish_fail_the_upload_until_it_counts_again(w
     await upload_of(world, card, "a/1", "z/1", "z/2", "z/private")
     request = await request_of(world.client, card, typed=world.key(), left_out=frozenset({str(card / "z/private")}))
     shutil.rmtree(card / "z")
+    await upload_of(world, card, "a/new", "a/newer")
     bridge = started(world, tmp_path)
     assert not await bridge.own_transfers.store(request)
     job = row_of(bridge).job
-    assert (job.state, job.files_done, job.files) == ("failed", 1, 3)
-    assert [problem.name for problem in job.problems] == [str(card / "z/1"), str(card / "z/2")]
+    assert (job.state, job.files_done, job.files) == ("failed", 3, 5)
+    assert [problem.name for problem in job.problems] == [world.key("card/z/1"), world.key("card/z/2")]
     assert await continued(bridge)
-
-
-async def test_a_file_that_is_renamed_after_the_count_is_stored_under_its_new_name(world, tmp_path):
-    request = await upload_of(world, tmp_path / "card", "1", "2")
-    (tmp_path / "card/2").rename(tmp_path / "card/3")
-    assert await started(world, tmp_path).own_transfers.store(request)
-    assert await world.names() == ["card/1", "card/3"]
 
 
 async def test_the_job_of_a_killed_dashboard_is_offered_and_can_be_forgotten(world, tmp_path):
@@ -299,6 +293,7 @@ async def test_a_continued_upload_keeps_the_choices_of_the_dialog(world, tmp_pat
     await in_flight(world, first, chosen, monkeypatch)
     await first.own_transfers.close()
     monkeypatch.chdir("/")
+    shutil.copy(card / "private", card / "private.bak")
     assert await continued(started(world, tmp_path))
     assert await contents(world) == {"taken": b"x", "taken-2": b"taken", "plain": b"plain"}
 
