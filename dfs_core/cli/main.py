@@ -37,7 +37,7 @@ OTHER_NAMES = {
     "store": CommandEntry(
         "commands.store_files",
         "store",
-        "Like put, for scripts: it never takes a missing source for the destination, and stores the other sources.",
+        "Like put, for scripts: stricter about the destination, and stores the other sources if one is missing.",
     ),
     "retrieve": CommandEntry("commands.retrieve", "retrieve", "The same as get."),
     "gc": CommandEntry("commands.maintenance", "collect", "The same as collect."),
