@@ -210,6 +210,7 @@ class UnusedSpace:
             replace_content(self._connection, self._copy, on_progress)
         finally:
             self._copy.unlink(missing_ok=True)
+            self._connection.execute("PRAGMA shrink_memory")  # the copy has filled the page cache
 
     def _pragma(self, name: str) -> int:
         return int(self._connection.execute(f"PRAGMA {name}").fetchall()[0][0])

@@ -637,6 +637,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     autolock: AutolockSetup | None = None  # None without autolock; never sent to vaults
     unlock_refusals: list[UnlockRefusal] = []  # the locked nodes that are asking it in vain
     disk_losses: int = 0  # how often it has lost a disk since it started, even if that disk is removed or back
+    is_rewriting: bool = False  # it is erasing purged files, which any new log entry can interrupt
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

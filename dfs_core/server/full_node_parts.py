@@ -290,6 +290,7 @@ def build_full_parts(
     replica.observe(expiry)
     eraser = Eraser(
         replica,
+        info=info,
         data_dir=local.data_dir.path,
         state=local.state,
         chunks=chunks,

@@ -196,6 +196,7 @@ class Consensus:
         admit: Callable[[Sequence[AnyCommand]], Awaitable[None]] | None = None,
         log_writes: Operations | None = None,
         on_changed: Callable[[], None] = lambda: None,
+        needs_quiet: Callable[[], bool] = bool,
     ) -> None:
         """Load the Raft state from `log`. Nothing happens until `run` is called.
 
@@ -205,9 +206,10 @@ class Consensus:
         `why_voters_wait(awaited, voters)` explains which nodes wait for others before they vote, and
         `why_refused(voters)` which voters refuse this node. `admit(commands)` may delay or refuse a proposal.
         `log_writes` watches how long the writes to the log take. `on_changed` is called when the leader or the log has
-        changed.
+        changed. While `needs_quiet()` is true, an idle leader postpones its ticks as long as it may.
         """
         self._on_changed = on_changed
+        self._needs_quiet = needs_quiet
         self._idle_heartbeat_s = settings.idle_heartbeat_s
         self._log_writes = log_writes or Operations("")
         self._admit = admit
@@ -639,9 +641,8 @@ class Consensus:
             if self.leads:
                 self._start_log_time(now)
                 with suppress(NotLeader):  # a leadership transfer is in progress
-                    self._advance_log_time(
-                        now, min(max(TICK_S, (now - self._busy_at) / IDLE_DIVISOR), TICK_INTERVAL_S_MAX)
-                    )
+                    if self._is_tick_due(now):
+                        self._advance_log_time(now)
             while ready := self._raft.ready():
                 self._send(ready.messages_now)
                 for context in ready.reads_failed:
@@ -852,7 +853,7 @@ class Consensus:
                 raise NotLeader(self._node.digest.hex()) from None
         now = self._busy_at = self._clock.now()
         self._start_log_time(now)
-        self._advance_log_time(now, TICK_S)
+        self._advance_log_time(now)
         index = self._raft.propose(encode_batch(int((now - self._last_entry_at) * 1000), commands), now)
         self._last_entry_at = now
         self.removal_index = self.removal_index if demotion is None else index
@@ -866,15 +867,17 @@ class Consensus:
             self._last_entry_at = now
             self._busy_at = now  # the previous leader may have appended a command just now
 
-    def _advance_log_time(self, now: float, pause_s: float) -> None:
-        """Keep the log's clock running in an idle cluster, by appending one Tick entry for each elapsed minute.
+    def _is_tick_due(self, now: float) -> bool:
+        pause_s = now - self._last_entry_at
+        if pause_s >= TICK_INTERVAL_S_MAX:
+            return True
+        return pause_s >= max(TICK_S, (now - self._busy_at) / IDLE_DIVISOR) and not self._needs_quiet()
 
-        Does nothing unless the last entry is at least `pause_s` seconds old.
-        """
-        if now - self._last_entry_at >= pause_s:
-            while now - self._last_entry_at >= TICK_S:
-                self._raft.propose(encode_batch(int(TICK_S * 1000), [encode_command(Tick(b"\0" * 16))]), now)
-                self._last_entry_at += TICK_S
+    def _advance_log_time(self, now: float) -> None:
+        """Keep the log's clock running in an idle cluster, by appending one Tick entry for each elapsed minute."""
+        while now - self._last_entry_at >= TICK_S:
+            self._raft.propose(encode_batch(int(TICK_S * 1000), [encode_command(Tick(b"\0" * 16))]), now)
+            self._last_entry_at += TICK_S
             self._wake.set()
 
     def _fail_read(self, context: int) -> None:

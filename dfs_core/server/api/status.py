@@ -107,7 +107,8 @@ class NodeInfo:
     gateway_alarm: str = ""  # why the services of the settings `s3` and `drive` are not running
     past_ms: int = 0  # as in NodeReport
     restore_points: int = 0  # as in NodeReport
-    disk_losses: int = 0
+    disk_losses: int = 0  # as in NodeReport
+    is_rewriting: bool = False  # as in NodeReport
     alerts: str = ""  # as in NodeReport
     operators: dict[NodeId, float] = field(default_factory=dict)  # wall-clock time of each one's last request
     folders: list[WatchedFolder] = field(default_factory=list)  # folders that clients are currently syncing
@@ -343,6 +344,7 @@ class StatusSource:
             autolock=self._autolock(),
             unlock_refusals=self._unlock_refusals(),
             disk_losses=info.disk_losses,
+            is_rewriting=info.is_rewriting,
         )
         return info.own_report
 

@@ -12,7 +12,8 @@ The log is compacted only as far as nobody needs it:
   the log, and the next snapshot extends it by the rest of the log.
 
 Changes wait while a database is rewritten. So that none of them fails, the rewrite is given up when one has waited for
-`HOLD_S`, and tried again at a quiet moment.
+`HOLD_S`, and tried again at a quiet moment. A node reports that it is rewriting, so that an idle leader postpones its
+ticks; they would otherwise end every rewrite that takes more than a minute.
 
 Every step can be repeated, so an interrupted erasure just starts again. Without a purge, nothing is read or written.
 """
@@ -37,6 +38,7 @@ from dfs_core.db.unused_space import UnusedSpace
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.space_messages import ErasePurged, ErasureKnown
 from dfs_core.errors import DfsError, FenceBehind, Refused, StoreFull
+from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.name_lists import some_names
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
@@ -44,6 +46,7 @@ from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
 from dfs_core.replication.workers.expiry import forget_purged_keys
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.db_repair import LOG_NAME, quarantined_databases
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.recovery.directory_catalogs import catalogs_in
@@ -56,11 +59,15 @@ LATE_DIVISOR = 16  # an erasure may wait longer by this part of the period, for 
 QUIET_S = 5.0  # without a new entry
 HOLD_S = 3.0  # less than a read waits for the catalog (`CATCH_UP_S`), or a write for its commit
 STEP_S, HURRIED_STEP_S, RETRY_S = 5.0, 0.2, 600.0
+RETRY_FACTOR = 4  # the first retry comes soon, because the vaults' receipts for the snapshot interrupt a long rewrite
 WAIT_S = 10.0  # a request is answered after this time, even if the erasure continues
-LEADER_S = 5.0  # a follower leaves the snapshot to the leader for this long
+LEADER_S = 5.0  # a follower leaves the snapshot to the leader for this long …
+SNAPSHOT_BYTES_S = 2 * MIB  # … plus the time that a slow machine needs for it, or all nodes would store one at once
 PACKS_S = 600.0  # after this time, packs are compacted without the erasure waiting for it
 
-_TOO_BUSY = "rewriting its catalog needs a pause in the changes; stop all uploads, then run 'dfs-core free' again"
+_TOO_BUSY = (
+    "rewriting its catalog needs a pause in the changes; if this lasts, stop all uploads and repeat 'dfs-core free'"
+)
 
 _log = logging.getLogger(__name__)
 
@@ -88,6 +95,7 @@ class Eraser:
         self,
         replica: LogReplica,
         *,
+        info: NodeInfo,
         data_dir: Path,
         state: NodeState,
         chunks: ChunkManager,
@@ -99,6 +107,7 @@ class Eraser:
         self._replica, self._context, self._applier = replica, replica.context, replica.applier
         self._catalog, self._clock = replica.catalog, replica.context.clock
         self._data_dir, self._state, self._chunks, self._reader = data_dir, state, chunks, reader
+        self._info = info
         self._snapshots, self._forbidden = snapshots, forbidden
         saved = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x80", type=_Record)
         self._record = msgspec.structs.replace(  # the catalog may have been rolled back
@@ -109,6 +118,7 @@ class Eraser:
         self._suspect_purges(is_repaired=bool(self._quarantined().unneeded))
         self._applied_at = self._clock.now()
         self._hurry_until = -math.inf
+        self._retry_s = STEP_S
         self._lacks_snapshot_since: float | None = None
         self._delay = ""  # what the erasure that is due waits for
         self._wake, self._scheduling = asyncio.Event(), asyncio.Lock()
@@ -203,7 +213,8 @@ class Eraser:
             try:
                 wait_s = await self._step()
             except DfsError as error:
-                self._delay, self._hurry_until, wait_s = str(error), -math.inf, RETRY_S
+                self._delay, self._hurry_until, wait_s = str(error), -math.inf, self._retry_s
+                self._retry_s = min(RETRY_FACTOR * wait_s, RETRY_S)
                 _log.warning("cannot erase purged files yet; will try again: %s", error)
             with suppress(TimeoutError):
                 async with asyncio.timeout(wait_s if wait_s < math.inf else None):
@@ -222,6 +233,7 @@ class Eraser:
         if self._delay:
             return self._poll_s
         await self._erase(record)
+        self._retry_s = STEP_S
         return HURRIED_STEP_S
 
     @property
@@ -255,11 +267,15 @@ class Eraser:
         if await self._snapshot_index() < record.index:
             now = self._clock.now()
             since = self._lacks_snapshot_since = self._lacks_snapshot_since or now
-            if self._context.consensus.leads or now - since >= LEADER_S:
+            if self._context.consensus.leads or now - since >= await self._leader_wait_s():
                 self._snapshots.request(record.index)
             return "a new catalog snapshot must be stored first; if this lasts, run 'dfs-core recovery snapshot'"
         self._lacks_snapshot_since = None
         return "" if self._context.consensus.compactable_index >= record.index else "the log is still being written"
+
+    async def _leader_wait_s(self) -> float:
+        kept = await asyncio.to_thread(self._catalog.snapshots)
+        return LEADER_S + (kept[-1].size / SNAPSHOT_BYTES_S if kept else 0.0)
 
     async def _are_chunks_deleted(self, record: _Record) -> bool:
         oldest = await asyncio.to_thread(self._catalog.unreferenced, 1)
@@ -309,8 +325,7 @@ class Eraser:
         await self._replica.compact_log(index)
         await asyncio.to_thread(self._applier.forget_refused_keys, record.index)
         await asyncio.to_thread(forget_purged_keys, self._state, self._reader)
-        for database in (self._applier.unused_space, self._replica.log.unused_space, self._state.file.unused_space):
-            await self._rewrite(database)
+        await self._rewrite_databases()
         await self._replica.delete_snapshot_files()
         for path in (await asyncio.to_thread(self._quarantined)).unneeded:
             with translate_os_errors(path):
@@ -322,6 +337,14 @@ class Eraser:
             if self._record.index == record.index:  # otherwise a request has added later purges
                 await self._save(_Record(record.deleted))
         _log.info("erased the files that were purged up to log index %d", record.index)
+
+    async def _rewrite_databases(self) -> None:
+        self._info.is_rewriting = True
+        try:
+            for owner in (self._applier, self._replica.log, self._state.file):
+                await self._rewrite(owner.unused_space)
+        finally:
+            self._info.is_rewriting = False
 
     async def _rewrite(self, database: UnusedSpace) -> None:
         """Rewrite `database` and empty its write-ahead log. Raises Refused if changes have waited too long for it."""

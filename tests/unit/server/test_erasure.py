@@ -1,5 +1,6 @@
 """Purged means gone: a raw search of the data directories finds neither the name nor the content of a purged file."""
 
+import asyncio
 import os
 from contextlib import closing
 from pathlib import Path
@@ -15,6 +16,7 @@ from dfs_core.limits import KIB
 from dfs_core.model.ids import Address, split_addresses
 from dfs_core.model.version_retention import Policy
 from dfs_core.replication.workers import expiry, snapshot_base
+from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker
 from dfs_core.replication.workers.expiry_search import SearchState
 from dfs_core.server import Node
 from dfs_core.server.maintenance import erasure
@@ -92,6 +94,26 @@ async def test_free_erases_purged_files_and_a_later_node_never_gets_them(cluster
     late = await cluster.join("full")
     await advance_until(lambda: late.full.consensus.applied_index >= cluster.node.full.consensus.applied_index)
     await assert_gone(cluster, marks)
+
+
+async def test_the_followers_leave_a_large_snapshot_to_the_leader(cluster, monkeypatch):
+    for _ in range(2):
+        await cluster.join("full")
+    await cluster.node.full.recovery.snapshot_worker.take()
+    marks = await store_and_purge(cluster)
+    take, makers = SnapshotMaker.take, set()
+
+    async def slowly(maker, used):
+        makers.add(maker)
+        await asyncio.sleep(3 * erasure.LEADER_S)
+        return await take(maker, used)
+
+    monkeypatch.setattr(SnapshotMaker, "take", slowly)
+    monkeypatch.setattr(erasure, "SNAPSHOT_BYTES_S", KIB)
+    await free(cluster)
+    await advance(4 * erasure.LEADER_S)
+    assert len(makers) == 1
+    assert not files_with(cluster.place, marks)
 
 
 async def test_purged_files_are_erased_after_the_grace_period_despite_a_restart(cluster):
