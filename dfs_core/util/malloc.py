@@ -14,6 +14,7 @@ _ARENA_MAX, _TRIM_THRESHOLD, _MMAP_THRESHOLD = -8, -1, -3  # from <malloc.h>
 _KEPT_BYTES = 64 * MIB  # free memory at the top of the heap that is not returned to the system immediately
 _IDLE_S = 5.0  # memory is returned to the system after an idle period of this length
 _BUSY = 0.1  # fraction of one CPU above which the process counts as busy
+_WORK_S = 0.1  # in this CPU time, a gateway can fill and free 20 MiB of buffers
 
 
 def use_one_heap() -> None:
@@ -41,16 +42,15 @@ def trim_memory_when_idle() -> Iterator[None]:
 
 async def _return_memory() -> None:
     """Work adds up, because a slow scrub or transfer leaves as much free memory behind as a fast one."""
-    work_s = _BUSY * _IDLE_S
     used_s = time.process_time()
     returned_at_s = used_s
     while True:
         await asyncio.sleep(_IDLE_S)
         before_s = used_s
         used_s = time.process_time()
-        is_busy = used_s - before_s > work_s
-        if not is_busy and used_s - returned_at_s > work_s:
-            returned_at_s = used_s
+        is_busy = used_s - before_s > _BUSY * _IDLE_S
+        if not is_busy and used_s - returned_at_s > _WORK_S:
+            returned_at_s = before_s  # the work of this period may still hold its buffers
             await asyncio.to_thread(_return_free_memory)
 
 

@@ -9,7 +9,7 @@ from dfs_core.util import malloc
 from tests.support.virtual_time import advance
 
 
-@pytest.mark.parametrize(("cpu_s_per_check", "is_returned"), [(0.0, False), (0.2, True), (4.0, False)])
+@pytest.mark.parametrize(("cpu_s_per_check", "is_returned"), [(0.0, False), (0.02, True), (0.2, True), (4.0, False)])
 async def test_memory_is_returned_during_slow_work_but_not_while_busy(monkeypatch, cpu_s_per_check, is_returned):
     cpu_time = Mock(side_effect=itertools.count(step=cpu_s_per_check))
     monkeypatch.setattr(malloc, "time", Mock(process_time=cpu_time))
