@@ -55,13 +55,13 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     to_free = [each for each in available(found) if each.kind in chosen]
     if found.paused and yes:
         raise Refused("held", found.paused)
-    if as_json and not yes:
+    if as_json and not (yes and to_free):
         out_json(found)
         return 0
     if not as_json:
         _show(found, chosen)
     if not to_free:
-        if not as_json and not available(found) and not found.paused:
+        if not available(found) and not found.paused:
             out("nothing can be deleted now")
         return 0
     size = freed_text(to_free)

@@ -215,3 +215,8 @@ async def test_the_account_adds_up_to_the_directory_and_all_commands_agree(tmp_p
         assert f"about to free {format_size(full.used['removed'])} in" in shown, "the vault keeps its copies"
         printed = json.loads((await world.run("free", "--json"))[1])["accounts"]
         assert {each["node"]: each["used"].get("current") for each in printed}[full.node] == full.used["current"]
+
+
+async def test_free_prints_its_json_object_even_if_there_is_nothing_to_free(own_world):
+    code, printed = await own_world.run("free", "--yes", "--json")
+    assert (code, json.loads(printed)["unerased"]) == (0, [])
