@@ -275,7 +275,7 @@ def _check_autolock(status: NodeStatus) -> Iterator[Finding]:
     if alone := [name for name, setup in setups.items() if setup.on and not (setup.keepers or setup.key_file)]:
         text = f"no node keeps a key for {some_names(alone)}, so a reboot needs the passphrase or the recovery sheet"
         found.append(Finding("autolock", "note", text, FIND_KEEPER()))
-    yield from found or [Finding("autolock", "ok", "on for all running full nodes, and none needs a person to reboot")]
+    yield from found or [Finding("autolock", "ok", "on for all running full nodes")]
 
 
 def _check_disks(peer: PeerStatus) -> Iterator[Finding]:
