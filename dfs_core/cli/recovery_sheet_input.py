@@ -43,7 +43,7 @@ def read_sheet(words: Sequence[str]) -> RecoverySheet:
         else:
             given = getattr(sys.stdin, "buffer", sys.stdin).read()
         if not given.strip():
-            raise InvalidInput("no recovery sheet was given: name its file, or type the code")
+            raise InvalidInput("no recovery sheet was given: type it on a terminal, or add '< FILE' to the command")
         return RecoverySheet.parse(given) if isinstance(given, str) else RecoverySheet.read(given)
     if len(words) == 1 and presence.is_file(Path(words[0])):
         return read_sheet_file(Path(words[0]))
