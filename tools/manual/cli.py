@@ -142,7 +142,7 @@ means the content of `photos`. A leading `/`, `./`, `dfs:` or `s3://` is not par
 
 | Command | Result |
 |---|---|
-| `put a.txt b.txt` | Stores `a.txt` under the key `b.txt`. If `b.txt` is a local file too, stores both files. |
+| `put a.txt b.txt` | Stores `a.txt` under the new key `b.txt`. If `b.txt` is a local file too, stores both files. |
 | `put a.txt b.txt work/` | Stores the keys `work/a.txt` and `work/b.txt`. |
 | `put -r photos backup/` | Stores the files of `photos` below `backup/photos/`. |
 | `get work/a.txt work/b.txt .` | Writes two files to the current directory. |
@@ -155,7 +155,8 @@ means the content of `photos`. A leading `/`, `./`, `dfs:` or `s3://` is not par
 If the arguments of `put` or `get` can be read in two ways, the command changes nothing and prints an unambiguous
 command for each meaning. The arguments are ambiguous in three cases:
 
-- The last argument looks like one more source and not like a destination, but no such source exists.
+- The last argument looks like one more source and not like a destination, but no such source exists. That includes
+  a file that was stored under its name and is gone: to replace the key `b.txt`, run `put a.txt --key b.txt`.
 - The last argument of `get` could be a local destination, but is also the key of a stored file.
 - `DEST` already contains files from the source directory, as after an interrupted copy. You may then mean either to
   continue that copy or to create a new directory inside `DEST`.
@@ -180,8 +181,8 @@ In a script, name each destination with `--prefix`, `--key` or `-o`, so that no 
 
 - If the last argument could be a missing source, as in `a.txt b.txt` or `-r photos videos/`, `store` stores nothing
   and fails. `put` takes it for the destination, unless it [looks like a source](#ambiguous-arguments).
-- If another source is missing, `put` stores nothing. Without a terminal and without `DEST`, `store` stores the other
-  sources, and then fails.
+- If another source is missing or unusable, such as a directory without `-r`, `put` stores nothing. Without a terminal
+  and without `DEST`, `store` stores the other sources, and then fails.
 
 ## Patterns
 

@@ -118,12 +118,13 @@ def store(
     version.
 
     If the last argument is not a local file, it is the destination DEST, as in cp: a folder if it ends with '/' or
-    exists, and otherwise the new key. If it looks like a mistyped source, nothing is stored, and the command for each
-    meaning is shown. Nothing is stored either if any other source is missing.
+    exists, and otherwise the new key. If it looks like a mistyped source, or like one that was stored before and is
+    gone, nothing is stored, and the command for each meaning is shown. 'put' also stores nothing if another source is
+    missing or unusable.
 
     'store' is this command for scripts, and differs in two ways. It also refuses 'a.txt b.txt' and '-r photos videos/',
     whose last argument may be a missing source; so name the destination with --key or --prefix. And without a terminal
-    or DEST, it stores the other sources if one is missing, and then fails.
+    or DEST, it stores the other sources if one is missing or unusable, and then fails.
 
     The command returns when every file is durable on enough nodes. With -r, files that are already stored with the same
     content are skipped, so you can repeat the command after an interruption. Unreadable files are reported and the rest
