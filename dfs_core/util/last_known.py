@@ -12,6 +12,7 @@ from dfs_core.errors import StoreError
 T = TypeVar("T")
 
 WAIT_S = 2.0
+FIRST_WAIT_S = 30.0  # the initial value is no measurement: it would make a disk that is only busy look full
 
 
 class LastKnown(Generic[T]):
@@ -21,13 +22,14 @@ class LastKnown(Generic[T]):
         self._measure, self._value = measure, initial
         self._running: set[asyncio.Task[None]] = set()
         self._is_late = False
+        self._wait_s = FIRST_WAIT_S
 
     async def get(self) -> T:
         if not self._is_late:
             task = asyncio.create_task(self._update(), name="measurement")
             self._running.add(task)
             task.add_done_callback(self._ended)
-            await asyncio.wait([task], timeout=WAIT_S)
+            await asyncio.wait([task], timeout=self._wait_s)
             if task.done():
                 task.result()
             else:
@@ -41,6 +43,7 @@ class LastKnown(Generic[T]):
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
         self._is_late = False
+        self._wait_s = WAIT_S
 
     async def close(self) -> None:
         """Wait for the calls in progress."""

@@ -243,6 +243,27 @@ async def test_a_single_node_is_never_taken_out_of_service(cluster):
     await cluster.store(1)  # at once, although no probe has succeeded yet
 
 
+@pytest.mark.parametrize("disks", ["on_disk", "three_disks"])
+async def test_a_node_that_starts_on_busy_disks_is_not_called_full(own_world, disks):
+    world = own_world
+    getattr(world, disks).add("n2")
+    await world.end(await world.join("vault"))
+    usage = local_backend.FileChunkStore.usage
+
+    async def slow_usage(store):
+        await asyncio.sleep(5)
+        return await usage(store)
+
+    with patch.object(local_backend.FileChunkStore, "usage", slow_usage):
+        vault = await world.start("n2")
+        for _ in range(40):
+            await advance(0.5)
+            (peer,) = (peer for peer in await world.client.peers() if peer.node == str(vault.node_id))
+            assert not peer.full
+    assert peer.liveness == "up"
+    assert peer.free > 0
+
+
 async def test_one_damaged_or_missing_chunk_is_no_failure(cluster):
     world = cluster.world
     cluster.sick, chunks = world.node, world.chunks[world.node.node_id].chunks
