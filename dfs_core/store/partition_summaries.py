@@ -221,8 +221,9 @@ class PartitionSummaries:
 
         `existing` are the partitions that have a directory.
         """
+        on_disk = set(existing)
         with self._lock:
-            due = sorted(each for each in {*existing, *self._summaries} if each in partitions)
+            due = [each for each in partitions if each in on_disk or each in self._summaries]
         sums: dict[int, PartitionSum] = {}
         unknown, examined = set[int](), 0
         for partition in due:

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
 BATCH_KEYS = 1000  # keys per request of the sweep
+SWEEP_PAUSE_FACTOR = 4  # times the duration of its last request: all nodes answer it, while they are busy with repair
 GAP_KEYS = 32  # files on screen that are at most this far apart in the list share a request
 SHOWN_S = 1.0  # minimum time between two counts of the same files on screen
 AUDIT_S = 3.0  # after a node comes or goes, the leader's reports may describe the earlier state for this long
@@ -68,6 +69,7 @@ class CopyCounter:
         self._shown_due_at = float("inf")  # when these counts expire
         self._folders_counted: dict[str, str] = {}  # the last key that was requested, by folder on screen
         self._sweep_after: str | None = None  # the last key that the running sweep has requested
+        self._sweep_due_at = float("-inf")
         self._sweep_all = False  # the running sweep also counts files that had enough copies
         self._next_sweep: bool | None = None  # `_sweep_all` of the next sweep, or None if none is needed
         self._exact = False  # surplus copies matter, because the list is sorted or filtered by copies
@@ -149,8 +151,19 @@ class CopyCounter:
         await self._count(self._shown_spans(), link)
         if self._bridge.keys.loading and self._healthy:  # the listing ends with a reset
             return
-        if (span := self._folder_span() or self._sweep_span()) is not None:
+        if (span := self._folder_span()) is not None:
             await self._count([span], link)
+        else:
+            await self._continue_sweep(link)
+
+    async def _continue_sweep(self, link: str) -> None:
+        began = self._bridge.clock.now()
+        if began < self._sweep_due_at:
+            return
+        if (span := self._sweep_span()) is not None:
+            await self._count([span], link)
+            ended = self._bridge.clock.now()
+            self._sweep_due_at = ended + SWEEP_PAUSE_FACTOR * (ended - began)
 
     async def _count(self, spans: Iterable[Span], link: str) -> None:
         """Request and report the copies in `spans`."""

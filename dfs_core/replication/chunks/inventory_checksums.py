@@ -46,7 +46,9 @@ PAGE = 1024  # chunks per page of a listing
 
 RECOUNT_INTERVAL_S = 0.25  # between recounts of suspect partitions
 
-DOUBTS_PER_INTERVAL = 64  # partitions; limits what the lookups of chunks that were never here can cost
+# In partitions. A count of copies asks every node for every chunk, so in a large cluster it puts all partitions in
+# doubt, again and again. Checking them must leave the node its time for repair.
+DOUBTS_PER_INTERVAL = 4
 
 RETRY_S = 5.0  # after a disk error
 

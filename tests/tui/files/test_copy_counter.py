@@ -4,11 +4,13 @@ import asyncio
 import os
 from contextlib import asynccontextmanager
 from functools import partial
+from itertools import pairwise
 
 from dfs_core.client import Client
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.encoding.control_messages import ListKeys, SmallFile
 from dfs_core.limits import INLINE_BYTES_MAX
+from dfs_core.server.api.key_describer import KeyDescriber
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import SystemClock
@@ -46,3 +48,23 @@ async def test_the_rows_on_screen_are_counted_first_and_then_all_files(own_world
         await advance_until(copies, lambda counted: counted == {1: 19})
     starts = [request.after for request in own_world.asked(ListKeys) if request.copies]
     assert starts.index("c/4") < starts.index("a/5") < starts.index("")
+
+
+async def test_the_sweep_leaves_a_busy_cluster_most_of_its_time(own_world, monkeypatch):
+    monkeypatch.setattr(copy_counter, "BATCH_KEYS", 2)
+    files = [SmallFile(str(n), os.urandom(16), 0, 0, os.urandom(INLINE_BYTES_MAX + 1)) for n in range(10)]
+    await own_world.client.store_files(files)
+    await advance_until(own_world.client.status, lambda status: status.health != "HEALTHY")
+    with_copies = KeyDescriber.with_copies
+    loop = asyncio.get_running_loop()
+    began = []
+
+    async def in_one_second(*arguments):
+        began.append(loop.time())
+        await asyncio.sleep(1)
+        return await with_copies(*arguments)
+
+    monkeypatch.setattr(KeyDescriber, "with_copies", in_one_second)
+    async with watching(own_world) as (_, copies):
+        await advance_until(copies, lambda counted: counted == {1: 10})
+    assert min(later - earlier for earlier, later in pairwise(began)) > 3
