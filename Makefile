@@ -8,8 +8,11 @@ INSTALLED_DEV := $(VENV)/.installed-dev
 SETTING_UP := $(VENV)/.setting-up
 PIP_LOG := $(VENV)/pip.log
 CORES := $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN 2>/dev/null || echo 2)
-# One worker per core (at most 8). Each needs up to 1 GB.
-PYTEST_WORKERS ?= $(shell echo $$(($(CORES) < 8 ? $(CORES) : 8)))
+WORKERS_PER_CORE = 1
+# These tests mostly wait for real processes, so one worker would leave its core idle.
+integration emergencies autolock moving: WORKERS_PER_CORE = 2
+# At most 8 workers. Each needs up to 1 GB.
+PYTEST_WORKERS ?= $(shell wanted=$$(($(CORES) * $(WORKERS_PER_CORE))); echo $$((wanted < 8 ? wanted : 8)))
 PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-worker-restart 0 -o cache_dir=$(VENV)/pytest
 # These would change pytest before tests/support/isolation.py can replace the environment.
 unexport PYTEST_ADDOPTS PYTEST_PLUGINS PYTEST_DISABLE_PLUGIN_AUTOLOAD PYTHONPATH PYTHONOPTIMIZE PYTHONWARNINGS
@@ -178,7 +181,7 @@ newest lowest: | $(VENV)/bin/python
 	$(BIN)/python -m tests.environments $@ --workers $(PYTEST_WORKERS) $(if $(WITH),--python $(WITH)) $(TESTS)
 
 moving: $(INSTALLED_DEV)
-	DFS_MOVING_SEEDS=$(if $(filter file,$(origin SEEDS)),,1-$(SEEDS)) $(BIN)/python -m pytest --timeout 600 tests/moving
+	DFS_MOVING_SEEDS=$(if $(filter file,$(origin SEEDS)),,1-$(SEEDS)) $(PYTEST) --timeout 600 tests/moving
 
 emergencies: $(INSTALLED_DEV)
 	$(PYTEST) --timeout 300 -m 'not autolock' tests/emergencies
