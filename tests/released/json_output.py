@@ -31,6 +31,7 @@ _STATUS_COMMANDS = ("check", "doctor", "health", "repair", "scrub", "verify")  #
 # In the order in which they run; {node} is n3, {line} an invitation.
 RUNS = """
 store file
+put file --key other
 store -r . --prefix tree
 rm file
 rm -r tree
@@ -49,6 +50,7 @@ peers
 invite
 layout
 layout show
+layout groups
 layout set {node} --zone attic
 settings
 settings copies
@@ -68,6 +70,7 @@ lost
 queue
 sync . tree
 collect --dry-run
+gc --dry-run
 scrub
 repair
 workers
@@ -75,6 +78,7 @@ disk add ../disk --capacity 100M
 disk
 disk list
 disk remove ../disk
+autolock status
 rotate
 recovery snapshot
 recovery snapshot --list
