@@ -212,12 +212,17 @@ def replace_path(home: Path, old: bytes, new: bytes) -> None:
             path.write_bytes(content.replace(old, new))
 
 
+def sync_base_directory(home: Path, cluster: str, local: bytes, key: str) -> Path:
+    """Return where the releases keep the sync base of the directory `local` and the folder `key`."""
+    named = b"\0".join((cluster.encode(), local, key.encode()))
+    return home / "client/sync" / blake3(named).hexdigest()[:32]
+
+
 def rename_sync_bases(home: Path, cluster: str, old: bytes, new: bytes) -> list[Path]:
     """Name the sync bases as the release would have, had its home directory been `new`. Return their directories."""
 
     def directory(top: bytes, key: str) -> Path:
-        named = b"%b\0%b/%b\0%b" % (cluster.encode(), top, key.encode(), key.encode())
-        return home / "client/sync" / blake3(named).hexdigest()[:32]
+        return sync_base_directory(home, cluster, top + b"/" + key.encode(), key)
 
     return [directory(old, key).rename(directory(new, key)) for key in (SYNCED, BACKUP, "card")]
 

@@ -1,38 +1,86 @@
-"""Create locked.tar.xz: the data directory of a node with autolock, as release 0.13.0 leaves it after a kill.
+"""Create locked.tar.xz: a node with autolock and the state of its client, as release 0.13.0 leaves them after a kill.
 
     python -m tests.released.make_locked
 
-The node has a passphrase, a key file and a rotated secret, and its write-ahead logs are not checkpointed.
+The node has a passphrase, a key file and a rotated secret, and its write-ahead logs are not checkpointed. Its catalog
+has format 13, placement groups, a link of the drive, and the nightly backup of the files of `write_user_files`.
 """
 
 import json
+import os
+import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
 from dfs_core.autolock.disk_key import forget
 from dfs_core.autolock.slots import read_slots
+from dfs_core.client import SyncClient
+from dfs_core.gateway.drive.link_visits import url_of_link
 from tests.support.cli import Cli
 
 from .make_buckets import pack
+from .make_disks import write_files
 from .make_renamed import copy
+from .program import ROOT, THIRTEENTH_COMMIT, run_here_or_there
 
 PASSPHRASE, KEY_FILE = "the passphrase of the archive", bytes(range(200, 232))
-FILES = {"small": b"kept in the catalog", "large": b"kept in a chunk " * 20_000}
+FILES = {"family/small": b"kept in the catalog", "family/large": b"kept in a chunk " * 20_000}
+USER_FILES = ("Documents/deleted", "Documents/edited", "Documents/kept")
+BACKUP = "home"
+SYNC_BASE = "client/sync/backup"  # its real name is a hash of the path of the user's directory
+MTIME_S = 1_700_000_000
+LINK_VALID_S = 200 * 365 * 86400
+# The release allows 30 days, after which no test could open the link.
+NODE_WITH_LASTING_LINKS = f"""
+import runpy
+from dfs_core.model import shared_links
+shared_links.VALID_S_MAX = {LINK_VALID_S}
+runpy.run_module("dfs_core", run_name="__main__")
+"""
 
 
-def make(folder: Path) -> None:
-    node, kept = folder / "node", folder / "kept" / "locked"
-    cli = Cli(folder, {"DFS_DATA_DIR": str(node), "DFS_MDNS": "off"})
-    (folder / "passphrase").write_text(PASSPHRASE)
-    (folder / "key").write_bytes(KEY_FILE)
-    unlocking = ("--passphrase-file", folder / "passphrase", "--key-file", folder / "key")
-    cli.ok("init", "--listen", "127.0.0.1:0", "--name", "locked", "--capacity", "1G", *unlocking)
-    with cli.start("node") as process:
+def write_user_files(directory: Path) -> None:
+    """Create the files of the backup, always with the same modes and times."""
+    write_files(directory, *USER_FILES)
+    (directory / "symlink").symlink_to("Documents/kept")
+    for path in (directory, *directory.rglob("*")):
+        path.chmod(0o700 if path.is_dir() else 0o600)
+        os.utime(path, (MTIME_S, MTIME_S), follow_symlinks=False)
+
+
+def back_up(cli: Cli, directory: Path) -> subprocess.CompletedProcess[bytes]:
+    """Run the cron line of the release's manual."""
+    return cli.run("sync", "-q", directory, BACKUP, "--delete", "--links", "keep")
+
+
+def use(cli: Cli, client: SyncClient) -> dict[str, str]:
+    """Fill the cluster, and return its id and the address of the link."""
+    cli.ok("layout", "groups", "--yes")
+    write_user_files(cli.home / "user")
+    back_up(cli, cli.home / "user").check_returncode()
+    cli.ok("mkdir", "family")
+    issuer = client.create_access("phone", buckets=["family"])
+    link = client.create_link(issuer.access_key_id, "family/", LINK_VALID_S)
+    for name, content in FILES.items():
+        client.store(name, content)
+        cli.ok("rotate")
+    return {"cluster": client.status().cluster, "url": url_of_link("https://files.example.org", link)}
+
+
+def make(home: Path, kept: Path) -> None:
+    node = home / "node"
+    cli = Cli(home, {"DFS_DATA_DIR": str(node), "DFS_MDNS": "off"})
+    (home / "passphrase").write_text(PASSPHRASE)
+    (home / "key").write_bytes(KEY_FILE)
+    unlocking = ("--passphrase-file", home / "passphrase", "--key-file", home / "key")
+    cli.ok("init", "--listen", "127.0.0.1:0", "--name", "locked", "--zone", "one", "--capacity", "1G", *unlocking)
+    command = [sys.executable, "-c", NODE_WITH_LASTING_LINKS, "node"]
+    with subprocess.Popen(command, env=cli.environment, stdout=subprocess.PIPE) as process:
         try:
-            assert json.loads(process.stdout.readline())["event"] == "ready"
-            for name, content in FILES.items():
-                cli.ok("put", "-", "--key", name, given=content)
-                cli.ok("rotate")
+            ready = json.loads(process.stdout.readline())
+            with SyncClient.connect(ready["control"]) as client:
+                facts = use(cli, client)
             sheet = cli.ok("recovery", "show")
         finally:
             process.kill()
@@ -40,12 +88,22 @@ def make(folder: Path) -> None:
     copy(node, kept / "node")
     for name in ("node.toml", "identity/node.toml"):  # without the path of the key file
         (kept / "node" / name).write_text('listen = "127.0.0.1:0"\n')
+    copy(home / "client", kept / "client")
+    (sync_base,) = (kept / "client/sync").iterdir()
+    sync_base.rename(kept / SYNC_BASE)
     (kept / "sheet").write_bytes(sheet)
-    for path in filter(Path.is_file, kept.rglob("*")):
-        assert bytes(folder) not in path.read_bytes(), path
-    pack(kept.parent, Path(__file__).with_name("locked.tar.xz"))
+    (kept / "facts.json").write_text(json.dumps(facts))
+
+
+def made() -> str:
+    with tempfile.TemporaryDirectory(prefix="dfs-") as name:
+        kept = Path(name, "kept", "locked")
+        make(Path(name), kept)
+        for path in filter(Path.is_file, kept.rglob("*")):
+            assert not any(os.fsencode(local) in path.read_bytes() for local in (name, ROOT, sys.prefix)), path
+        pack(kept.parent, Path(__file__).with_name("locked.tar.xz"))
+    return ""
 
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory(prefix="dfs-") as name:
-        make(Path(name))
+    run_here_or_there("tests.released.make_locked", made, THIRTEENTH_COMMIT)

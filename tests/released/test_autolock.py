@@ -1,8 +1,7 @@
-"""A locked directory of 0.13.0 stays readable, and nodes with autolock work with those of 0.12.0."""
+"""Nodes with autolock work with those of 0.12.0."""
 
 import asyncio
 import os
-import tarfile
 from pathlib import Path
 
 import pytest
@@ -11,11 +10,8 @@ from dfs_core.autolock.slots import read_slots
 from dfs_core.errors import NodeFailed
 from dfs_core.local import LocalCluster, NodeWish
 from tests.support.cli import Cli, draw_base_port
-from tests.support.waiting import eventually_sync
 
-from .archives import HERE, node_running
-from .make_locked import FILES, KEY_FILE, PASSPHRASE
-from .program import TWELFTH_COMMIT, extract
+from .program import TWELFTH_COMMIT
 from .program import program as released
 
 pytestmark = pytest.mark.needs("sqlite3mc", "tmpfs")
@@ -23,24 +19,6 @@ pytestmark = pytest.mark.needs("sqlite3mc", "tmpfs")
 
 def memory() -> dict[str, str]:
     return {"DFS_KEY_MEMORY": os.environ["DFS_KEY_MEMORY"], "DFS_MDNS": "off"}
-
-
-@pytest.mark.parametrize("way", ["sheet", "passphrase", "key file"])
-def test_a_locked_directory_opens(tmp_path, way):
-    with tarfile.open(HERE / "locked.tar.xz") as archive:
-        extract(archive, tmp_path)
-    node, secret = tmp_path / "locked/node", tmp_path / "locked" / way
-    cli = Cli(tmp_path, {**memory(), "DFS_DATA_DIR": str(node)})
-    if way == "passphrase":
-        secret.write_text(PASSPHRASE)
-    if way == "key file":
-        secret.write_bytes(KEY_FILE)
-        cli.environment["DFS_KEY_FILE"] = str(secret)
-    else:
-        cli.ok("unlock", "--file", secret)
-    with node_running(cli, node):
-        eventually_sync(lambda: cli.run("ls").returncode == 0)
-        assert {name: cli.ok("cat", name) for name in FILES} == FILES
 
 
 @pytest.mark.needs("history")
