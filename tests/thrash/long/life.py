@@ -132,11 +132,9 @@ class Life:
             await self.links.share_and_end()
 
     async def _turn_everything_on(self) -> None:
-        """Nothing waits for the chunks that the switch moves, so that the later steps overlap with the move."""
         cluster = self._cluster
-        with self._recorded("the switch to placement groups"):
+        with self._recorded("health after the upgrade"):
             await until_healthy(cluster.desk, 2 * PATIENCE_S)
-            await switches.switch_to_groups(cluster.desk)
         with self._recorded("freeing space"):
             await repeated(lambda: cluster.desk.type("dfs-core free"))
         for machine in cluster.full:

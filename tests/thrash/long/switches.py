@@ -1,18 +1,11 @@
-"""The features that an operator turns on after the upgrade: placement groups and autolock."""
+"""What an operator switches after the upgrade: autolock, and the secret."""
 
 import json
 
-from dfs_core.client import Client
 from dfs_core.model.autolock_assessment import ITSELF
 from tests.thrash.long.cluster import Cluster
 from tests.thrash.long.machine import Machine
 from tests.thrash.long.report import repeated, until
-
-
-async def switch_to_groups(machine: Machine) -> None:
-    assert not (await machine.ask(Client.layout)).placement_groups
-    await repeated(lambda: machine.type("dfs-core layout groups"))
-    assert (await machine.ask(Client.layout)).placement_groups
 
 
 async def turn_on_autolock(machine: Machine, cluster: Cluster) -> None:
