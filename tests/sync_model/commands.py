@@ -1,5 +1,6 @@
 """The commands that a user runs once on a folder: `store -r`, `retrieve -r`, and `sync` in each of its modes."""
 
+import sys
 from pathlib import Path
 
 from dfs_core.client import Client, IfExists, Root, retrieve_folder, store_roots
@@ -26,5 +27,6 @@ async def run_command(client: Client, command: str, folder: Path, key: str, *, o
         policy = sync_policy(
             Direction(words[0]), delete="--delete" in words, keep_links=True, outside_links=outside_links
         )
-        await Synchroniser(client, folder, key, SyncOptions(policy), watcher).run()
+        options = SyncOptions(policy, confirmed=sys.maxsize if "--yes" in words else 0)
+        await Synchroniser(client, folder, key, options, watcher).run()
     return watcher

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from dfs_core.client.folders.execute.repositories import report_rescue
+from dfs_core.client.folders.execute.repositories import report_removals, report_rescue
 from dfs_core.client.folders.execute.transfers import upload_candidate
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import RENAMES, HoldReason, Plan, Step, SyncAction
@@ -38,6 +38,7 @@ async def report_plan(seen: Observation, plan: Plan, report: PassReport) -> None
     for rescue in plan.rescues:
         report_rescue(seen, rescue, report)
     steps = [step for step in plan.steps if step.hold is None or step.is_held_for(HoldReason.CONFIRMATION)]
+    report_removals(seen, plan, steps, report)
     for step in sorted((one for one in steps if one.intended in _ORDER), key=lambda one: _ORDER[one.intended]):
         if step.is_folder:
             continue

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from time import monotonic
 
+from dfs_core.advice import WRITABLE, with_advice
 from dfs_core.client.api.client import Client
 from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.connections.read_confirmation import unconfirmed_error
@@ -147,7 +148,7 @@ class Synchroniser:
         self._open_base = partial(SyncBase, status.cluster, path, self.root.key, lost=lost)
         sync_base = await asyncio.to_thread(self._open_base)
         stat_cache = await asyncio.to_thread(StatCache, status.cluster)
-        observe = partial(Observation, self.client, self.root, self.options, sync_base, stat_cache)
+        observe = partial(Observation, self.client, self.root, self._options_for(sync_base), sync_base, stat_cache)
         self.took_s, reported = 0.0, set[str]()
         try:
             for left in reversed(range(PASSES_MAX)):
@@ -167,6 +168,15 @@ class Synchroniser:
             if (why := await asyncio.to_thread(sync_base.close)) and self.options.policy.direction is Direction.BOTH:
                 self.watcher.noted("", why)
             await asyncio.to_thread(stat_cache.close)
+
+    def _options_for(self, sync_base: SyncBase) -> SyncOptions:
+        """Return the options of a run. A backup whose base has failed cannot tell its files from foreign ones."""
+        options, policy = self.options, self.options.policy
+        if not sync_base.failure or policy.direction is not Direction.UP or not policy.removes or options.confirmed:
+            return options
+        problem = f"deleted files stay in the cluster, because dfs cannot read the sync state: {sync_base.failure}"
+        self.watcher.noted("", with_advice(problem, WRITABLE()))
+        return options._replace(policy=policy._replace(removes=False))
 
     def _report_omissions(self, seen: Observation) -> None:
         """Report what the run has skipped. A continuous sync does not repeat itself, or name its running downloads."""

@@ -209,7 +209,8 @@ async def test_nothing_is_changed_where_a_disk_is_missing(world, folder, mounts,
     if direction is not DOWN:
         write(folder / "c", "c")
     await put(world, "disk/new", b"new")
-    await put(world, "d", b"d")
+    if direction is not UP:
+        await put(world, "d", b"d")
     for _ in range(2):
         watcher = await synchronise(world, folder, direction, delete=True)
         assert [type(problem.error) for problem in watcher.problems] == [Unconfirmed]

@@ -109,7 +109,7 @@ async def test_sync_up_copies_local_changes_to_the_cluster(world, folder):
     assert (await synchronise(world, folder)).acts == []
     write(folder / "a", "new")
     (folder / "d/b").unlink()
-    assert (await synchronise(world, folder, delete=True)).acts == ["remove d/b", "remove old", "store a"]
+    assert (await synchronise(world, folder, delete=True, confirmed=2)).acts == ["remove d/b", "remove old", "store a"]
     assert await in_store(world) == on_disk(folder)
     assert (await synchronise(world, folder, delete=True)).acts == []
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from dfs_core.client.routine_notes import Routine
 from tests.sync_model.commands import run_command
 
 from .conftest import fill, on_disk
@@ -43,7 +44,7 @@ _EVEN = ("commits on both", "packed commits on both", "detached commits on both"
 WAYS = {
     "sync": ("a: sync both --delete", "b: sync both --delete", "a: sync both --delete"),
     "sync, the loser first": ("b: sync both --delete", "a: sync both --delete", "b: sync both --delete"),
-    "sync up": ("b: store", "a: sync up --delete", "a: sync up", "c: retrieve"),
+    "sync up": ("b: store", "a: sync up --delete --yes", "a: sync up", "c: retrieve"),
     "sync down": ("a: store", "b: sync down", "b: sync down"),
     "put": ("b: store", "a: store", "a: store", "c: retrieve"),
     "get": ("a: store", "b: retrieve --replace", "b: retrieve --replace"),
@@ -119,11 +120,12 @@ def quietly(world, tmp_path):
     """Run commands that must have nothing to report."""
     (tmp_path / "b").mkdir()
 
-    async def run(*lines: str) -> None:
+    async def run(*lines: str, apart_from: str = "") -> None:
         for line in lines:
             name, command = line.split(": ")
             watcher = await run_command(world.client, command, tmp_path / name, world.key("k"))
-            assert ([problem.text for problem in watcher.problems], watcher.notes) == ([], []), line
+            notes = [note for note in watcher.notes if not apart_from or apart_from not in note]
+            assert ([problem.text for problem in watcher.problems], notes) == ([], []), line
             assert list((tmp_path / name).rglob("*.conflict-*")) == []
 
     return run
@@ -226,7 +228,7 @@ async def test_a_machine_without_work_brings_nothing_back(quietly, untidy, tmp_p
     shell(a, removal)
     shell(b, meanwhile)
     objects = on_disk(a / ".git/objects")
-    await quietly(*(f"{name}: sync both --delete" for name in order))
+    await quietly(*(f"{name}: sync both --delete" for name in order), apart_from="may be unpushed work")
     assert on_disk(a / ".git/objects") == objects
     assert on_disk(a) == on_disk(b)
 
@@ -242,6 +244,32 @@ async def test_a_pruned_object_returns_if_the_other_machine_has_used_it(quietly,
     shell(tmp_path / "b", use)
     await quietly(*(f"{name}: sync both" for name in order))
     assert shell(a, "git fsck; git cat-file -p $(echo large | git hash-object --stdin)") == "large\n"
+
+
+_CLONE = "rm -rf .git; git clone -q --template= --no-local ../origin ../new; mv ../new/.git ."
+
+
+@pytest.mark.parametrize(("up", "down"), [PAIRS[0], PAIRS[2], PAIRS[4]])
+@pytest.mark.parametrize(
+    ("work", "then", "named", "warns"),
+    [
+        ("aside -c idea; stage b; git stash -q", _CLONE, "refs/heads/idea, refs/stash", True),
+        ("aside -c idea; git gc -q", _CLONE, "refs/heads/idea", True),
+        ("commit unpushed", _CLONE, "of refs/heads/main", True),
+        ("git branch pushed", f"(cd ../origin; commit later); {_CLONE}", "refs/heads/pushed", False),
+        ("aside -c idea", "git branch -D idea; git gc -q", "refs/heads/idea", False),
+    ],
+)
+async def test_refs_that_go_are_named_on_both_machines(world, project, tmp_path, up, down, work, then, named, warns):
+    shutil.copytree(project, tmp_path / "origin")
+    shell(tmp_path, "git clone -q --template= --no-local origin a")
+    for script in (work, then):
+        shell(tmp_path / "a", script)
+        stored = await run_command(world.client, up, tmp_path / "a", world.key("k"))
+        retrieved = await run_command(world.client, down, tmp_path / "b", world.key("k"))
+    for (note,) in (stored.notes, retrieved.notes):
+        assert named in note
+        assert isinstance(note, Routine) is not warns
 
 
 async def test_stashes_whose_log_was_excluded_survive_the_state_of_the_other_side(run, tmp_path):

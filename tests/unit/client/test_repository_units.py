@@ -189,6 +189,7 @@ async def test_only_the_names_of_git_are_state(world, run, a, b):
 
 async def test_store_and_its_dry_run_report_removals(world, a):
     write(topic := a / ".git/refs/heads/topic", f"{OTHER}\n")
+    write(a / ".git/logs/HEAD", f"{OTHER} {OLD} somebody\n")
     await store_all(world, a)
     topic.unlink()
     collect(a)

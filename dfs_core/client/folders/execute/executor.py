@@ -32,7 +32,7 @@ from dfs_core.client.folders.execute.readonly_dirs import ReadOnlyDirs
 from dfs_core.client.folders.execute.real_names import restore_real_names
 from dfs_core.client.folders.execute.rename import change_cases, rename_keys
 from dfs_core.client.folders.execute.renamed_folder_copies import RenamedFolderCopies
-from dfs_core.client.folders.execute.repositories import has_moved_ref, ready_steps, rescue_commits
+from dfs_core.client.folders.execute.repositories import has_moved_ref, ready_steps, report_removals, rescue_commits
 from dfs_core.client.folders.execute.transfers import Downloads, Uploads, touch_files
 from dfs_core.client.folders.execute.withheld_links import follow_directories
 from dfs_core.client.folders.observe.observation import Observation
@@ -81,9 +81,12 @@ class Executor:
             await asyncio.to_thread(self._leftovers.note_new_folders, run, planned)
             prepared = await rescue_commits(run, plan.rescues, await prepare_databases(run, steps))
             substituted: dict[str, Path] = {}
+            done: list[Step] = []
             for wave in Wave:
                 if (ready := ready_steps(run, prepared, wave)) or wave is Wave.FIRST:
                     substituted |= (await self._carry_out(ready, planned)).substituted
+                    done += (step for step in ready if step.repository and step.hold is None)
+            report_removals(run.seen, plan, done, run.report)
             await ignore_files.finish()
             await self._leftovers.tidy(run, steps, ignore_files.kept)
             await restore_real_names(run, planned, substituted)

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.observe.observation import Observation
-from dfs_core.client.folders.plan.steps import REMOVALS, RENAMES, HoldReason, Rescue, Step, SyncAction, Wave
+from dfs_core.client.folders.plan.steps import REMOVALS, RENAMES, HoldReason, Plan, Rescue, Step, SyncAction, Wave
 from dfs_core.client.folders.sync_reports import PassReport
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
@@ -46,6 +46,16 @@ def report_rescue(seen: Observation, rescue: Rescue, report: PassReport) -> None
         if name != original and (rescue.is_local or seen.is_two_way):
             key = f"{rescue.repository}/{original}"
             report.done("conflict", key, path_of(path, original), len(tip) + 1, path_of(path, name))
+
+
+def report_removals(seen: Observation, plan: Plan, steps: Iterable[Step], report: PassReport) -> None:
+    """Name what has gone from the repositories whose state `steps` have changed."""
+    changed = {step.repository for step in steps if step.wave is not Wave.FIRST}
+    for key, removal in plan.git_removals.items():
+        if key in changed:
+            path = seen.directory_path(key)
+            for text in removal.notes(path if removal.is_local else key, is_dry_run=seen.options.dry_run):
+                report.noted(seen.root.path if removal.loses_commits else path, text)  # `folder list` shows the root's
 
 
 def wave_of(step: Step) -> Wave:

@@ -13,11 +13,12 @@ from dataclasses import dataclass, field
 from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
 from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.foreign_files import ForeignSteps
 from dfs_core.client.folders.plan.guard_evidence import PassChanges
 from dfs_core.client.folders.plan.guard_rules import Evidence, decide, mass_deletion
 from dfs_core.client.folders.plan.ignore_file_changes import drops_rules, excluded_in_cluster
 from dfs_core.client.folders.plan.losses import Loss, SpoiledFiles, in_history, is_tidied_up, replaces_synced_version
-from dfs_core.client.folders.plan.questions import excluded_question, question_about
+from dfs_core.client.folders.plan.questions import excluded_question, foreign_removal_notice, question_about
 from dfs_core.client.folders.plan.steps import (
     REMOVALS,
     HoldReason,
@@ -43,6 +44,7 @@ class Verdict:
     held: set[str] = field(default_factory=set)
     undoing: dict[str, SyncAction] = field(default_factory=dict)  # the actions that replace the drafted ones
     restored_rules: set[str] = field(default_factory=set)  # ignore files that look restored, whatever the user answers
+    notice: str = ""
 
     def __bool__(self) -> bool:
         return bool(self.held or self.undoing or self.restored_rules)
@@ -69,13 +71,16 @@ def hold_formerly_excluded(seen: Observation, plan: Plan) -> None:
 async def judge(seen: Observation, steps: Sequence[Step], spoiled_files: SpoiledFiles) -> Verdict:
     """Judge the steps of one pass."""
     changes = PassChanges(seen, steps, await asyncio.to_thread(seen.base.guard_records))
-    return await _Guard(changes, await changes.evidence(spoiled_files)).verdict()
+    foreign = await asyncio.to_thread(ForeignSteps, seen, changes.steps)
+    evidence = await changes.evidence(spoiled_files, foreign.unconfirmed)
+    return await _Guard(changes, evidence, foreign).verdict()
 
 
 class _Guard:
     """Turns the findings about one pass, and the user's answer, into a verdict."""
 
-    def __init__(self, changes: PassChanges, evidence: Evidence) -> None:
+    def __init__(self, changes: PassChanges, evidence: Evidence, foreign: ForeignSteps) -> None:
+        self._foreign = foreign
         self._changes = changes
         self._seen = changes.seen
         self._steps = changes.steps
@@ -99,6 +104,8 @@ class _Guard:
         else:
             is_mass_removal = bool(mass_deletion(self._evidence.missing_here))
             judgement.confirms_removals = is_mass_removal or options.confirmation.has_matched
+            verdict.notice = await self._foreign_notice()
+        verdict.undoing |= dict.fromkeys(self._foreign.kept_folders, SyncAction.KEEP)
         records = self._records(losses | {key: damaged[key] for key in judgement.undone})
         if records != self._changes.records:
             judgement.records = records
@@ -109,6 +116,7 @@ class _Guard:
         options = self._seen.options
         losses = {key: loss for key, loss in self._changes.carried.items() if loss.is_deletion}
         losses |= self._findings.deleted
+        losses |= dict.fromkeys(self._foreign.unconfirmed, Loss.MISSING_HERE)
         if not options.brings_back and not options.confirmed:
             losses |= self._findings.damaged
         losses |= dict.fromkeys(self._findings.linked, Loss.BEHIND_SYMLINK)
@@ -122,12 +130,24 @@ class _Guard:
         deleted = [step for step in affected if step.pair.key in self._findings.deleted]
         if Loss.SET_BACK in losses.values():
             affected += basic_steps(await self._returned())
-        verdict.held = self._held_keys(affected)
+        verdict.held = self._held_keys([*affected, *self._foreign.all])
         if verdict.held:
-            judgement.question = await question_about(self._seen, losses, self._max_delete if deleted else None)
+            max_delete = self._max_delete if deleted else None
+            judgement.question = await question_about(self._seen, losses, max_delete, self._foreign)
+            # A caller confirms with the count as its limit, so it must include the rest of a held repository.
+            waiting = verdict.held.intersection(self._evidence.missing_here.counted)
+            judgement.question.count += len(waiting.difference(losses))
         # Without this mark, new files could make them look like a small deletion to the next run.
         judgement.unconfirmed_entries = {step.pair.key: step.unconfirmed_entry() for step in deleted}
         judgement.may_be_wrong_disk = any(losses[step.pair.key] is Loss.MISSING_HERE for step in deleted)
+
+    async def _foreign_notice(self) -> str:
+        """Return the warning of a first sync that removes files which `put -r` or `get -r` had not copied, or ""."""
+        seen, removed = self._seen, self._foreign.removed_files
+        if not removed or seen.options.confirmed:
+            return ""
+        copied = await asyncio.to_thread(seen.base.file_count)
+        return foreign_removal_notice(seen, removed) if copied else ""
 
     def _records(self, held: Mapping[str, Loss]) -> dict[str, GuardRecord]:
         changes = self._changes

@@ -60,7 +60,8 @@ class PassChanges:
     def _is_recent(self, record: GuardRecord) -> bool:
         return abs(self.now_s - record.noticed_s) < _WINDOW_S
 
-    async def evidence(self, spoiled_files: SpoiledFiles) -> Evidence:
+    async def evidence(self, spoiled_files: SpoiledFiles, foreign: Collection[str]) -> Evidence:
+        """Return the facts, apart from the removals of the keys in `foreign`."""
         suspects = {key for key, loss in self._waiting.items() if not loss.is_deletion}
         replacing = [step for step in self.uploads if replaces_synced_version(step)]
         replacing = [step for step in replacing if step.size or not step.repository]  # git empties expired reflogs
@@ -69,6 +70,7 @@ class PassChanges:
         spoiled = {step.pair.key: found[step.pair.key] for step in lost}
         spoiled |= {key: loss for key, loss in self.carried.items() if not loss.is_deletion}
         deletions = await asyncio.to_thread(net_deletions, self.steps)
+        deletions = [step for step in deletions if step.pair.key not in foreign]
         if not spoiled and not deletions:
             return Evidence()
         set_back = [step for step in lost if spoiled[step.pair.key] is Loss.SET_BACK]

@@ -5,6 +5,8 @@
 - None or hardly any of the files that both sides had are left.
 - A symlink has replaced a directory whose files still exist behind it.
 
+A backup also asks about each foreign file that it would remove (`foreign_files`). These count in none of the rules.
+
 A spoiled file that is held stays held until the user answers or repairs it.
 """
 

@@ -57,6 +57,8 @@ class Planner:
         if verdict:
             finished = await _finish(seen, plan, verdict.applied_to(plan.steps), verdict.restored_rules, unsettled)
         finished.judgement = verdict.judgement
+        if verdict.notice:
+            finished.notices.append((seen.root.path, verdict.notice))
         await _add_preconditions(seen, finished)
         return finished
 

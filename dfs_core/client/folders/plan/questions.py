@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from datetime import datetime
 from pathlib import Path
 
 from dfs_core.advice import Explanation
 from dfs_core.client.folders.delete_confirmation import keys_digest
 from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.foreign_files import ForeignSteps
 from dfs_core.client.folders.plan.losses import Loss
 from dfs_core.client.folders.plan.steps import SyncAction
 from dfs_core.client.tree import has_files
@@ -24,11 +25,17 @@ _SPOILED = {
 }
 
 
-async def question_about(seen: Observation, losses: Mapping[str, Loss], max_delete: int | None) -> Unconfirmed:
+async def question_about(
+    seen: Observation, losses: Mapping[str, Loss], max_delete: int | None, foreign: ForeignSteps
+) -> Unconfirmed:
     """Build the question about the files that the guard holds. `max_delete` is the user's limit for deletions."""
     by_loss = {loss: keys for loss in Loss if (keys := sorted(key for key in losses if losses[key] is loss))}
+    foreign_facts = _foreign_facts(seen, foreign)
     if not by_loss.keys().isdisjoint(_SPOILED):
-        return _spoiled_question(seen, by_loss)
+        return _spoiled_question(seen, by_loss, foreign_facts)
+    is_empty = not await asyncio.to_thread(has_files, seen.real_folder)
+    if foreign.removed_files >= losses.keys() and max_delete is None and not is_empty:
+        return _foreign_question(seen, foreign, foreign_facts)
     gone = {
         key: SyncAction.DELETE if losses[key] is Loss.MISSING_THERE else SyncAction.REMOVE for key in sorted(losses)
     }
@@ -43,19 +50,54 @@ async def question_about(seen: Observation, losses: Mapping[str, Loss], max_dele
             " symlink. Nothing was removed from the cluster"
         )
     else:
-        state = f"lacks {count}" if await asyncio.to_thread(has_files, seen.real_folder) else "is empty"
+        state = "is empty" if is_empty else f"lacks {count}"
         reason = f"{state}; perhaps its disk is not mounted or was replaced. Nothing was removed from the cluster"
     # Without --since, the suggested `restore` would also bring back files that were deliberately removed earlier.
     first_ms = await seen.cluster.first_removal_ms(set(there)) if there else 0
     removed_at = datetime.fromtimestamp(first_ms // 1000).isoformat() if first_ms else ""
     option = "--yes" if max_delete is None else f"--max-delete {len(gone)}"
-    return deletion_question(seen, seen.real_folder, reason, gone, option, removed_at)
+    if max_delete is not None and foreign.removed_files:
+        option += " --yes"
+    return deletion_question(seen, seen.real_folder, ". ".join((reason, *foreign_facts)), gone, option, removed_at)
 
 
-def _spoiled_question(seen: Observation, by_loss: Mapping[Loss, list[str]]) -> Unconfirmed:
+def _foreign_facts(seen: Observation, foreign: ForeignSteps) -> list[str]:
+    """Return the sentences that name the foreign files which wait."""
+    facts = []
+    if removed := sorted(foreign.removed_files):
+        facts.append(f"{_named(seen, removed)} in {seen.root.key}/ did not come from this directory")
+    if replaced := sorted(foreign.replaced_files):
+        facts.append(
+            f"The upload of {_named(seen, replaced)} waits too, since it would replace what others have stored"
+        )
+    return facts
+
+
+def _foreign_question(seen: Observation, foreign: ForeignSteps, facts: list[str]) -> Unconfirmed:
+    keys, fact = foreign.removed_files, ". ".join(facts)
+    effect = f"remove {file_count(len(keys))} from {seen.root.key}/ in the cluster"
+    if foreign.replaced_files:
+        effect += f" and replace {len(foreign.replaced_files):,}"
+    advice = (
+        "To keep what is stored, sync to a folder that nothing else uses, or exclude these files; on a new machine,"
+        f" restore first. To {effect}, add --yes"
+    )
+    return Unconfirmed(
+        str(seen.real_folder), Explanation(fact, advice, ". "), len(keys), effect, fact, keys_digest(keys)
+    )
+
+
+def foreign_removal_notice(seen: Observation, keys: Collection[str]) -> str:
+    return (
+        f"{seen.real_folder}: its first sync removes {_named(seen, sorted(keys))} from {seen.root.key}/ that did not"
+        " come from this directory. 'dfs-core restore' brings them back"
+    )
+
+
+def _spoiled_question(seen: Observation, by_loss: Mapping[Loss, list[str]], foreign_facts: list[str]) -> Unconfirmed:
     folder, root, options = str(seen.real_folder), seen.root.key, seen.options
     facts = " and ".join(f"{_named(seen, by_loss[loss])} {text}" for loss, text in _SPOILED.items() if loss in by_loss)
-    fact = f"{facts}. The cluster still has their last content"
+    fact = ". ".join((facts, "The cluster still has their last content", *foreign_facts))
     spoiled = sum(len(by_loss.get(loss, ())) for loss in _SPOILED)
     effects = [f"store {file_count(spoiled)} as {'it is' if spoiled == 1 else 'they are'} now"]
     if missing := len(by_loss.get(Loss.MISSING_HERE, ())) + len(by_loss.get(Loss.BEHIND_SYMLINK, ())):

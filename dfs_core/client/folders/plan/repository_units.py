@@ -41,6 +41,7 @@ from dfs_core.client.units.git.names import (
     possible_git_folders,
     role_of,
 )
+from dfs_core.client.units.git.removal_notes import removal_of
 from dfs_core.client.units.git.rules import (
     WHOLE_COPY,
     Work,
@@ -216,6 +217,8 @@ class _Unit:
             self._take(name, from_disk=loser.is_local if kept.has(name) else disk_wins)
         for ref in kept.refs:
             self._steps.pop(ref.name, None)  # it may replace a leftover
+        removed = self._names([SyncAction.DELETE if loser.is_local else SyncAction.REMOVE])
+        self._plan.git_removals[self._key] = await removal_of(loser, winner, kept, removed)
 
     def _follow_deletions(self, names: Iterable[str]) -> None:
         """Plan the files among `names` that one side has deleted, with or without `--delete`."""

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
     from dfs_core.client.folders.observe.databases import Database
     from dfs_core.client.tree import Problem
+    from dfs_core.client.units.git.removal_notes import Removal
     from dfs_core.client.units.git.rules import Survivors
     from dfs_core.errors import Unconfirmed
 
@@ -229,6 +230,7 @@ class Plan:
     notices: list[tuple[str, str]] = field(default_factory=list)  # paths and texts
     kept_copies: list[KeptCopy] = field(default_factory=list)
     rescues: list[Rescue] = field(default_factory=list)
+    git_removals: dict[str, Removal] = field(default_factory=dict)  # by the key of the git directory
     unsaved_rules: dict[str, str] = field(default_factory=dict)  # by path: notices of rules that get no kept copy
     origins: dict[str, str] = field(default_factory=dict)  # for the sync base; see `KeptRules.origins`
     changing_rules: list[str] = field(default_factory=list)  # paths of ignore files whose change needs another pass

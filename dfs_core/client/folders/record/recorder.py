@@ -9,7 +9,7 @@ from pathlib import Path
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.observe.directory_modes import created_directories
 from dfs_core.client.folders.observe.observation import Observation
-from dfs_core.client.folders.plan.steps import Plan, Step
+from dfs_core.client.folders.plan.steps import Plan, Step, SyncAction
 from dfs_core.client.folders.record.base_entries import downloaded_entry, read_entry
 from dfs_core.client.folders.record.excluded_records import record_excluded
 from dfs_core.client.folders.state.sync_base import SyncBase
@@ -43,6 +43,9 @@ class Recorder:
         seen, sync_base, self._plan = self._seen, self._sync_base, plan
         if early := seen.recovered_uploads | plan.judgement.unconfirmed_entries:  # an upload may be repeated, and fail
             sync_base.write(early)
+        if seen.is_backup:
+            uploads = (SyncAction.STORE, SyncAction.RENAME_KEY)
+            sync_base.begin_uploads(step.pair.key for step in plan.steps if step.action in uploads)
         for key, owner in seen.journal_owners.items():
             sync_base.write_journal_owner(key, owner)
         if plan.judgement.records is not None:
@@ -139,6 +142,8 @@ class Recorder:
             obsolete = [key for key in seen.obsolete_keys if not is_at_or_below(key, plan.missing_disks)]
         if self._may_be_wrong_disk:
             sync_base.write(kept, [*self.forgotten, *self._synced])
+            if seen.is_backup:
+                sync_base.begin_uploads(self._synced)
         else:
             rows = created_directories(sync_base, seen.root.key, ((one.key, path) for one, path, _ in self._downloaded))
             refused = (key for key in self._tried_downloads if key not in self._synced)

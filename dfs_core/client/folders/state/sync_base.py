@@ -23,7 +23,13 @@ from blake3 import blake3
 from dfs_core.advice import WRITABLE, explained, with_advice
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.state.state_file import StateFile, default_path, remove_database
-from dfs_core.client.folders.state.sync_base_rows import ExcludedPath, GuardRecord, JournalOwner, SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import (
+    NEVER_SHARED_NS,
+    ExcludedPath,
+    GuardRecord,
+    JournalOwner,
+    SyncBaseEntry,
+)
 from dfs_core.client.tree import SYNC_BASE_NAME
 from dfs_core.disk import presence
 from dfs_core.encoding.sync_checkpoint_messages import BASE_ID_BYTES
@@ -61,17 +67,17 @@ SELECT key, abs(version), size, mtime_ns, ctime_ns, mode, version > 0, ifnull(ha
     CASE number WHEN abs(version) THEN stored_mode ELSE -1 END, TRUE
 FROM agreed LEFT JOIN stored USING (key)
 """
-_ADD_AGREED = """
+_ADD_AGREED = f"""
 INSERT INTO agreed VALUES (?) ON CONFLICT (key) DO UPDATE
 SET version = CASE WHEN version > 0 THEN -excluded.version ELSE excluded.version END, size = excluded.size,
     mtime_ns = excluded.mtime_ns, ctime_ns = excluded.ctime_ns, mode = excluded.mode
-WHERE abs(version) < -excluded.version
+WHERE abs(version) < -excluded.version OR ctime_ns = {NEVER_SHARED_NS}
 """
 _ADD_STORED = """
 INSERT INTO stored VALUES (?) ON CONFLICT (key) DO UPDATE
 SET number = excluded.number, hash = excluded.hash, stored_mtime_ns = excluded.stored_mtime_ns,
     stored_mode = excluded.stored_mode
-WHERE number < excluded.number
+WHERE number < excluded.number OR number = excluded.number AND stored_mode < 0
 """
 _BELOW = "WHERE key = ? OR key > ? AND key < ? ORDER BY key"
 # By database and key, the entries that `SyncBase.write` could not save, or None for a deleted entry. They belong to the
@@ -106,14 +112,20 @@ class SyncBase:
         self.is_unused = self._path is not None and _update_unused_mark(self._path, for_transfer=for_transfer)
         self._state_file = StateFile(self._path, _SYNC_BASE_SCHEMA)
         self._is_reported = False
+        self.was_synced = bool(self.mounts())  # before this run; no dry run and no other transfer records mounts
         if self._path in _unsaved:
             self.write({})
 
+    @property
+    def failure(self) -> str:
+        """Why the database cannot be used although it exists, or ""."""
+        return self._state_file.error_text if self._state_file.is_blocked else ""
+
     def check_usable(self, folder: str) -> None:
         """Raise FileUnusable for the synced directory `folder` if the database exists but has failed."""
-        if self._state_file.is_blocked:
+        if self.failure:
             self._is_reported = True
-            text = f"is not synced, because dfs cannot read or save the sync state: {self._state_file.error_text}"
+            text = f"is not synced, because dfs cannot read or save the sync state: {self.failure}"
             raise FileUnusable(folder, explained(text, WRITABLE()))
 
     def below(self, key: str) -> SyncBaseCursor:
@@ -145,6 +157,17 @@ class SyncBase:
             ("INSERT OR REPLACE INTO sent VALUES (?)", sent),
             ("INSERT OR REPLACE INTO sent_hashes VALUES (?)", hashes),
         )
+
+    def begin_uploads(self, keys: Iterable[str]) -> None:
+        """Record that a backup is about to store `keys`, so that they count as its own even if it is killed.
+
+        Unlike `record_uploads`, this needs no hashes. `write` clears these records too.
+        """
+        self._state_file.write(("INSERT OR IGNORE INTO sent VALUES (?)", ((key.encode(), -1, 0, 0) for key in keys)))
+
+    def begun_uploads(self) -> set[str]:
+        """Return the keys that this directory may have stored since their entries were last written."""
+        return {key.decode() for (key,) in self._state_file.read("SELECT key FROM sent")}
 
     def pending_uploads(self, key: str) -> dict[str, SyncBaseEntry]:
         """Return the uploads at or below `key` whose outcome was never recorded. Their entries have version 0."""

@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING
 from dfs_core.client.filename_key_mapping import folders_above, to_nfc
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.conflict_names import rename_to_conflict_copy
-from dfs_core.client.routine_notes import Routine
 from dfs_core.client.units.git.leftovers import leftover_names, leftover_notes
 from dfs_core.client.units.git.names import CONFIG, holds_refs, is_index, is_operation, is_table_list
+from dfs_core.client.units.git.removal_notes import Removal, removal_of
 from dfs_core.client.units.git.rescue import rescue_notes, rescue_on_disk
-from dfs_core.client.units.git.rules import removal_summary, survivors
+from dfs_core.client.units.git.rules import survivors
 from dfs_core.client.units.git.state import Base, State, own_files, read_version
 from dfs_core.errors import KeyNotFound
 
@@ -41,6 +41,7 @@ class RepositoryDownload:
         self._base = Base(key, self._versions, self._read)
         self._files: dict[str, Found] = {}
         self._surplus: set[str] = set()
+        self._removal = Removal()
         self.wanted: dict[str, KeyEntry] = {}
 
     async def examine(self, stored: Mapping[str, KeyEntry]) -> None:
@@ -84,12 +85,15 @@ class RepositoryDownload:
             copy = await asyncio.to_thread(rename_to_conflict_copy, Path(self._files[CONFIG].path))
             self._note(f"{self._path}: {CONFIG} was never stored, and is kept as {copy.name}")
         self._surplus = self._files.keys() - self.wanted.keys() - kept.files - {CONFIG}
+        self._removal = await removal_of(self._local, self._stored, kept, self._surplus)
         below_files = {name for name in self._surplus if not self.wanted.keys().isdisjoint(folders_above(name))}
         await self._delete(below_files | (self._surplus & self._stored_folders()))
 
     async def finish_replacing(self) -> None:
         """Delete the rest of the local state that the stored one lacks."""
         await self._delete(self._surplus)
+        for text in self._removal.notes(self._path):
+            self._note(text)
 
     async def _versions(self, name: str) -> dict[str, int]:
         with contextlib.suppress(KeyNotFound):
@@ -103,8 +107,6 @@ class RepositoryDownload:
     async def _delete(self, names: set[str]) -> None:
         if names:
             await asyncio.to_thread(self._unlink, names)
-            if deleted := removal_summary(names, self._stored.refs):
-                self._note(Routine(f"{self._path}: deleted what the stored repository does not have: {deleted}"))
             self._surplus = self._surplus - names
 
     def _unlink(self, names: set[str]) -> None:

@@ -10,14 +10,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterable
+from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 from blake3 import blake3
 
-from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above, is_folder_key
+from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above
 from dfs_core.client.local_files.conflict_names import conflict_name
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.safe_renames import numbered
@@ -36,7 +36,6 @@ from dfs_core.client.units.git.names import (
 from dfs_core.client.units.git.state import Base, State, logged_tips
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
-from dfs_core.util.format import counted
 
 WHOLE_COPY = f"repository{CONFLICT_MARK}"  # how the name of a copied repository begins
 _STASH = "refs/stash"
@@ -96,18 +95,6 @@ async def may_need_more_objects(winner: State, loser: State, differing: Iterable
         if keeps_objects and await winner.content(name) != await loser.content(name):
             return True
     return False
-
-
-def removal_summary(removed: Iterable[str], refs: Container[str]) -> str:
-    """Name the refs and the unfinished merge that go with the files `removed`, if `refs` stay, and count the rest.
-
-    Returns "" if git has only tidied up.
-    """
-    files = sorted(name for name in removed if not is_folder_key(name))
-    named = [name for name in files if is_operation(name) or (name.startswith("refs/") and name not in refs)]
-    if named and len(files) > len(named):
-        named.append(counted(len(files) - len(named), "other file"))
-    return ", ".join(named)
 
 
 def emptied_problem(name: str, found: Found | None, stored: KeyEntry | None) -> Problem | None:

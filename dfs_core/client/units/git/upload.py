@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Container, Iterator, Mapping
+import contextlib
+from collections.abc import Iterator, Mapping
 
 import msgspec
 
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.routine_notes import Routine
 from dfs_core.client.units.git.leftovers import leftover_names
 from dfs_core.client.units.git.names import Role, holds_refs, is_git_directory, name_in, path_of, role_of
+from dfs_core.client.units.git.removal_notes import Removal, removal_of
 from dfs_core.client.units.git.rescue import rescue_notes
-from dfs_core.client.units.git.rules import Survivors, falsifying, removal_summary, survivors
+from dfs_core.client.units.git.rules import Survivors, falsifying, survivors
 from dfs_core.client.units.git.state import Base, Read, State, own_files
 from dfs_core.encoding.control_messages import KeyEntry
 
@@ -26,16 +29,13 @@ class UploadPlan(msgspec.Struct):
     state: list[KeyEntry] = msgspec.field(default_factory=list)
     objects: list[KeyEntry] = msgspec.field(default_factory=list)
     foreign_refs: list[str] = msgspec.field(default_factory=list)  # those of another directory, which stay
-    local_refs: Container[str] = ()
+    removal: Removal = msgspec.field(default_factory=Removal)
 
     def notes(self, *, is_dry_run: bool) -> Iterator[str]:
         yield from rescue_notes(self.key, self.kept)
         if self.foreign_refs:
             yield Routine(f"{self.key}: keeps what another directory has stored: {', '.join(self.foreign_refs)}")
-        names = (name_in(self.key, entry.key) for entry in (*self.state, *self.objects))
-        if removed := removal_summary(names, self.local_refs):
-            verb = "would remove" if is_dry_run else "removed"
-            yield Routine(f"{self.key}: {verb} what the repository no longer has: {removed}")
+        yield from self.removal.notes(self.key, is_dry_run=is_dry_run)
 
 
 async def plan_upload(
@@ -44,16 +44,18 @@ async def plan_upload(
     """Plan the upload of the git directory `path` over git's `stored` files. `is_repacked` says that a pack is new."""
     files = {found.key: found for found in await asyncio.to_thread(list, own_files(path))}
     local = await State.on_disk(files)
-    plan = UploadPlan(base.key, local_refs=local.refs)
+    plan = UploadPlan(base.key)
     # Without a new pack, a missing object was lost, and the stored one may be the last copy.
     examined = [name for name in stored if is_repacked or role_of(name) is not Role.OBJECT]
     gone = await asyncio.to_thread(_missing, path, [name for name in examined if name not in files])
     foreign = {name for name in examined if not await base.has_version(name, stored[name])}
     foreign = {name for name in foreign if not is_folder_key(name) and role_of(name) is not Role.TRANSIENT}
+    replaced = None
     if any(role_of(name) is Role.STATE for name in foreign):
         leftovers = await leftover_names(stored, read)
         valid = {name: entry for name, entry in stored.items() if name not in leftovers}
-        plan.kept = await survivors(await State.in_cluster(valid, read, local), local, base)
+        replaced = await State.in_cluster(valid, read, local)
+        plan.kept = await survivors(replaced, local, base)
         foreign -= leftovers | falsifying(foreign, local)
     staying = foreign | plan.kept.files
     plan.foreign_refs = [name for name in gone if name in staying and holds_refs(name)]
@@ -65,6 +67,10 @@ async def plan_upload(
             plan.state.append(stored[name])
         elif not plan.kept and not plan.foreign_refs:
             plan.objects.append(stored[name])
+    with contextlib.suppress(*PER_FILE_ERRORS):  # the upload replaces an unreadable ref
+        replaced = replaced or await State.in_cluster(stored, read, local)
+        removed = [name_in(base.key, entry.key) for entry in (*plan.state, *plan.objects)]
+        plan.removal = await removal_of(replaced, local, plan.kept, removed)
     return plan
 
 
