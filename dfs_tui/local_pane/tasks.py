@@ -366,8 +366,9 @@ async def synchronise(
             except SourceError as error:
                 own.text = f"{error}. ctrl+s in Files resumes the sync"
                 raise
-            for problem in watcher.failures:
-                job.file_failed(problem.name, problem.text)
+            finally:
+                for problem in watcher.failures:
+                    job.file_failed(problem.name, problem.text)
             own.text = "" if watcher.failures else describe_steps(watcher.counts)
         for text in (*watcher.problems, *watcher.notes)[:PROBLEMS_LOGGED_MAX]:
             bridge.note(Level.WARNING, text)

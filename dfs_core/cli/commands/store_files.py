@@ -54,7 +54,7 @@ from dfs_core.client.progress.job_progress import job_name
 from dfs_core.client.progress.jobs import RunningJob, unread_text
 from dfs_core.client.texts.missing_space import SpaceForCopies
 from dfs_core.client.tree import SpecialFile, Walked
-from dfs_core.errors import DfsError, FileUnusable, InvalidInput
+from dfs_core.errors import DfsError, FileUnusable, InvalidInput, NotEnoughCopies
 from dfs_core.model.folder_move import copies_at
 from dfs_core.model.ids import check_key, slash_error
 from dfs_core.util.format import counted, escaped, format_size
@@ -280,16 +280,21 @@ async def _store_roots(client: Client, roots: list[Root], problems: Sequence[Pro
         await _preview(client, roots, report, options)
         return exit_code_of_all(report.errors)
     use_one_heap()
-    async with shown_job(client, report.job, "storing", partial(_count, roots, options, len(problems))):
-        await store_chosen(
-            client,
-            roots,
-            report,
-            None,
-            min_copies=options.min_copies,
-            keep_links=options.keep_links,
-            excluded=options.excluded,
-        )
+    try:
+        async with shown_job(client, report.job, "storing", partial(_count, roots, options, len(problems))):
+            await store_chosen(
+                client,
+                roots,
+                report,
+                None,
+                min_copies=options.min_copies,
+                keep_links=options.keep_links,
+                excluded=options.excluded,
+            )
+    except NotEnoughCopies:
+        if report.errors:  # the files that did not fit
+            report.print_summary(roots)
+        raise
     report.print_summary(roots)
     return exit_code_of_all(report.errors)
 

@@ -43,7 +43,7 @@ from dfs_core.client.folders.sync_jobs import job_of_sync
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.texts.change_preview_text import SYNC_ACTION_WORDS
-from dfs_core.errors import NoMajority, Unconfirmed
+from dfs_core.errors import NoMajority, NotEnoughCopies, Unconfirmed
 from dfs_core.util.format import counted, escaped, format_size
 
 _REPEAT_PROBLEM_S = 3600.0  # with --watch, the same problem is reported at most this often
@@ -96,9 +96,10 @@ def sync(
     is kept, and renamed to NAME.conflict-… if another version takes its name. If a file was changed on both sides, one
     version is renamed in the same way. If many files have gone back to older versions, sync asks before it stores them.
 
-    If a run would remove nearly everything, it makes all other changes first and asks before it removes anything. If a
-    disk that was mounted during the last run is missing, it asks before it changes anything. Without a terminal, it
-    exits with code 16 instead of asking; add --yes to proceed.
+    If a run would remove nearly everything, it makes all other changes first and asks before it removes anything. From
+    its second run on, an upload also asks before it removes a file that did not come from FOLDER. If a disk that was
+    mounted during the last run is missing, it asks before it changes anything. Without a terminal, it exits with code
+    16 instead of asking; add --yes to proceed.
 
     Excluded files and their keys are neither copied nor removed on either side. A .dfsignore file also excludes files
     in its directory. After an interruption, repeat the command.
@@ -133,6 +134,9 @@ def sync(
             report.print_summary()
             return exit_code_of(error)
         return with_client(where, partial(run, options=options._replace(confirmed=error.count)), long_running=watch)
+    except NotEnoughCopies:
+        report.print_summary()
+        raise
     except NoMajority as error:
         if down:
             advise_stale_download(error, key, is_folder=True, options=("-r", "-o", str(folder)))

@@ -16,7 +16,7 @@ import contextlib
 import stat
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import chain
 from typing import Protocol
@@ -62,6 +62,7 @@ class Scheduler:
         self._began_s, self._began_ns = 0.0, 0  # the start of the current comparison, by the loop's and the wall clock
         self._waiting: dict[str, Step] = {}  # files that are still changing
         self._removals: dict[str, Step] = {}  # removals that wait for the upload of a new file
+        self._refused: dict[str, Step] = {}  # uploads that did not fit; they are retried like any failed file
         self._after_transfer: dict[str, set[str]] = {}  # by key in flight: the keys to compare when it has ended
         self._new_uploads: list[Step] = []  # the new files that the current pass does not upload itself
         self._held_once: set[str] = set()  # removals that have waited for a changing file
@@ -74,8 +75,8 @@ class Scheduler:
 
     @property
     def is_idle(self) -> bool:
-        """Whether no step is waiting, queued or in flight."""
-        return not (self._queue.in_flight or self._waiting or self._removals)
+        """Whether no step is waiting, queued or in flight, apart from those that wait for room."""
+        return not (self._queue.in_flight or self._waiting or (self._removals and not self._refused))
 
     def pending(self) -> Iterator[Step]:
         """Yield the steps that are in flight, queued or waiting."""
@@ -119,6 +120,7 @@ class Scheduler:
         self._queue.discard(is_compared)
         self._waiting = {key: step for key, step in self._waiting.items() if not is_compared(key)}
         self._removals = {key: step for key, step in self._removals.items() if not is_compared(key)}
+        self._refused = {key: step for key, step in self._refused.items() if not is_compared(key)}
         self._new_uploads = []
         if not busy:
             return steps
@@ -211,6 +213,11 @@ class Scheduler:
 
     # -- removals
 
+    def wait_for_room(self, refused: Iterable[Step], removals: Iterable[Step] = ()) -> None:
+        """Keep holding removals, and these too, until the files of the `refused` uploads are stored or gone."""
+        self._refused |= {step.pair.key: step for step in refused}
+        self._removals |= {step.pair.key: step for step in removals}
+
     def _hold_removals(self, steps: Sequence[Step]) -> set[str]:
         """Hold back the removals of files that may live on, renamed and changed, in a file that is uploaded later.
 
@@ -220,7 +227,8 @@ class Scheduler:
         if not removals:
             return set()
         changing = [step for step in self._waiting.values() if step.pair.entry is None]
-        is_uploaded, is_changing = _predecessors(self._new_uploads), _predecessors(changing)
+        refused = [step for step in self._refused.values() if step.pair.entry is None]
+        is_uploaded, is_changing = _predecessors(self._new_uploads + refused), _predecessors(changing)
         held = {}
         for step in removals:
             # A steady stream of new files must not keep delaying a removal.
@@ -233,8 +241,8 @@ class Scheduler:
         return set(held)
 
     def _release_removals(self) -> None:
-        """Schedule the comparison of the held removals, once no new file is queued or in flight."""
-        if self._removals and not any(step.pair.entry is None for step in self._queue.steps()):
+        """Schedule the comparison of the held removals, once no new file is queued, in flight or refused."""
+        if self._removals and not self._refused and not any(step.pair.entry is None for step in self._queue.steps()):
             due_s = min(filter(None, map(self._changes.due_s, self._waiting)), default=0.0)
             for key in self._removals:
                 self._changes.add_at(key, due_s)
@@ -269,6 +277,7 @@ class Scheduler:
         for key in batch.keys:
             for other in self._after_transfer.pop(key, ()):
                 self._changes.add_transferred(other)
+        self.wait_for_room(batch.refused)
         self._release_removals()
         self._schedule_checkpoint(batch)
         if isinstance(error, Exception):

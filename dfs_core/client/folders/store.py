@@ -1,7 +1,8 @@
 """Upload directory trees and other large sets of files, skipping files that are unchanged.
 
 An error that affects one file (unreadable, changed while being read, invalid name) is reported as a `Problem`, and the
-other files continue. An error that affects all files (no majority, no node, full disks) ends the run.
+other files continue. So is a file that does not fit, but the run then ends with NotEnoughCopies. An error that affects
+all files (no majority, no node) ends the run at once.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ from dfs_core.client.folders.comparison_policy import STORE, FolderPolicy, Vanis
 from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
 from dfs_core.client.folders.omissions import CopiedLinks, Note, failures, special_file_notes
+from dfs_core.client.folders.room_refusals import RoomRefusals
 from dfs_core.client.folders.unit_uploads import UnitUploads
 from dfs_core.client.folders.upload_choices import UploadChoices, chosen
 from dfs_core.client.folders.watchers import FullStoreWatcher, StoreWatcher
@@ -110,7 +112,8 @@ async def store_roots(
 
     Each file is reported to `watcher` as stored, unchanged or failed. If you cancel the call, the files that were
     reported as stored stay in the cluster, and no other file is stored. Raises errors that affect all files, such as
-    NoMajority, NotEnoughCopies or the loss of the node.
+    NoMajority, NotEnoughCopies or the loss of the node. If files do not fit, NotEnoughCopies is raised after the others
+    are stored.
     """
     await store_chosen(
         client,
@@ -147,6 +150,7 @@ async def store_chosen(
     vanished, directories = list[str](), [root.path for root in named if root.folder]
     how = how._replace(gone=vanished.append)
     policy = STORE._replace(conditional_writes=choices is not None and choices.is_conditional)
+    refusals = RoomRefusals() if directories or len(named) > 1 else None
     async with open_stat_cache(client, is_needed=bool(directories)) as stat_cache:
         dedup_watcher = _DedupWatcher(watcher)
         for _ in range(PASSES_MAX):
@@ -162,6 +166,7 @@ async def store_chosen(
                     turn=no_turn if choices is None else choices.turn,
                     stat_cache=stat_cache,
                     on_vanished=vanished.append,
+                    refusals=refusals,
                 )
                 candidates = scanner.roots(named, how, compares_files=choices is not None)
                 if choices is not None:
@@ -177,6 +182,8 @@ async def store_chosen(
                 break
             dedup_watcher.is_repeat = True
             vanished.clear()
+    if refusals is not None:
+        refusals.raise_first()
 
 
 def unit_uploads(client: Client, watcher: StoreWatcher, roots: Sequence[Root]) -> UnitUploads:
@@ -548,15 +555,18 @@ class FolderUploader:
         stat_cache: StatCache | None = None,
         on_vanished: Callable[[str], None] = lambda path: None,
         before_commit: Callable[[Sequence[SentFile]], None] | None = None,
+        refusals: RoomRefusals | None = None,
     ) -> None:
         """`stat_cache` records each file that was uploaded or found unchanged by reading it.
 
         `on_vanished` is called with the path of each file that was deleted or renamed before it could be uploaded.
         `before_commit` is called in a worker thread with files that have been read, before the node can commit them.
+        With `refusals`, a file that does not fit fails alone.
         """
         self._client, self._watcher, self._policy, self._on_vanished = client, watcher, policy, on_vanished
         self._min_copies, self._turn, self._stat_cache = min_copies, turn, stat_cache
         self._before_commit = before_commit
+        self._refusals = refusals
         self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
         self._large_file_slots = asyncio.Semaphore(LARGE_IN_FLIGHT)
         self._node_waits_for_peers = False  # whether the node itself waits for its peers
@@ -593,6 +603,7 @@ class FolderUploader:
         return (
             opener is None
             and attributes is None
+            and not self._is_hopeless(candidate)
             and _content_size(candidate) <= self._batched_file_bytes_max
             and (same is ContentMatch.NO or (entry is not None and bool(entry.hash)))
         )
@@ -615,10 +626,17 @@ class FolderUploader:
                     await self._store_folder(candidate)
                 elif same is ContentMatch.LIKELY and entry is not None and await self._has_stored_content(found, entry):
                     self._skip_unchanged(found, entry)
+                elif self._is_hopeless(candidate):
+                    self._report_no_room(candidate)
                 else:
                     await self._store_file(
                         found, self._expected(entry), mode, opener or open_whole_blocking, attributes
                     )
+        except NotEnoughCopies as error:
+            if self._refusals is None or not error.lacks_room:
+                raise
+            self._refusals.add(error, _content_size(candidate), is_new=entry is None)
+            self._report_no_room(candidate)
         except PER_FILE_ERRORS as error:
             ignores = self._policy.vanished is VanishedPolicy.IGNORE and isinstance(error, FileUnusable)
             if ignores and await asyncio.to_thread(_was_deleted, found):
@@ -626,6 +644,15 @@ class FolderUploader:
                 self._on_vanished(found.path)
             else:
                 self._watcher.failed(Problem(found.path, error, found.key))
+
+    def _is_hopeless(self, candidate: UploadCandidate) -> bool:
+        is_new = candidate.entry is None
+        return self._refusals is not None and self._refusals.is_hopeless(_content_size(candidate), is_new=is_new)
+
+    def _report_no_room(self, candidate: UploadCandidate) -> None:
+        assert self._refusals is not None
+        error = self._refusals.error_of_file(_content_size(candidate))
+        self._watcher.failed(Problem(candidate.found.path, error, candidate.found.key))
 
     async def _store_each(self, batch: Sequence[UploadCandidate]) -> None:
         """Upload small files concurrently, one request each, because a batch request cannot specify `min_copies`.
@@ -656,7 +683,11 @@ class FolderUploader:
                 else:
                     new.append((candidate, source))
             outcomes = await self._send_batch(new) if new else []
-        await self._report_stored(new, outcomes)
+        if outcomes is None:
+            smallest_first = sorted((candidate for candidate, _ in new), key=_content_size)
+            await run_concurrently(as_async(smallest_first), self._store)
+        else:
+            await self._report_stored(new, outcomes)
         for candidate, source in opened:
             if source is None:
                 await self._store(candidate)
@@ -677,7 +708,10 @@ class FolderUploader:
             source.report_hash(lambda content: before_commit([sent(content)]))
         return source
 
-    async def _send_batch(self, ready: Sequence[tuple[UploadCandidate, FileSource]]) -> Sequence[FileStored | DfsError]:
+    async def _send_batch(
+        self, ready: Sequence[tuple[UploadCandidate, FileSource]]
+    ) -> Sequence[FileStored | DfsError] | None:
+        """Return the outcome of each file, or None if they do not fit together."""
         files = [
             SmallFile(
                 candidate.found.key,
@@ -689,7 +723,12 @@ class FolderUploader:
             )
             for candidate, source in ready
         ]
-        return await self._client.store_files(files)
+        try:
+            return await self._client.store_files(files)
+        except NotEnoughCopies as error:
+            if not error.lacks_room:
+                raise
+            return None
 
     async def _report_stored(
         self, ready: Sequence[tuple[UploadCandidate, FileSource]], outcomes: Sequence[FileStored | DfsError]

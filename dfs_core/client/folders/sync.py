@@ -41,6 +41,7 @@ from dfs_core.client.folders.plan.steps import Plan, Step, SyncAction
 from dfs_core.client.folders.plan.withheld_links import concerns_absent_link
 from dfs_core.client.folders.record.recorder import Recorder
 from dfs_core.client.folders.record.sync_checkpoint import advance_checkpoint, verify_base
+from dfs_core.client.folders.room_refusals import RoomRefusals
 from dfs_core.client.folders.scheduler import Scheduler
 from dfs_core.client.folders.state.stat_cache import StatCache
 from dfs_core.client.folders.state.sync_base import SyncBase
@@ -88,6 +89,7 @@ class Synchroniser:
         self.on_failure: Callable[[Problem], None] = lambda problem: None  # called for each file that fails
         self.scheduler: Scheduler | None = None  # without one, each pass carries out all its steps
         self._omissions: set[Note] = set()  # those that a continuous sync has reported
+        self._refusals = RoomRefusals()  # since the last run began
         self._open_base: Callable[..., SyncBase] = SyncBase
         self._may_be_wrong_disk = False  # `Judgement.may_be_wrong_disk` of the last full comparison
 
@@ -104,6 +106,7 @@ class Synchroniser:
           missing locally, and has changed no other file.
         - Unconfirmed if a disk is missing, or if the guard holds steps that look like an accident. In the second case,
           all other steps have been carried out.
+        - NotEnoughCopies if files did not fit, after the others were stored. A continuous sync only reports them.
         - FileUnusable if the directory was moved or replaced, so that its missing files are not real deletions.
         """
         with self._confined():
@@ -123,7 +126,7 @@ class Synchroniser:
             await asyncio.to_thread(self.check_root)
             sync_base = await asyncio.to_thread(self._open_base)
             recorder = Recorder(sync_base, batch.seen, may_be_wrong_disk=self._may_be_wrong_disk)
-            run = Execution(client, batch.seen, recorder, report, self.check_root)
+            run = Execution(client, batch.seen, recorder, report, self.check_root, self._refusals)
             uploads = Uploads(run, batch.moved, self.scheduler.uploading if self.scheduler is not None else None)
 
             def save() -> None:
@@ -131,9 +134,10 @@ class Synchroniser:
                 sync_base.close()
 
             try:
-                await (uploads if batch.steps[0].action is SyncAction.STORE else Downloads(run, batch.moved)).run(
-                    batch.steps
-                )
+                if batch.steps[0].action is SyncAction.STORE:
+                    batch.refused = await uploads.run(batch.steps)
+                else:
+                    await Downloads(run, batch.moved).run(batch.steps)
             finally:
                 batch.has_stored = bool(uploads.versions)
                 await asyncio.to_thread(save)
@@ -150,6 +154,7 @@ class Synchroniser:
         stat_cache = await asyncio.to_thread(StatCache, status.cluster)
         observe = partial(Observation, self.client, self.root, self._options_for(sync_base), sync_base, stat_cache)
         self.took_s, reported = 0.0, set[str]()
+        self._refusals = RoomRefusals()
         try:
             for left in reversed(range(PASSES_MAX)):
                 report = PassReport(self.watcher, self.on_failure, reported, may_repeat=left > 0)
@@ -163,6 +168,8 @@ class Synchroniser:
             self._report_omissions(seen)
             if question is not None:
                 raise question
+            if self.scheduler is None:
+                self._refusals.raise_first()
             return seen.summary
         finally:
             if (why := await asyncio.to_thread(sync_base.close)) and self.options.policy.direction is Direction.BOTH:
@@ -243,7 +250,9 @@ class Synchroniser:
         if seen.is_whole:
             self._may_be_wrong_disk = plan.judgement.may_be_wrong_disk
         recorder = Recorder(sync_base, seen, may_be_wrong_disk=self._may_be_wrong_disk)
-        await self._execute(Execution(self.client, seen, recorder, report, self.check_root, abandoned), plan, sync_base)
+        await self._execute(
+            Execution(self.client, seen, recorder, report, self.check_root, self._refusals, abandoned), plan, sync_base
+        )
         if seen.summary.stale:
             raise unconfirmed_error(await self.client.status())
         return question

@@ -19,11 +19,12 @@ from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_jobs import SyncJobs
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.tree import Problem
-from dfs_core.errors import Unconfirmed
+from dfs_core.errors import NotEnoughCopies, Unconfirmed
 
 FULL_COMPARISON_FACTOR = 5000  # the interval between full comparisons is at least this many times their duration
 FULL_COMPARISON_S_MAX = 86400.0  # but at most this, since the first comparison may have read every file
 FILE_RETRY_S = (60.0, 300.0, 900.0, 3600.0)  # retry delays for individual files that failed
+ROOM_RETRY_S = 30.0  # the same for a file that did not fit; a user who has freed space expects it to follow
 QUESTION_RECHECK_S = 30.0  # the minimum interval between full comparisons while a question is open and files change
 QUESTION_RECHECK_FACTOR = 20
 
@@ -120,9 +121,14 @@ class SyncLoop:
         if isinstance(problem.error, Unconfirmed):
             return
         self.failed.setdefault(problem.key or self._key(problem.name), problem)
-        if self._retry_timer is None:
-            delay_s = FILE_RETRY_S[min(self._retries, len(FILE_RETRY_S) - 1)]
-            self._retry_timer = asyncio.get_running_loop().call_later(delay_s, self._retry)
+        delay_s = FILE_RETRY_S[min(self._retries, len(FILE_RETRY_S) - 1)]
+        loop = asyncio.get_running_loop()
+        due_s = loop.time() + (ROOM_RETRY_S if isinstance(problem.error, NotEnoughCopies) else delay_s)
+        if self._retry_timer is not None:
+            if self._retry_timer.when() <= due_s:
+                return
+            self._retry_timer.cancel()
+        self._retry_timer = loop.call_at(due_s, self._retry)
 
     def _retry(self) -> None:
         self._retry_timer = None

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
@@ -31,6 +31,7 @@ class Batch:
     steps: list[Step]
     moved_bytes: int = 0
     has_stored: bool = False  # true once the batch has ended, if it created a version
+    refused: Sequence[Step] = ()  # the uploads that did not fit
     on_progress: Callable[[], None] = lambda: None
 
     def moved(self, count: int) -> None:

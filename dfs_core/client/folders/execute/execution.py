@@ -9,6 +9,7 @@ from dfs_core.client.api.client import Client
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import HoldReason, Step
 from dfs_core.client.folders.record.recorder import Recorder
+from dfs_core.client.folders.room_refusals import RoomRefusals
 from dfs_core.client.folders.sync_reports import PassReport
 from dfs_core.client.local_files.found_files import Found
 
@@ -25,6 +26,7 @@ class Execution:
     recorder: Recorder
     report: PassReport
     check_root: Callable[[], None]
+    refusals: RoomRefusals
     removed_locally: list[Found] = field(default_factory=list)  # local files that were deleted or renamed
 
 

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import AbstractContextManager
+from functools import partial
+from itertools import filterfalse
 from pathlib import Path
 from typing import Protocol
 
@@ -36,6 +38,7 @@ from dfs_core.client.folders.execute.repositories import has_moved_ref, ready_st
 from dfs_core.client.folders.execute.transfers import Downloads, Uploads, touch_files
 from dfs_core.client.folders.execute.withheld_links import follow_directories
 from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.losses import is_tidied_up
 from dfs_core.client.folders.plan.renames import renamed_folders
 from dfs_core.client.folders.plan.steps import (
     DOWNLOADS,
@@ -57,6 +60,7 @@ class Schedule(Protocol):
         self, seen: Observation, steps: list[Step], read_only: Collection[str]
     ) -> tuple[list[Step], list[Step]]: ...
     def uploading(self, keys: Collection[str]) -> AbstractContextManager[dict[str, int]]: ...
+    def wait_for_room(self, refused: Iterable[Step], removals: Iterable[Step]) -> None: ...
 
 
 class Executor:
@@ -66,6 +70,7 @@ class Executor:
         self._run, self._plan, self._leftovers, self._schedule = run, plan, leftovers, schedule
         self._readonly_dirs, self._readonly_keys = ReadOnlyDirs(), set[str]()
         self._later: list[Step] = []
+        self._refused: list[Step] = []  # the uploads that did not fit
 
     async def execute(self) -> list[Step]:
         """Carry out the steps, except the transfers that the schedule leaves for later, which are returned."""
@@ -116,12 +121,22 @@ class Executor:
         removals = [step for step in steps if step.action is SyncAction.REMOVE]
         # After the uploads, a later pass would take the ignore file of a replaced directory for one deleted on purpose.
         await remove_keys(run, [step for step in removals if is_ignore_file(step.pair.key)])
-        await Uploads(run, watcher.moved, schedule.uploading if schedule is not None else None).run(up)
+        self._refused += await Uploads(run, watcher.moved, schedule.uploading if schedule is not None else None).run(up)
+        removals = self._allowed([step for step in removals if not is_ignore_file(step.pair.key)])
         if not run.report.postpones_removals:
-            await remove_keys(run, [step for step in removals if not is_ignore_file(step.pair.key)])
+            await remove_keys(run, removals)
         await follow_directories(run, steps, renamed_folders(renamed))
         await copies.finish()
         return downloads
+
+    def _allowed(self, removals: list[Step]) -> list[Step]:
+        """Return the removals that need not wait for room. A deleted file may live on in one that did not fit."""
+        if not self._refused:
+            return removals
+        is_needed = partial(is_tidied_up, self._run.seen)  # git's new state is valid only without these files
+        if self._schedule is not None:
+            self._schedule.wait_for_room(self._refused, filterfalse(is_needed, removals))
+        return list(filter(is_needed, removals))
 
     def _record_decisions(self, steps: Sequence[Step]) -> None:
         """Record the steps that need no action, and the local renames that are about to happen."""

@@ -35,7 +35,7 @@ from dfs_core.client.tree import Problem
 from dfs_core.client.units.sqlite.snapshot import open_consistent
 from dfs_core.client.units.sqlite.sources import open_whole_blocking
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
-from dfs_core.errors import FileThere, InvalidInput
+from dfs_core.errors import FileThere, InvalidInput, NotEnoughCopies
 
 # Encloses the upload of keys, and yields a dict for their new version numbers (`Scheduler.uploading`).
 Uploading = Callable[[Collection[str]], AbstractContextManager[dict[str, int]]]
@@ -149,15 +149,16 @@ class Uploads:
 
     def __init__(self, run: Execution, moved: Callable[[int], None], uploading: Uploading | None) -> None:
         self._run, self.moved, self._uploading = run, moved, uploading
-        self.noted, self.failed = run.report.noted, run.report.failed
+        self.noted = run.report.noted
+        self._refused: set[str] = set()
         self._modes: dict[str, int | None] = {}
         self.versions: dict[str, int] = {}  # those that were created, by key
 
-    async def run(self, steps: Sequence[Step]) -> None:
-        """Upload the files of these steps. They have been compared already, so they are not compared again."""
+    async def run(self, steps: Sequence[Step]) -> list[Step]:
+        """Upload the files of these steps without comparing them again. Return the steps whose files did not fit."""
         run = self._run
         if not steps:
-            return
+            return []
         if any(step.modes.disk for step in steps):
             steps = await asyncio.to_thread(lambda: [_with_merged_mode(step) for step in steps])
         self._modes = {step.pair.key: step.modes.stored for step in steps if step.modes.stored is not None}
@@ -167,8 +168,16 @@ class Uploads:
                     self._uploading([one.pair.key for one in steps if not one.is_folder])
                 )
             record = run.recorder.uploads_commit if run.seen.is_two_way else None
-            uploader = FolderUploader(run.client, FullStoreWatcher(self), run.seen.options.policy, before_commit=record)
+            uploader = FolderUploader(
+                run.client, FullStoreWatcher(self), run.seen.options.policy, before_commit=record, refusals=run.refusals
+            )
             await uploader.run(as_async(map(upload_candidate, steps)))
+        return [step for step in steps if step.pair.key in self._refused]
+
+    def failed(self, problem: Problem) -> None:
+        if isinstance(problem.error, NotEnoughCopies):
+            self._refused.add(problem.key)
+        self._run.report.failed(problem)
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         self.stored_folder(found, outcome)
