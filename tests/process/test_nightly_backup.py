@@ -68,7 +68,7 @@ def test_cron_mails_only_problems_and_the_last_complete_backup_can_be_seen(accou
     with chdir(account.home), socket.socket(socket.AF_UNIX) as control:
         control.bind("control")
     assert account.night() == (0, "")
-    assert account.run("dfs-core cat home/letter.txt") == "2\n"
+    assert account.run("dfs-core cat backups/laptop/letter.txt") == "2\n"
 
     # Nothing changes, but the date of the last backup does.
     last_backup = documented(GUIDE, "run to see the last backup")
@@ -85,8 +85,8 @@ def test_cron_mails_only_problems_and_the_last_complete_backup_can_be_seen(accou
 
     (account.home / ".dfsignore").write_text(blocks(GUIDE, ".dfsignore") + "/Downloads\n")
     assert account.night() == (0, "")
-    assert "big.iso" in account.run("dfs-core ls home/")
+    assert "big.iso" in account.run("dfs-core ls backups/laptop/")
     account.run(documented(GUIDE, "run to remove excluded files"))
     assert account.night() == (0, "")
-    assert "Downloads" not in account.run("dfs-core ls home/")
+    assert "Downloads" not in account.run("dfs-core ls backups/laptop/")
     assert (account.home / "Downloads/big.iso").exists()

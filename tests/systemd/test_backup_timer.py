@@ -52,7 +52,7 @@ def test_a_missed_night_is_caught_up_silently_when_the_network_is_back(machines)
         while [ $({SERVICE} ActiveState) = activating ]; do sleep 1; done
         [ $({SERVICE} Result) = success ]
     """)
-    assert server.run("dfs-core cat home/letter.txt") == "evening"
+    assert server.run("dfs-core cat backups/laptop/letter.txt") == "evening"
     assert server.run(manual.LAST_BACKUP) != before
     laptop.run(f"test ! -e {NOTIFICATIONS}")
 
