@@ -35,10 +35,14 @@ def links(connection: Connection, id_start: str = ID_PREFIX) -> list[LinkRecord]
     return [LinkRecord(*row) for row in connection.execute(_SELECT, (id_start, prefix_upper_bound(id_start), LINK))]
 
 
-def path_exists(connection: Connection, path: str) -> bool:
-    """Return whether a file, or a folder with a slash at its end, exists now."""
+def path_exists(connection: Connection, path: str, *, or_in_history: bool) -> bool:
+    """Return whether a file, or a folder with a slash at its end, exists now.
+
+    With `or_in_history`, the versions that a deletion or a move has left at the path count too.
+    """
+    table = "version" if or_in_history else "current"
     if path.endswith("/"):
         query, values = "key >= ? AND key < ?", [path, prefix_upper_bound(path)]
     else:
         query, values = "key = ?", [path]
-    return connection.execute(f"SELECT 1 FROM current WHERE {query} LIMIT 1", values).fetchone() is not None
+    return connection.execute(f"SELECT 1 FROM {table} WHERE {query} LIMIT 1", values).fetchone() is not None

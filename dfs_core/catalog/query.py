@@ -292,10 +292,10 @@ class CatalogReader:
         found = self.links(id_) if is_link_id(id_) else []
         return found[0] if found else None
 
-    def path_exists(self, path: str) -> bool:
+    def path_exists(self, path: str, *, or_in_history: bool = False) -> bool:
         """Return whether anything is stored at a link's path (`link_queries.path_exists`)."""
         with self._borrowed() as connection:
-            return link_queries.path_exists(connection, path)
+            return link_queries.path_exists(connection, path, or_in_history=or_in_history)
 
     # -- recovery
 

@@ -10,7 +10,8 @@ from dfs_core.encoding.message_base import LOCAL, ClientRequest, Done, Message
 class LinkEntry(msgspec.Struct, frozen=True):
     """A link of the drive, without its secret. The `path` of a folder ends with a slash.
 
-    `issuer` and `issuer_id` are the name and the id of the access key that has issued it.
+    `issuer` and `issuer_id` are the name and the id of the access key that has issued it. A link is `paused` while
+    nothing is stored at its path.
     """
 
     id: str
@@ -19,6 +20,7 @@ class LinkEntry(msgspec.Struct, frozen=True):
     issuer_id: str
     created_ms: int
     expires_ms: int
+    paused: bool = False
 
 
 class LinkFound(Message, frozen=True, tag="link_found"):

@@ -38,10 +38,12 @@ async def test_two_links_open_beside_a_login_until_one_is_ended(world, page, key
         await page.prepare()
         await page.load(folder)
         await page.shows_tiles()
+        await page.shows("This link works until")
         async with page.browser.other_page():
             await page.prepare()
             await page.load(file)
             await page.expect(PICTURE_WIDTH, 60)
+            await page.shows("This link works until")
         await page.click("day two", "2.jpg")
         await page.expect(PICTURE_WIDTH, 60)
         await page.load(await page.value("location.href"))
@@ -66,3 +68,33 @@ async def test_two_links_open_beside_a_login_until_one_is_ended(world, page, key
     await page.expect(PICTURE_WIDTH, 60)
     await world.client.revoke_access(key.name)
     await page.expect(f"({REFRESHED}).includes('This link has expired')")
+
+
+async def test_the_page_says_which_changes_pause_a_link(world, page, key):
+    await world.put("trip/plan.txt")
+    other = await world.client.create_access("other", bucket=world.folder)
+    await world.client.create_link(other.access_key_id, world.key("trip/plan.txt"), 3600)
+    await page.load(login_link(page.url, key))
+    link = await share(page, "trip")
+    for action in ("Move", "Delete", "Rename"):
+        await page.click("Actions for trip", action)
+        await page.shows("This pauses 1 link of yours and 1 link of somebody else.")
+        await page.click("Cancel")
+
+    await page.click("Actions for trip", "Rename")
+    await page.write("journey")
+    await page.press("Enter")
+    await page.lists("journey")
+    await page.click(f"Signed in as {key.name}", "Your links")
+    await page.shows("Paused")
+    await page.click("Close", "Actions for journey", "Rename")
+    await page.write("trip")
+    await page.press("Enter")
+    await page.shows("“trip” is now shared by 1 link of yours")
+
+    await world.client.remove(world.key("trip/plan.txt"))
+    await page.load(link)
+    await page.shows("This link cannot be opened")
+    await world.put("trip/plan.txt")
+    await page.click("Try again")
+    await page.lists("plan.txt")

@@ -641,6 +641,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "issuer_id": "id of that access key",
         "created_ms": "when the link was created, in milliseconds since 1970",
         "expires_ms": "when the link expires, in milliseconds since 1970",
+        "paused": "whether nothing is stored at the path now; the link works again as soon as something is",
     },
     AccessEntry: {
         "created_ms": "when the access key was created, in milliseconds since 1970",

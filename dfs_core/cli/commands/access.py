@@ -345,7 +345,10 @@ async def _list_links(client: Client, as_json: bool) -> None:
     if as_json:
         out_json(*found)
         return
-    rows = [(link.id, link.issuer, format_wall(link.expires_ms), link.path) for link in found]
+    rows = [
+        (link.id, link.issuer, format_wall(link.expires_ms), f"{link.path} (paused)" if link.paused else link.path)
+        for link in found
+    ]
     out_table(("ID", "ACCESS KEY", "EXPIRES", "PATH"), rows)
 
 

@@ -1,4 +1,4 @@
-"""The routes with which a member creates, lists and ends the links of their own access key."""
+"""The routes with which a member creates, lists and ends the links of their own access key, and counts others."""
 
 from __future__ import annotations
 
@@ -9,11 +9,13 @@ from functools import partial
 
 from aiohttp import web
 
-from dfs_core.client import AccessKey, KeyNotFound, LinkFound, Refused
+from dfs_core.client import AccessKey, KeyNotFound, LinkEntry, LinkFound, Refused
+from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.link_visits import url_of_link
 from dfs_core.gateway.drive.responses import json_reply, reply
+from dfs_core.gateway.drive.selections import read_selection, selected_paths
 from dfs_core.gateway.request import with_failover
 from dfs_core.model.shared_links import PER_ISSUER_MAX, VALID_S_MAX
 
@@ -36,6 +38,7 @@ def routes(drive_url: str) -> dict[tuple[str, str], Callable[[DriveRequest], Awa
         ("POST", "share"): partial(_share, drive_url=drive_url),
         ("GET", "links"): partial(_links, drive_url=drive_url),
         ("POST", "unshare"): _unshare,
+        ("POST", "linked"): _count_links,
     }
 
 
@@ -78,9 +81,33 @@ async def _unshare(request: DriveRequest) -> web.StreamResponse:
     return reply(204)
 
 
+async def _count_links(request: DriveRequest) -> web.StreamResponse:
+    """Count the working links to the selected paths and below them, as far as the key can see what they share."""
+    selected = set(selected_paths(request.path, await read_selection(request)))
+    counts = {"own": 0, "others": 0}
+    for link in await _listed(request):
+        if not link.paused and _is_within(link.path, selected) and await _may_see(request, link.path):
+            counts["own" if link.issuer_id == _key_id(request) else "others"] += 1
+    return json_reply(counts)
+
+
+def _is_within(path: str, selected: set[str]) -> bool:
+    return path in selected or any(f"{folder}/" in selected for folder in folders_above(path))
+
+
+async def _may_see(request: DriveRequest, path: str) -> bool:
+    if path.endswith("/"):
+        return await request.permissions.may_list(path)
+    return await request.permissions.may("GET", path)
+
+
 async def _own_ids(request: DriveRequest) -> list[str]:
+    return [link.id for link in await _listed(request, _key_id(request))]
+
+
+async def _listed(request: DriveRequest, issuer_id: str = "") -> list[LinkEntry]:
     try:
-        return [link.id for link in await with_failover(partial(request.files.client.list_links, _key_id(request)))]
+        return await with_failover(partial(request.files.client.list_links, issuer_id))
     except Refused as error:
         if error.reason != "version":
             raise
@@ -96,4 +123,4 @@ def _key_id(request: DriveRequest) -> str:
 def _row(found: LinkFound, drive_url: str) -> dict[str, object]:
     link = found.link
     url = url_of_link(drive_url, found) if drive_url else ""
-    return {"id": link.id, "path": link.path, "expires_ms": link.expires_ms, "url": url}
+    return {"id": link.id, "path": link.path, "expires_ms": link.expires_ms, "url": url, "paused": link.paused}

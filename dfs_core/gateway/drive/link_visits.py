@@ -16,7 +16,7 @@ from functools import partial
 
 from aiohttp import web
 
-from dfs_core.client import Client, DfsError, KeyNotFound, LinkFound
+from dfs_core.client import Client, DfsError, KeyNotFound, LinkEntry, LinkFound
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.drive import login, page_routes
 from dfs_core.gateway.drive.drive_request import READ_HEADERS, DriveRequest
@@ -32,7 +32,7 @@ from dfs_core.gateway.request import Peer
 from dfs_core.gateway.server import BROWSER_HEADERS, AccessCache, LookupCache
 from dfs_core.model.shared_links import ID_PATTERN
 
-ENDED = "This link has expired, was ended, or is incomplete. Ask the person who sent it for a new one."
+ENDED = "This link has expired, was ended, or is incomplete, or its files are gone. Ask the person who sent it."
 _READ_ONLY = "A link allows only looking and downloading."
 _TEXTS = {403: _READ_ONLY, 404: "", 412: "", 416: "The file has no such range."}  # "" selects the default text
 _FAILED = "The storage is not available at the moment. Try again in a minute."
@@ -70,7 +70,7 @@ class LinkVisits:
         self._client = client
         self._dispatcher = dispatcher
         self._thumbnails = thumbnails
-        self._links = LookupCache(client.find_link)
+        self._links = LookupCache(self._working_link)
         self._issuers = AccessCache(client)
         self._routes: dict[tuple[str, str], _Handler] = {key: page_routes.ROUTES[key] for key in _SHARED_ROUTES}
         self._routes |= page_routes.archive_routes()  # a second set, so that visitors evict no member's selection
@@ -88,14 +88,14 @@ class LinkVisits:
         id_, url = _parts(http)
         signs_in = http.method == "POST" and "login" in http.query
         secret = http.headers.get("authorization", "").partition(" ")[2] if signs_in else http.cookies.get(_COOKIE, "")
-        shared, files = await self._open(http, id_, secret)
+        link, files = await self._open(http, id_, secret)
         if signs_in:
             response = reply(204)
             is_https = login.is_https(http)
             response.set_cookie(_COOKIE, secret, path=f"/.{id_}/", secure=is_https, httponly=True, samesite="Strict")
             return response
-        handler = self._handler(http) if url != "/" else partial(_describe, shared=shared)
-        path = shared.removesuffix("/")
+        handler = self._handler(http) if url != "/" else partial(_describe, link=link)
+        path = link.path.removesuffix("/")
         if url != "/" and path_of(url).partition("/")[0] != name_of(path):
             raise DriveError(404)
         request = DriveRequest(http, files, Locks(), self._thumbnails, url=url, base=parent_of(path))
@@ -114,8 +114,15 @@ class LinkVisits:
         if http.transport is not None:
             http.transport.abort()
 
-    async def _open(self, http: web.BaseRequest, id_: str, secret: str) -> tuple[str, Files]:
-        """Return the link's path and what it may read. Raises DriveError if it has ended, or `secret` is wrong."""
+    async def _working_link(self, id_: str) -> LinkFound:
+        """Look up a link. Raises KeyNotFound also if it is paused, so that the cache does not prolong the pause."""
+        found = await self._client.find_link(id_)
+        if found.link.paused:
+            raise KeyNotFound(id_)
+        return found
+
+    async def _open(self, http: web.BaseRequest, id_: str, secret: str) -> tuple[LinkEntry, Files]:
+        """Return the link and what it may read. Raises DriveError if it does not work, or `secret` is wrong."""
         try:
             found = await self._links.find(id_)
             issuer = await self._issuers.find(found.link.issuer_id)
@@ -126,7 +133,7 @@ class LinkVisits:
         tested = {name: http.headers[name] for name in BROWSER_HEADERS if name in http.headers}
         peer = Peer(http.remote or "", http.secure)
         permissions = LinkPermissions(self._dispatcher, issuer, peer, tested, found.link.path)
-        return found.link.path, Files(self._client, self._dispatcher, permissions)
+        return found.link, Files(self._client, self._dispatcher, permissions)
 
     def _handler(self, http: web.BaseRequest) -> _Handler:
         for name in http.query:
@@ -139,17 +146,19 @@ class LinkVisits:
         return _download
 
 
-async def _describe(request: DriveRequest, shared: str) -> web.StreamResponse:
+async def _describe(request: DriveRequest, link: LinkEntry) -> web.StreamResponse:
     """Answer for the top of a link, which lists only the shared file or folder."""
     if request.http.method != "GET":
         raise DriveError(403, _READ_ONLY)
+    shared = link.path
     is_folder = shared.endswith("/")
     item = await (request.files.folder(shared[:-1]) if is_folder else request.files.file(shared))
     if item is None:
         raise DriveError(410, ENDED)
     rights = {"may_write": False, "may_delete": False}
     entry = page_routes.row_of(Item(shared.removesuffix("/"), item.entry))
-    return json_reply({**rights, "thumbnails": request.thumbnails.extensions, "entries": [entry]})
+    listing = {**rights, "thumbnails": request.thumbnails.extensions, "entries": [entry]}
+    return json_reply({**listing, "expires_ms": link.expires_ms})
 
 
 async def _download(request: DriveRequest) -> web.StreamResponse:

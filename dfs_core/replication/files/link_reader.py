@@ -1,6 +1,9 @@
-"""Decide which links of the drive have ended. A link ends when it expires, or when nothing is left at its path.
+"""Decide which links of the drive work, are paused, or have ended.
 
-The second rule keeps a purged name from staying in the catalog, and a later file of that name from being shared.
+A link names a path until it expires or its record is deleted. While nothing is stored there, it is only paused, because
+an editor's save, Undo or a restore may bring the file back. Every link that could work again must stay listed.
+
+The record is deleted once the history has nothing at the path either, so that it does not keep a purged name.
 """
 
 from __future__ import annotations
@@ -23,14 +26,13 @@ class LinkReader:
         self._secrets = secrets
 
     def entry(self, record: LinkRecord) -> LinkEntry | None:
-        """Return the link with its path, or None if it has ended. Raises SealBroken if the path cannot be decrypted."""
+        """Return the link, or None if it has expired. Raises SealBroken if its path cannot be decrypted."""
         context = self._context
         if record.expires_ms <= context.clock.wall() * 1000:
             return None
         path = open_secret(record.sealed_path, key_id=record.id, secrets=self._secrets(), cluster_id=context.cluster)
-        if not context.catalog.path_exists(path):
-            return None
-        return LinkEntry(record.id, path, record.issuer, record.issuer_id, record.created_ms, record.expires_ms)
+        paused = not context.catalog.path_exists(path)
+        return LinkEntry(record.id, path, record.issuer, record.issuer_id, record.created_ms, record.expires_ms, paused)
 
     def valid(self, issuer_id: str = "") -> list[LinkEntry]:
         """Return the links that have not ended: all, or those of one access key."""
@@ -39,11 +41,11 @@ class LinkReader:
 
     def ended_ids(self) -> list[str]:
         """Return the ids of the links whose records can be deleted."""
-        ended = []
-        for record in self._context.catalog.links():
-            try:
-                if self.entry(record) is None:
-                    ended.append(record.id)
-            except SealBroken:  # this node does not have the newest cluster secret yet
-                continue
-        return ended
+        return [record.id for record in self._context.catalog.links() if self._is_obsolete(record)]
+
+    def _is_obsolete(self, record: LinkRecord) -> bool:
+        try:
+            link = self.entry(record)
+        except SealBroken:  # this node does not have the newest cluster secret yet
+            return False
+        return link is None or not self._context.catalog.path_exists(link.path, or_in_history=True)

@@ -39,8 +39,6 @@ STEP_COMMANDS = 64  # proposed in one step; limited because applying them delays
 
 PARTS_PERIOD_MS = 600_000  # the log time between searches for abandoned multipart uploads
 
-LINKS_PERIOD_MS = 30_000  # the log time between searches for links that have ended
-
 
 def forget_purged_keys(state: NodeState, reader: FileReader) -> None:
     """Delete the saved position of the search if it names a file or bucket that is gone. Does blocking I/O."""
@@ -79,7 +77,6 @@ class ExpiryWorker:
         self._watch = context.watch(STEP_S)
         self._parts_due_ms = 0
         self._links = LinkReader(context, reader.secrets)
-        self._links_due_ms = 0
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
         """Look for expired versions soon, after log entries were applied."""
@@ -141,13 +138,9 @@ class ExpiryWorker:
         wall_ms = int(self._clock.wall() * 1000)
         return [Remove(self._token(ID_BYTES), part, wall_ms, purge=True) for part in parts]
 
-    def _delete_ended_links(self, cluster: ClusterInfo) -> list[AnyCommand]:
-        """Return the commands that delete the records of links. If there are none, the next search is delayed."""
-        if cluster.log_ms < self._links_due_ms:
-            return []
+    def _delete_ended_links(self) -> list[AnyCommand]:
+        """Return the commands that delete the records of links."""
         ended = self._links.ended_ids()[:STEP_COMMANDS]
-        if not ended:
-            self._links_due_ms = cluster.log_ms + LINKS_PERIOD_MS
         return [RevokeAccess(self._token(ID_BYTES), id_) for id_ in ended]
 
     def _due(self, cluster: ClusterInfo) -> tuple[list[AnyCommand], ExpirySearch, bool]:
@@ -155,7 +148,7 @@ class ExpiryWorker:
         if self._search is None and (saved := self._state.get(DOCUMENT)) is not None:
             self._search = msgspec.msgpack.decode(saved, type=SearchState)
             self._saved_rows = self._search.rows
-        commands = self._purge_stale_parts(cluster) or self._delete_ended_links(cluster)
+        commands = self._purge_stale_parts(cluster) or self._delete_ended_links()
         search = ExpirySearch(self._reader, self._search, Policy.of(cluster.settings), cluster.log_ms)
         room = STEP_COMMANDS - len(commands)
         has_more = room > 0 and search.run(room)

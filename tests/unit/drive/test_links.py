@@ -6,13 +6,14 @@ import random
 
 import aiohttp
 import pytest
+import pytest_asyncio
 from yarl import URL
 
 from dfs_core.catalog import apply_cluster
 from dfs_core.client import InvalidInput
 from dfs_core.gateway.drive.link_visits import ENDED
 from dfs_core.gateway.drive.server import Drive
-from tests.support.drive import Visitor, new_link, opened, serving, visiting
+from tests.support.drive import Visitor, new_link, opened, serving
 from tests.support.virtual_time import advance
 from tests.support.waiting import eventually
 
@@ -22,7 +23,7 @@ async def has_ended(guest: Visitor) -> bool:
     return (answer.status, answer.body.decode()) == (410, ENDED)
 
 
-@pytest.mark.parametrize("how", ["member", "owner", "expiry", "issuer", "move", "purge"])
+@pytest.mark.parametrize("how", ["member", "owner", "expiry", "issuer"])
 async def test_a_link_ends(world, dav, box, how):
     link = await new_link(dav, f"{box}/first", 3 if how == "expiry" else 3600)
     other = await new_link(dav, f"{box}/")
@@ -36,10 +37,6 @@ async def test_a_link_ends(world, dav, box, how):
         assert (await world.run("access", "revoke", link["id"]))[0] == 0
     elif how == "issuer":
         await world.client.revoke_access(dav.key.name)
-    elif how == "move":
-        await world.client.move(f"{box}/first", f"{box}/moved")
-    elif how == "purge":
-        await world.client.remove(f"{box}/first", purge=True)
     await eventually(lambda: has_ended(guest))
     remaining = [each.id for each in await world.client.list_links(dav.key.access_key_id)]
     assert remaining == [other["id"]] * (how != "issuer")
@@ -116,19 +113,71 @@ async def test_a_link_needs_a_public_address_a_valid_duration_and_room(world, da
     assert await dav.status("POST", box, query="share=60") == 200
 
 
-async def test_the_records_of_ended_links_are_deleted(own_world, monkeypatch):
-    monkeypatch.setattr("dfs_core.replication.workers.expiry.LINKS_PERIOD_MS", 0)
-    client = own_world.client
-    key = await client.create_access("anna")
-    for name in ("kept", "expired", "deleted/a"):
-        await client.store(f"box/{name}", b"1")
-    async with visiting(own_world) as visitor:
-        kept = await new_link(visitor(key), "box/kept")
-        ended = [await new_link(visitor(key), "box/expired", 1), await new_link(visitor(key), "box/deleted/")]
-    await advance(2)
-    await client.remove("box/deleted/a")
-    own_world.resume("expire")
+@pytest_asyncio.fixture(loop_scope="module")
+async def expiring(world):
+    """Let the worker run that deletes the records of links."""
+    world.resume("expire")
+    yield
+    world.pause("expire")
+
+
+async def paused_by_id(member: Visitor) -> dict[str, bool]:
+    return {link["id"]: link["paused"] for link in (await member("GET", "", query="links")).json["links"]}
+
+
+@pytest.mark.parametrize("changed", ["a/b/plan", "a/b/", "a/"])
+@pytest.mark.parametrize(("away", "back"), [("MOVE", "MOVE"), ("MOVE", "save"), ("DELETE", "undo"), ("DELETE", "save")])
+async def test_a_link_is_paused_until_its_path_exists_again(world, dav, box, expiring, changed, away, back):
+    await world.client.store(f"{box}/a/b/plan", b"old")
+    shared, name = ("a/b/", "b/plan") if changed.endswith("/") else ("a/b/plan", "plan")
+    link = await new_link(dav, f"{box}/{shared}")
+    guest = await opened(link, dav)
+    await dav(away, f"{box}/{changed}", to=f"{box}/away")
     await advance(3)
-    for link in ended:
-        assert (await own_world.run("access", "revoke", link["id"]))[0] != 0, "only a record can be revoked"
-    assert [each.id for each in await client.list_links()] == [kept["id"]]
+    assert await guest.status("GET", name) == 410
+    assert await paused_by_id(dav) == {link["id"]: True}
+    if back == "MOVE":
+        await dav("MOVE", f"{box}/away", to=f"{box}/{changed}")
+    elif back == "undo":
+        await dav("POST", box, json.dumps([changed]), query="undelete")
+    else:
+        await world.client.store(f"{box}/a/b/plan", b"new")
+    assert (await guest("GET", name)).body == (b"new" if back == "save" else b"old")
+    assert await paused_by_id(dav) == {link["id"]: False}
+
+
+@pytest.mark.parametrize("shared", ["a/plan", "a/"])
+@pytest.mark.parametrize("how", ["member", "owner", "expiry", "purge"])
+async def test_a_paused_link_ends_for_good(world, dav, box, expiring, shared, how):
+    await world.client.store(f"{box}/a/plan", b"shared")
+    link = await new_link(dav, f"{box}/{shared}", 3 if how == "expiry" else 3600)
+    guest = await opened(link, dav)
+    await world.client.move(f"{box}/a/plan", f"{box}/moved")
+    assert f"{box}/{shared} (paused)" in (await world.run("access", "list", "--links"))[1]
+    if how == "member":
+        assert await dav.status("POST", "", query=f"unshare={link['id']}") == 204
+    elif how == "owner":
+        assert (await world.run("access", "revoke", link["id"]))[0] == 0
+    elif how == "purge":
+        await world.client.remove(f"{box}/moved", purge=True)
+    await advance(3)
+    await world.client.store(f"{box}/a/plan", b"private")
+    await advance(3)
+    assert await has_ended(guest)
+    assert (await world.run("access", "revoke", link["id"]))[0] != 0, "its record is deleted"
+
+
+async def test_the_links_that_a_change_would_pause_are_counted(world, visitor, dav, box):
+    other = visitor(await world.client.create_access(box, bucket=box))
+    for name in ("a/b/one", "a/b/two", "ab", "gone"):
+        await world.client.store(f"{box}/{name}", b"1")
+    for member, name in ((dav, "a/b/one"), (dav, "ab"), (dav, "gone"), (other, "a/b/")):
+        await new_link(member, f"{box}/{name}")
+    await world.client.remove(f"{box}/gone")
+    for names, own, others in (
+        (["a/b/one"], 1, 0),
+        (["a/b/two", "a", "gone"], 0, 0),
+        (["a/"], 1, 1),
+        (["a/b/", "ab"], 2, 1),
+    ):
+        assert (await dav("POST", box, json.dumps(names), query="linked")).json == {"own": own, "others": others}

@@ -190,6 +190,7 @@ LINK_REQUESTS = (  # method, path, query, and the status for a link to the folde
     ("GET", "bc/", "zip", 404, 404),
     ("GET", "b/a.jpg", "picture=320&version=1", 403, 403),
     ("POST", "", "zip", 403, 403),
+    ("POST", "b/", "linked", 403, 403),
     *(
         ("GET", path, query, 403, 403)
         for path in ("b", "b/", "b/a.jpg", "b/gone")

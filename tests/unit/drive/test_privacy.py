@@ -37,6 +37,7 @@ async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(peo
             found += [await one("GET", path, query=query) for query in ("trash", "trash&name=gone", "search=e", "zip")]
             for selection in (None, b'["gone"]', b'["file"]', b'["d/"]'):
                 found += [await one("POST", path, selection, query="undelete"), await zip_of(one, path, selection)]
+                found += [await one("POST", path, selection, query="linked")]
             found += [await one("GET", path, query="list&hidden"), await one("GET", path, query="links")]
             if path.startswith(other):
                 found += [await one("POST", path, query="share=60")]
@@ -50,6 +51,7 @@ async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(peo
     before = await answers()
     for method, name in (("PUT", "file"), ("PUT", "gone"), ("DELETE", "gone"), ("MKCOL", "d"), ("LOCK", "file")):
         assert await two.status(method, f"{other}/{name}", {"PUT": b"secret", "LOCK": LOCK}.get(method)) < 300
+    await new_link(two, f"{other}/d/")
     link = await new_link(two, f"{other}/file")
     assert await answers() == before
     assert await one.status("POST", "", query=f"unshare={link['id']}") == 404

@@ -4,6 +4,7 @@ import { ask, askName, notify, report } from "./dialogs.js";
 import { icon, make } from "./elements.js";
 import { pickFolder } from "./folder_picker.js";
 import { kindOf } from "./kinds.js";
+import { linkWarning, reportResumedLinks } from "./links.js";
 import { isFolder, isOneFile, nameOf, parentOf, splitExtension } from "./paths.js";
 import * as server from "./server.js";
 import { counted, described, quoted, titleOf } from "./wording.js";
@@ -78,9 +79,13 @@ export async function rename({ path }) {
     label: "Rename",
     name: old,
     selected: (isFolder(path) ? old : splitExtension(old)[0]).length,
+    warning: linkWarning([{ path }]),
     submit: (typed) => typed === old || server.move(path, sibling(path, parentOf(path), typed)),
   });
-  if (name) changed(sibling(path, parentOf(path), name));
+  if (!name) return;
+  const renamed = sibling(path, parentOf(path), name);
+  changed(renamed);
+  if (name !== old) await reportResumedLinks(renamed);
 }
 
 export async function move(entries) {
@@ -108,6 +113,7 @@ export async function remove(entries) {
   const content = [
     entries.length > 1 && make("ul", { class: "choices" }, ...names),
     entries.some(({ path }) => isFolder(path)) && make("p", {}, "A folder is deleted with everything in it."),
+    linkWarning(entries),
     make("p", { class: "quiet" }, "For a while, you can restore files from “Deleted files”."),
   ];
   if (!(await ask(`Delete ${described(entries)}?`, content, [{ label: "Delete", style: "danger", value: true }]))) return;

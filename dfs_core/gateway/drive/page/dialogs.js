@@ -85,7 +85,7 @@ export function ask(title, content, answers, cancelLabel = "Cancel") {
 }
 
 /** Ask for a name and pass it to `submit`. If that fails, the dialog stays open with the name and the reason. */
-export function askName({ title, label, name = "", selected = name.length, submit }) {
+export function askName({ title, label, name = "", selected = name.length, warning, submit }) {
   const input = make("input", { value: name, required: true, autocomplete: "off", autocapitalize: "none", spellcheck: "false" });
   const problem = make("p", { class: "problem", role: "alert" });
   const confirm = make("button", { class: "primary" }, label);
@@ -106,7 +106,7 @@ export function askName({ title, label, name = "", selected = name.length, submi
     }
   };
   const cancel = button({ label: "Cancel", run: () => dialog.close() });
-  const form = make("form", { onsubmit }, make("label", {}, "Name", input), problem, buttonRow(cancel, confirm));
+  const form = make("form", { onsubmit }, make("label", {}, "Name", input), warning, problem, buttonRow(cancel, confirm));
   const dialog = openDialog("question", title, form);
   input.setSelectionRange(0, selected);
   return dialog.closed;

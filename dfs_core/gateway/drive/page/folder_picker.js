@@ -2,6 +2,7 @@
 
 import { askName, buttonRow, moveWithArrows, openDialog } from "./dialogs.js";
 import { button, iconButton, make } from "./elements.js";
+import { linkWarning } from "./links.js";
 import { sortedByName } from "./order.js";
 import { isFolder, parentOf } from "./paths.js";
 import * as server from "./server.js";
@@ -17,7 +18,7 @@ export function pickFolder(entries, start) {
   const confirm = button({ label: "Move here", style: "primary", run: () => dialog.finish(folder) });
   const cancel = button({ label: "Cancel", run: () => dialog.close() });
   const dialog = openDialog("picker", `Move ${described(entries)}`,
-    make("div", { class: "place" }, up, place, create), list, buttonRow(cancel, confirm));
+    make("div", { class: "place" }, up, place, create), list, linkWarning(entries), buttonRow(cancel, confirm));
   let folder;
 
   async function createFolder() {

@@ -1,14 +1,14 @@
-// The dialogs in which a member shares a file or folder, and sees and ends their links.
+// The dialogs in which a member shares a file or folder, and sees and ends their links, and the warning about links in other dialogs.
 
 import { buttonRow, notify, openDialog, report } from "./dialogs.js";
 import { button, iconButton, make } from "./elements.js";
 import { isFolder, parentOf } from "./paths.js";
 import * as server from "./server.js";
-import { counted, printable, quoted, titleOf } from "./wording.js";
+import { counted, printable, quoted, titleOf, untilText } from "./wording.js";
 
 const DAYS = [1, 7, 30];
 const USUAL_DAYS = 7;
-const END = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+const PAUSE_RULE = "Until a link expires or is ended in “Your links”, it shows whatever gets the old name next.";
 
 const problemText = (error) => make("p", { class: "problem", role: "alert" }, error.message);
 
@@ -16,6 +16,30 @@ function copy(link) {
   const done = () => notify("The link is copied.");
   const refused = () => report(new Error(`The browser did not allow copying. The link is ${link.url}`));
   Promise.resolve().then(() => navigator.clipboard.writeText(link.url)).then(done, refused);
+}
+
+/** Return which working links lead to the entries or into them, or "". A failure must not hold up the user's change. */
+async function describedLinks(entries) {
+  const { own, others } = await server.countLinks(entries).catch(() => ({}));
+  const parts = [own && `${counted(own, "link")} of yours`, others && `${counted(others, "link")} of somebody else`];
+  return parts.filter(Boolean).join(" and ");
+}
+
+/** Return a paragraph that appears if renaming, moving or deleting the entries would pause a link. */
+export function linkWarning(entries) {
+  const warning = make("p", { class: "link-warning", role: "alert", hidden: true });
+  describedLinks(entries).then((links) => {
+    if (!links) return;
+    warning.textContent = `This pauses ${links}. ${PAUSE_RULE}`;
+    warning.hidden = false;
+  });
+  return warning;
+}
+
+/** Tell the user if the new name of a file or folder has made a paused link work again. */
+export async function reportResumedLinks(path) {
+  const links = await describedLinks([{ path }]);
+  if (links) notify(`${quoted(path)} is now shared by ${links}.`, { lasting: true });
 }
 
 export async function showShare({ path }) {
@@ -27,7 +51,7 @@ export async function showShare({ path }) {
     const field = make("input", { value: link.url, readonly: true, "aria-label": "Link", onfocus: () => field.select() });
     const send = navigator.share && button({ label: "Send", run: () => navigator.share({ url: link.url }).catch(() => {}) });
     const copying = button({ label: "Copy link", style: "primary", run: () => copy(link) });
-    const hint = `It works until ${END.format(link.expires_ms)}. To end it sooner, choose your name, then Your links.`;
+    const hint = `It works ${untilText(link.expires_ms)}. To end it sooner, choose your name, then Your links.`;
     body.replaceChildren(field, make("p", { class: "quiet" }, hint), buttonRow(close("Close"), send, copying));
     copying.focus();
   }
@@ -79,7 +103,8 @@ export async function showLinks() {
     ending.ariaLabel = `End the link to ${titleOf(link.path)}`;
     return make("li", {},
       make("div", { class: "lines" },
-        make("span", {}, titleOf(link.path)), place && make("small", {}, place), make("small", {}, `until ${END.format(link.expires_ms)}`)),
+        make("span", {}, titleOf(link.path)), place && make("small", {}, place), make("small", {}, untilText(link.expires_ms)),
+        link.paused && make("small", { class: "paused" }, "Paused until something has this name again")),
       link.url && iconButton({ label: `Copy the link to ${titleOf(link.path)}`, icon: "copy", run: () => copy(link) }),
       ending);
   }

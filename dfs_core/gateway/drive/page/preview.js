@@ -4,6 +4,7 @@ import { openDialog } from "./dialogs.js";
 import { button, iconButton, make } from "./elements.js";
 import { extensionOf, kindOf } from "./kinds.js";
 import { contentOf, isScaled, originalOf, stopLoading } from "./preview_content.js";
+import { visit } from "./visit.js";
 import { titleOf } from "./wording.js";
 import { resetZoom, watchZoom } from "./zoom.js";
 
@@ -27,6 +28,7 @@ export function openPreview(files, index, { detail, commands, onShow }) {
   const close = iconButton({ label: "Close", icon: "close", run: () => dialog.close() });
   close.classList.add("close");
   const dialog = openDialog("preview", "", subtitle, close, stage, make("div", { class: "steps" }, previous, place, next), tools);
+  if (visit && !visit.top) dialog.append(make("p", { class: "expiry" }, visit.expiry)); // a link to a file opens here
   let ahead; // the picture that the next step in the same direction will show
   let original; // of the picture on screen, once it is wanted
   let lingering;

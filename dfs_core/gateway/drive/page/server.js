@@ -68,7 +68,7 @@ export const signOut = () => send("POST", "/?logout");
 
 export const openLink = (secret) => send("POST", urlOf("", "login"), { headers: { authorization: `Bearer ${secret}` } });
 
-/** Return the login's `links`, and in `unavailable` why it can create none. A link is {id, path, expires_ms, url}. */
+/** Return the login's `links`, and in `unavailable` why it can create none. A link is {id, path, expires_ms, url, paused}. */
 export const links = () => json("/?links");
 export const share = (path, seconds) => send("POST", urlOf(path, `share=${seconds}`), { reasons: { 409: null }, read: "json" });
 export const unshare = (id) => send("POST", `/?unshare=${id}`);
@@ -86,7 +86,7 @@ export async function list(folder, { hidden = false } = {}) {
   const listing = await json(url, { 404: `This folder does not exist, or it is not shared with you.${whoCreates}` });
   const entries = listing.entries.map(({ name, folder: holdsFiles, size, modified_ms: time, etag }) =>
     (holdsFiles ? { path: `${folder}${name}/`, label: name } : { path: folder + name, label: name, size, time, etag }));
-  return { entries: usable(entries, listing), mayWrite: listing.may_write, mayDelete: listing.may_delete };
+  return { entries: usable(entries, listing), mayWrite: listing.may_write, mayDelete: listing.may_delete, linkExpiry: listing.expires_ms };
 }
 
 /** Return the first entries in a folder and its subfolders whose names match `text`, and whether there are `more`. */
@@ -110,6 +110,9 @@ const sendSelection = (folder, entries, query) =>
 
 /** Restore deleted files and folders. With the result of `remove` as `after`, earlier deletions stay deleted. */
 export const undelete = (entries, after) => sendSelection("", entries, `undelete&after=${after}`);
+
+/** Return how many working links lead to the entries or into them: the login's `own`, and those of `others`. */
+export const countLinks = (entries) => sendSelection("", entries, "linked");
 
 /** Return the bytes that the login's files have `used`, and those that are `free`. */
 export const space = () => json("/?space");

@@ -3,5 +3,5 @@
 
 const isLink = location.pathname.startsWith("/.link/");
 
-/** Undefined for a member. `base` precedes each URL. `top` becomes the shared folder, and stays "" for a file. */
+/** Undefined for a member. `base` precedes each URL. `top` becomes the shared folder, and stays "" for a file. `expiry` becomes a sentence. */
 export const visit = isLink ? { base: location.pathname.slice(0, -1), secret: /^#?(\w*)/.exec(location.hash)[1], top: "" } : undefined;

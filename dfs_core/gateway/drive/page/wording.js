@@ -6,6 +6,7 @@ import { visit } from "./visit.js";
 const UNITS = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
 const DAY = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
+const MINUTE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
 const MOMENT = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
 /** Replace control characters, and the marks of direction with which "gpj.exe" could pose as "exe.jpg". */
@@ -35,6 +36,7 @@ export function timeText(ms) {
 }
 
 export const exactTimeText = (ms) => MOMENT.format(ms);
+export const untilText = (ms) => `until ${MINUTE.format(ms)}`;
 
 export function durationText(seconds) {
   if (seconds < 55) return counted(Math.ceil(seconds / 5) * 5 || 5, "second");
