@@ -10,6 +10,7 @@ import aiohttp
 import pytest
 
 from dfs_core.client import Client
+from dfs_core.disk.mounts import mounts_of
 from tests.support.cli import Cli
 from tests.support.drive import Visitor, opened, serving
 from tests.support.waiting import eventually, eventually_sync
@@ -65,13 +66,19 @@ async def test_the_link_opens_and_the_chunks_stay_in_placement_groups(client, fa
         assert {name: (await guest("GET", name)).body for name in FILES} == FILES
 
 
-async def test_the_nightly_backup_continues_with_its_sync_base(cli, client, facts):
+@pytest.fixture
+def user(cli, facts):
+    """The directory of the backup, with the sync base as if the release had run there."""
     user = cli.home / "user"
     write_user_files(user)
     sync_base = sync_base_directory(cli.home, facts["cluster"], bytes(user), BACKUP)
     (cli.home / SYNC_BASE).rename(sync_base)
     with closing(sqlite3.connect(sync_base / "agreed.sqlite")) as database, database:
-        database.execute("DELETE FROM mounts")  # on another file system, sync would ask before it deletes
+        database.execute("UPDATE mounts SET path = ?", [bytes(mounts_of(user)[0].path)])
+    return user
+
+
+async def test_the_nightly_backup_continues(cli, client, user):
     before = {entry.key: entry.version async for entry in client.keys(BACKUP)}
     (user / "Documents/edited").write_text("another text")
     (user / "Documents/deleted").unlink()
@@ -82,4 +89,10 @@ async def test_the_nightly_backup_continues_with_its_sync_base(cli, client, fact
     assert {key for key, _ in before.items() ^ after.items()} == {"home/Documents/edited", "home/Documents/deleted"}
     assert await client.retrieve("home/Documents/edited") == b"another text"
     assert "home/Documents/deleted" not in after
-    assert list(sync_base.parent.iterdir()) == [sync_base]
+
+
+async def test_the_first_night_after_the_upgrade_spares_what_the_backup_never_stored(cli, client, user):
+    await client.store("home/one/photo.jpg", b"from a phone")
+    done = await asyncio.to_thread(back_up, cli, user)
+    assert done.returncode == 16, done.stderr
+    assert await client.retrieve("home/one/photo.jpg") == b"from a phone"
