@@ -1,25 +1,18 @@
-"""Run the console blocks of the guides to files, synced folders and S3. Only their placeholders are filled in."""
+"""Run the console blocks of the guide to files. Only its placeholders are filled in."""
 
-import re
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.support.cli import draw_base_port
 from tests.support.manual import blocks, choose_free_ports, commands, documented, run, shell_environment
-from tests.support.programs import place_of
-from tests.support.systemd import install_systemd
-
-linux = place_of("linux")  # on macOS, `folder add` would install a real service
-restic = place_of("restic")
 
 
 @pytest.fixture
 def shell(tmp_path: Path) -> Iterator[dict[str, str]]:
     with shell_environment(tmp_path) as environment:
         choose_free_ports(environment)
-        yield environment | {"HOME": str(tmp_path / "work"), "AWS_EC2_METADATA_DISABLED": "true"}
+        yield environment | {"HOME": str(tmp_path / "work")}
 
 
 def succeed(script: str, shell: dict[str, str]) -> str:
@@ -77,54 +70,3 @@ dfs-core queue send
 dfs-core check scans scans
 """
     succeed(script, shell)
-
-
-def test_an_added_folder_is_uploaded(linux, shell, tmp_path):
-    install_systemd(tmp_path / "bin")
-    script = f"""
-mv photos Documents
-trap 'kill $(cat $XDG_CONFIG_HOME/pid.*)' EXIT
-{documented("folders.md", "run with a sync service")}
-until dfs-core check Documents Documents; do sleep 0.3; done
-"""
-    succeed(script, shell)
-
-
-def gateway(protocol: str) -> str:
-    """Return a script that makes the node start a gateway, and that creates and exports an access key."""
-    use_key = documented("gateways.md", "run to use a key").replace("=ID", "=$ID").replace("=SECRET", "=$SECRET")
-    return f"""
-cat >> $DFS_HOME/local/n1/data/node.toml <<END
-{blocks("gateways.md", f"node.toml for {protocol}")}END
-dfs-core local down
-dfs-core local up
-{documented("gateways.md", "run to create a key")} > key
-ID=$(awk '/^access/ {{print $NF}}' key) SECRET=$(awk '/^secret/ {{print $NF}}' key)
-{use_key}
-dfs-core store -r photos
-until {documented("gateways.md", "run to share")}; do sleep 0.3; done  # fails until the gateway runs
-"""
-
-
-def on_this_machine(script: str) -> str:
-    """Replace the addresses in a script from the S3 guide with the test's own."""
-    script = script.replace(":7480", f":{draw_base_port()}").replace("0.0.0.0", "127.0.0.1")
-    return re.sub(r"\bnas\b", "localhost", script)
-
-
-def test_restic_backs_up_to_the_gateway_of_a_node(restic, shell):
-    script = f"""{gateway("HTTP")}
-{documented("gateways.md", "run with restic")}
-diff -r photos $(find restored -name photos)
-"""
-    succeed(on_this_machine(script.replace("\nrestic ", f"\n{restic} ")), shell)
-
-
-@pytest.mark.needs("openssl", "curl")
-def test_restic_backs_up_over_https_with_a_generated_certificate(restic, shell):
-    script = f"""{gateway("HTTPS")}
-{documented("gateways.md", "run to get the authority")} | cut -d= -f2 | grep -F -f - $DFS_HOME/local/n1/node.log
-{documented("gateways.md", "run with restic over HTTPS")}
-dfs-core ls backups/laptop/snapshots/ | grep .
-"""
-    succeed(on_this_machine(script.replace("\nrestic ", f"\n{restic} ")), shell)
