@@ -14,7 +14,6 @@ import apsw
 
 from dfs_core.autolock.disk_key import key_for
 from dfs_core.catalog.log import hash_of
-from dfs_core.db.page_checksums import checksum_matches
 from dfs_core.db.page_encryption import decrypt_page
 from dfs_core.db.wal_check import Wal
 from dfs_core.disk import presence
@@ -38,23 +37,21 @@ def readable_entries(log: Path, wal: Path, index: int, term: int) -> list[LogEnt
 def _merged_image(log: Path, wal: Path, *, include_damaged: bool) -> bytearray:
     """Return an image of the database with the pages of its write-ahead log applied.
 
-    Pages with a wrong checksum are applied only if `include_damaged` is set.
+    Frames with a wrong checksum are applied only if `include_damaged` is set. Their pages have no checksum yet.
     """
     disk_key = key_for(log)
     data = bytearray(read_data(log))
     if disk_key:
         for start in range(0, len(data) - _PAGE_BYTES + 1, _PAGE_BYTES):
             span = slice(start, start + _PAGE_BYTES)
-            data[span], _ = decrypt_page(disk_key, start // _PAGE_BYTES + 1, bytes(data[span]))
+            data[span] = decrypt_page(disk_key, start // _PAGE_BYTES + 1, bytes(data[span]))
     if presence.exists(wal):
         with closing(Wal(wal, _PAGE_BYTES, 0)) as frames:
             most = len(data) + frames.size
-            for number, stored in frames.pages():
-                page, is_intact = (
-                    decrypt_page(disk_key, number, stored) if disk_key else (stored, checksum_matches(stored))
-                )
+            for number, stored in frames.pages(include_damaged=include_damaged):
+                page = decrypt_page(disk_key, number, stored) if disk_key else stored
                 start = (number - 1) * _PAGE_BYTES
-                if 0 <= start < most and (include_damaged or is_intact):
+                if 0 <= start < most:
                     data.extend(bytes(max(0, start - len(data))))
                     data[start : start + _PAGE_BYTES] = page
     for span, value in (_NO_WAL, _SIZE_UNKNOWN):

@@ -14,10 +14,8 @@ import sys
 from pathlib import Path
 
 import apsw
-from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.ciphers import Cipher
 from cryptography.hazmat.primitives.ciphers.algorithms import ChaCha20
-from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from dfs_core.autolock.slots import derive
 from dfs_core.errors import StoreError
@@ -28,6 +26,7 @@ VFS = "multipleciphers-unix"
 SQLITE_HEADER = b"SQLite format 3\0"
 _CLEAR_BYTES = 24  # at the start of page 1
 _NONCE_BYTES = _TAG_BYTES = 16
+_BLOCK_BYTES, _COUNTER_END = 64, 2**32  # of ChaCha20
 
 
 def is_supported() -> bool:
@@ -66,23 +65,23 @@ def set_key(connection: apsw.Connection, disk_key: bytes) -> None:
     connection.pragma("key", key_text(disk_key))
 
 
-def decrypt_page(disk_key: bytes, number: int, page: bytes) -> tuple[bytes, bool]:
-    """Return the plaintext of page `number`, and whether the page is intact. SQLite would refuse a damaged one."""
+def decrypt_page(disk_key: bytes, number: int, page: bytes) -> bytes:
+    """Return the plaintext of page `number` without checking its tag. SQLite would refuse a damaged page."""
     end = len(page) - _NONCE_BYTES - _TAG_BYTES
-    nonce, tag = page[end:-_TAG_BYTES], page[-_TAG_BYTES:]
+    nonce = page[end:-_TAG_BYTES]
     counter = int.from_bytes(nonce[12:], "little") ^ number
     one_time = _chacha20(_page_key(disk_key), nonce[:12], counter, bytes(64))
     clear = _CLEAR_BYTES if number == 1 else 0
     plain = page[:clear] + _chacha20(one_time[32:], nonce[:12], counter + 1, page[clear:end]) + page[end:]
     if number == 1:
         plain = SQLITE_HEADER + plain[len(SQLITE_HEADER) :]
-    try:
-        Poly1305.verify_tag(one_time[:32], page[:-_TAG_BYTES], tag)
-    except InvalidSignature:
-        return plain, False
-    return plain, True
+    return plain
 
 
 def _chacha20(key: bytes, nonce: bytes, counter: int, data: bytes) -> bytes:
-    start = struct.pack("<I", counter % 2**32) + nonce
+    counter %= _COUNTER_END
+    before_wrap = (_COUNTER_END - counter) * _BLOCK_BYTES
+    if len(data) > before_wrap:  # the counter of Multiple Ciphers wraps around, which `cryptography` refuses
+        return _chacha20(key, nonce, counter, data[:before_wrap]) + _chacha20(key, nonce, 0, data[before_wrap:])
+    start = struct.pack("<I", counter) + nonce
     return Cipher(ChaCha20(key, start), None).encryptor().update(data)

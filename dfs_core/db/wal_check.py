@@ -80,13 +80,14 @@ class Wal:
             found += frame[8:16] == self._salts and frame[4:8] != bytes(4)
         return found
 
-    def pages(self) -> Iterator[tuple[int, bytes]]:
+    def pages(self, *, include_damaged: bool = True) -> Iterator[tuple[int, bytes]]:
         """Yield the page number and content of every committed page in order, including those that SQLite ignores."""
         commit: list[tuple[int, bytes]] = []
         for at in range(_HEADER_BYTES, self.size, self._step):
             frame = os.pread(self._file, self._step, at)
             if frame[8:16] == self._salts and len(frame) == self._step:
-                commit.append((int.from_bytes(frame[:4], "big"), frame[_FRAME_BYTES:]))
+                if include_damaged or self._is_intact(frame, at):
+                    commit.append((int.from_bytes(frame[:4], "big"), frame[_FRAME_BYTES:]))
                 if frame[4:8] != bytes(4):
                     yield from commit
                     commit.clear()
@@ -97,15 +98,15 @@ class Wal:
         That is what a process leaves behind if it dies while writing that frame.
         """
         at = self._end
-        before = os.pread(self._file, 8, at - self._step + 16 if at > _HEADER_BYTES else 24)
-        while len(frame := os.pread(self._file, self._step, at)) == self._step:
-            expected = wal_checksum(
-                frame[_FRAME_BYTES:], wal_checksum(frame[:8], _pair(before), self._order), self._order
-            )
-            if expected != _pair(frame[16:24]):
-                break
-            before, at = frame[16:24], at + self._step
+        while len(frame := os.pread(self._file, self._step, at)) == self._step and self._is_intact(frame, at):
+            at += self._step
         return frame[4:8] != bytes(4)
+
+    def _is_intact(self, frame: bytes, at: int) -> bool:
+        """Return whether the checksum of the frame at offset `at` continues the one that is stored before it."""
+        before = os.pread(self._file, 8, at - self._step + 16 if at > _HEADER_BYTES else 24)
+        of_header = wal_checksum(frame[:8], _pair(before), self._order)
+        return wal_checksum(frame[_FRAME_BYTES:], of_header, self._order) == _pair(frame[16:24])
 
 
 def _pair(data: bytes) -> tuple[int, int]:

@@ -34,7 +34,7 @@ def _decrypted(path: Path, stored: bytes, disk_key: bytes) -> bytes:
     if not stored or not path.name.endswith((".sqlite", ".sqlite-wal")):
         return b""
     pages = _pages_of_wal(stored) if path.name.endswith("-wal") else _pages_of_database(stored)
-    return b"".join(decrypt_page(disk_key, number, page)[0] for number, page in pages)
+    return b"".join(decrypt_page(disk_key, number, page) for number, page in pages)
 
 
 def _pages_of_database(stored: bytes) -> Iterator[tuple[int, bytes]]:

@@ -278,7 +278,7 @@ async def test_pages_that_only_the_digest_shows_to_be_wrong_are_noticed_at_the_s
     whole = path.read_bytes()
     pages = {at: whole[at : at + PAGE_BYTES] for at in range(0, len(whole), PAGE_BYTES)}
     if key := key_for(path):
-        pages = {at: decrypt_page(key, at // PAGE_BYTES + 1, page)[0] for at, page in pages.items()}
+        pages = {at: decrypt_page(key, at // PAGE_BYTES + 1, page) for at, page in pages.items()}
     ends = [at for at, page in pages.items() if page[:4] == bytes(4) != page[4:8]]
     assert ends, "of rows that go on in other pages"
     path.write_bytes(whole[: ends[0]] + bytes(PAGE_BYTES) + whole[ends[0] + PAGE_BYTES :])
