@@ -9,6 +9,7 @@ from __future__ import annotations
 import codecs
 import re
 import unicodedata
+from collections.abc import Iterable, Iterator
 
 _MARKS = (  # UTF-32 comes first, because its mark begins with that of UTF-16
     (codecs.BOM_UTF32_LE, "utf-32-le"),
@@ -53,6 +54,19 @@ def decode(data: bytes) -> str:
         text = data.decode(encoding, "replace").replace("\ufffd", "\udcff")
     # Files that were joined with `cat` have a mark in the middle.
     return _LINE_END.sub("\n", text).removeprefix("\ufeff").replace("\n\ufeff", "\n")
+
+
+def decode_lines(parts: Iterable[bytes]) -> Iterator[str]:
+    """Yield the lines of a short input as its parts arrive, for a reader that must not wait for its end."""
+    data, count = b"", 0
+    for part in parts:
+        data += part
+        if len(data) < len(codecs.BOM_UTF32):  # too short to show the encoding
+            continue
+        complete = decode(data).split("\n")[:-1]
+        yield from complete[count:]
+        count = len(complete)
+    yield from decode(data).split("\n")[count:]
 
 
 def check_plain_text(text: str, *, allow_undecoded: bool = False) -> None:

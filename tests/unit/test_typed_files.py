@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from dfs_core.cli.commands.node import read_invitation
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.secret_input import read_secret
 from dfs_core.client.exclusions.excludes import Excluded
@@ -39,6 +40,8 @@ def test_every_reader_accepts_what_editors_save(tmp_path, monkeypatch, encoding,
 
     assert uploads(tmp_path, saved("# für\nbüro\n*.tmp\n"), "büro", "baro", "a.tmp") == ({"baro"}, [])
     assert read_secret(io.BytesIO(saved("abc/+=\n"))) == "abc/+="
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(saved("\ndfs1-abc\ndef\n\nmore\n"))))
+    assert read_invitation() == "dfs1-abcdef"
     monkeypatch.delenv("DFS_NAME", raising=False)
     file = tmp_path / "node.toml"
     file.write_bytes(saved("# für\nname = 'nas'\n"))

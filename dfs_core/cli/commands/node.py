@@ -363,13 +363,16 @@ def invitation_line(argument: str) -> str:
 def read_invitation() -> str:
     """Read an invitation from standard input, joining its lines if it was wrapped.
 
-    Stops when the invitation is complete, at an empty line, or at the end of the input.
+    Stops when the invitation is complete, at an empty line after its start, or at the end of the input.
     """
     from dfs_core.crypto.invitation import PREFIX, Invitation
+    from dfs_core.util.typed_text import decode_lines
 
     text = ""
-    for line in sys.stdin:
+    for line in decode_lines(getattr(sys.stdin, "buffer", None) or map(str.encode, sys.stdin)):
         text += line.strip()
+        if not text:
+            continue
         with suppress(InvalidInput):
             Invitation.parse(text)
             break
