@@ -30,7 +30,7 @@ CORE := $(addprefix tests/, \
 	$(addprefix unit/server/, test_file_transfers.py test_key_operations.py test_node.py))
 ONLY_PYTHON := -m 'not integration and not model and not autolock'
 
-.PHONY: help build packages test-packages run test scenarios integration models search quick check newest lowest lint docs moving emergencies autolock systemd simulate recoveries vaults months dashboards space ablation mutants thrash thrash-long bench screenshots wheel clean
+.PHONY: help build packages test-packages run test scenarios integration models search quick check newest lowest lint docs moving emergencies autolock systemd simulate recoveries vaults rotations months dashboards space ablation mutants thrash thrash-long bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
@@ -57,6 +57,7 @@ help:
 	@echo "make simulate     simulate SEEDS=1000 clusters in virtual time: crashes, network cuts, data loss, bad disks;"
 	@echo "                  with LOG=seeds.txt, an interrupted run resumes where it stopped"
 	@echo "make recoveries   simulate emergencies and their documented recovery on SEEDS=1000 clusters; also takes LOG"
+	@echo "make rotations    mix rotations, absent nodes and reboots in SEEDS=100 clusters, and restore each"
 	@echo "make vaults       restore from copies of the vaults of SEEDS=1000 simulated clusters; also takes LOG"
 	@echo "make months       simulate people who work in a synced folder, SEEDS=1000 times"
 	@echo "make dashboards   compare the dashboard with the command line on real nodes, SEEDS=20 times (a minute each)"
@@ -203,6 +204,9 @@ recoveries: $(INSTALLED_DEV)
 
 vaults: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) --vaults $(if $(LOG),--log $(LOG))
+
+rotations: $(INSTALLED_DEV)
+	DFS_ROTATION_SEEDS=1-$(if $(filter file,$(origin SEEDS)),100,$(SEEDS)) $(PYTEST) tests/cluster/test_secrets_model.py
 
 months: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.sync_model 1-$(SEEDS) $(if $(LOG),--log $(LOG))

@@ -11,7 +11,7 @@ from dfs_core.autolock.slots import KeySlots, PassphraseSlot
 from dfs_core.errors import FileUnusable, InvalidInput
 
 CHARACTERS_MIN = 12  # a thief can guess without a limit
-_FILE_BYTES_MAX = 64 * 1024
+KEY_FILE_BYTES_MAX = 64 * 1024
 _LETTERS = "abcdefghjkmnpqrstuvwxyz23456789"  # without those that look alike
 
 
@@ -33,11 +33,16 @@ def read_key_file(path: Path) -> str:
     """Return the passphrase that a key file stands for. Any bytes will do. Raises FileUnusable if it cannot be read."""
     try:
         with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:  # a pipe would block
-            content = file.read(_FILE_BYTES_MAX + 1) or b""
+            content = file.read(KEY_FILE_BYTES_MAX + 1) or b""
     except OSError as error:
         raise FileUnusable(str(path), f"the key file cannot be read: {error.strerror}") from error
-    if len(content) > _FILE_BYTES_MAX:
-        raise FileUnusable(str(path), f"a key file has at most {_FILE_BYTES_MAX:,} bytes")
+    if len(content) > KEY_FILE_BYTES_MAX:
+        raise FileUnusable(str(path), f"a key file has at most {KEY_FILE_BYTES_MAX:,} bytes")
+    return passphrase_of_key_file(content)
+
+
+def passphrase_of_key_file(content: bytes) -> str:
+    """Decode a key file without losing a byte. Existing slots depend on this, so it must never change."""
     return content.decode(errors="surrogateescape")
 
 

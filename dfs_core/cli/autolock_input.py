@@ -13,7 +13,7 @@ import click
 
 from dfs_core.cli.options import PATH
 from dfs_core.cli.secret_prompt import ask_hidden
-from dfs_core.cli.terminal import say
+from dfs_core.cli.terminal import say, saying_if_slow
 from dfs_core.errors import FileUnusable, InvalidInput
 
 _FILE_BYTES_MAX = 4096
@@ -65,7 +65,7 @@ def _read_passphrase(path: Path) -> str:
     from dfs_core.util.typed_text import decode
 
     try:
-        with path.open("rb") as file:
+        with saying_if_slow(f"waiting for the content of {path}"), path.open("rb") as file:
             content = file.read(_FILE_BYTES_MAX + 1)
     except OSError as error:
         raise FileUnusable(str(path), f"cannot be read: {error.strerror}") from error

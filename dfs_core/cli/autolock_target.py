@@ -24,6 +24,7 @@ from dfs_core.encoding.message_base import Message
 from dfs_core.errors import InvalidInput, NodeLocked, NodeNotRunning, OutcomeUnknown, PeerError
 from dfs_core.local.process import start_mark
 from dfs_core.server.autolock import switch
+from dfs_core.server.recovery.keyring import stored_secrets
 from dfs_core.store.data_dir import DataDir, marker_of
 
 _POLL_S = 0.2
@@ -71,10 +72,10 @@ class StoppedNode:
         self.preview = switch.preview(directory, switch.stored_members(directory))
 
     def check_sheet(self, sheet: RecoverySheet) -> None:
-        switch.check_sheet(sheet, self._directory.marker, switch.stored_secrets(self._directory))
+        switch.check_sheet(sheet, self._directory.marker, stored_secrets(self._directory))
 
     def turn_on(self, sheet: RecoverySheet, passphrase: str, key_file: str) -> None:
-        secrets = switch.stored_secrets(self._directory)
+        secrets = stored_secrets(self._directory)
         switch.AutolockChange.on(self._directory, secrets, sheet, passphrase, key_file).apply(self._directory)
 
     def turn_off(self) -> None:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.cli.secret_prompt import ask_for_sheet
-from dfs_core.cli.terminal import say
+from dfs_core.cli.secret_prompt import ask_for_sheet, read_piped
+from dfs_core.cli.terminal import say, saying_if_slow
 from dfs_core.disk import presence
 from dfs_core.errors import FileUnusable, InvalidInput
 
@@ -23,7 +24,8 @@ def read_sheet_file(path: Path | None) -> RecoverySheet:
     if path is None or str(path) == "-":
         return read_sheet(())
     try:
-        return RecoverySheet.read(path.read_bytes())
+        with saying_if_slow(f"waiting for the content of {path}"):
+            return RecoverySheet.read(path.read_bytes())
     except OSError as error:
         name = "the sheet" if has_code_prefix(str(path)) else str(path)  # do not echo a secret
         raise FileUnusable(name, f"cannot be read: {error.strerror}") from error
@@ -41,11 +43,13 @@ def read_sheet(words: Sequence[str]) -> RecoverySheet:
             say("type or paste the recovery sheet, then press Enter")
             given: str | bytes = ask_for_sheet("")
         else:
-            given = getattr(sys.stdin, "buffer", sys.stdin).read()
+            given = read_piped("the recovery sheet")
         if not given.strip():
             raise InvalidInput("no recovery sheet was given: type it on a terminal, or add '< FILE' to the command")
         return RecoverySheet.parse(given) if isinstance(given, str) else RecoverySheet.read(given)
-    if len(words) == 1 and presence.is_file(Path(words[0])):
+    # A code with three secrets is too long for a file name, and that error would show it.
+    is_file = os.path.isfile if has_code_prefix(words[0]) else presence.is_file
+    if len(words) == 1 and is_file(Path(words[0])):
         return read_sheet_file(Path(words[0]))
     if len(words) == 1 and not has_code_prefix(words[0]):
         # Do not echo the argument: it may be most of a secret recovery code.

@@ -1,4 +1,4 @@
-"""Read a passphrase or a recovery sheet from the terminal, whether it is typed or pasted.
+"""Read a passphrase or a recovery sheet from standard input, whether it is typed, pasted or piped.
 
 A terminal hands over a paste line by line. All of its lines are read here, or the shell would run and record the rest.
 """
@@ -10,10 +10,18 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from dfs_core.cli.terminal import saying_if_slow
 from dfs_core.errors import InvalidInput
 
 _PASTE_GAP_S = 0.3  # a line that follows another within this time belongs to the same paste
 _NEXT_LINE = "next line of the code, or Enter: "
+
+
+def read_piped(expected: str, size_max: int = -1) -> bytes:
+    """Return the standard input, which is no terminal. `expected` names its content, in case the pipe stays open."""
+    with saying_if_slow(f"waiting for {expected} on standard input; end it with Ctrl-D"):
+        content: str | bytes = getattr(sys.stdin, "buffer", sys.stdin).read(size_max)
+    return content.encode(errors="replace") if isinstance(content, str) else content
 
 
 def ask_hidden(question: str) -> str:
@@ -32,8 +40,8 @@ def ask_for_sheet(question: str, *, or_passphrase: bool = False) -> str:
         if or_passphrase and not _begins_sheet(text):
             return text
         while entry.endswith("\n") and not _has_valid_code(text):
-            entry = _read_entry(_NEXT_LINE if or_passphrase else "", hidden=or_passphrase)
-            if not entry.strip() and _begins_sheet(text):
+            entry = _read_entry(_NEXT_LINE, hidden=or_passphrase)
+            if not entry.strip():
                 break
             text += entry
         return text

@@ -24,6 +24,7 @@ from dfs_core.util.sudo import with_sudo
 
 _REMOVE_LINE = "\r\x1b[2K"
 _NO_TERMINAL = "this command needs a confirmation and there is no terminal: add --yes"
+_LONG_WAIT_S = 3.0
 
 
 def printable(text: str) -> str:
@@ -70,6 +71,18 @@ def say(text: str) -> None:
     with contextlib.suppress(OSError):
         sys.stderr.buffer.write(_encode(f"dfs-core: {escaped(with_sudo(text))}\n", sys.stderr))
         sys.stderr.flush()
+
+
+@contextlib.contextmanager
+def saying_if_slow(text: str) -> Iterator[None]:
+    """Print `text` once if the block takes long. It is for waits without a time limit, so scripts get it too."""
+    timer = threading.Timer(_LONG_WAIT_S, say, [text])
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+        timer.join()
 
 
 def say_all(text: str) -> None:

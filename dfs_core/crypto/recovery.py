@@ -46,7 +46,7 @@ from cryptography.hazmat.primitives.ciphers.modes import CTR
 
 from dfs_core.crypto.identity import PUBLIC_KEY_BYTES, SIGNATURE_BYTES, Identity, node_id_of_public_key, verify
 from dfs_core.crypto.seal import SEED_BYTES
-from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.crypto.secrets import FIRST_EPOCH, ClusterSecrets
 from dfs_core.errors import InvalidInput, SealBroken
 from dfs_core.limits import CHUNK_BYTES_MAX, SEAL_OVERHEAD_BYTES
 from dfs_core.model.ids import Address, ClusterId, NodeId
@@ -89,6 +89,11 @@ class RecoverySheet:
         """The numbers (epochs) of the cluster secrets on this sheet."""
         return tuple(self.secrets.epochs)
 
+    @property
+    def gaps(self) -> list[int]:
+        """The earlier epochs whose secrets this sheet lacks, because the node that printed it lacked them."""
+        return [number for number in range(FIRST_EPOCH, self.secrets.current) if number not in self.secrets.epochs]
+
     def qr_text(self) -> str:
         """Return the recovery code in upper case, which a QR code stores more compactly. `parse` accepts it, too."""
         return self.code().upper()
@@ -98,9 +103,10 @@ class RecoverySheet:
         letters = self.code()[len(PREFIX) :]
         groups = [letters[at : at + _GROUP] for at in range(0, len(letters), _GROUP)]
         lines = [" ".join(groups[at : at + _GROUPS_A_LINE]) for at in range(0, len(groups), _GROUPS_A_LINE)]
+        without = f", WITHOUT {epochs_text(self.gaps)}" if self.gaps else ""
         return "\n".join(
             [
-                f"{TITLE} of cluster {self.cluster}, epoch {self.secrets.current}",
+                f"{TITLE} of cluster {self.cluster}, epoch {self.secrets.current}{without}",
                 f"  {PREFIX}",
                 *(f"  {line}" for line in lines),
             ]
@@ -134,6 +140,11 @@ class RecoverySheet:
         if PREFIX not in text.lower() and (data.startswith(b"\x89PNG") or "<svg" in text[:500]):
             raise InvalidInput("this picture has the recovery code only as a QR code: scan it, and enter the text")
         return cls.parse(text)
+
+
+def epochs_text(numbers: Sequence[int]) -> str:
+    """Return a phrase such as "secret epochs 1, 3"."""
+    return f"secret epoch{'s' if len(numbers) > 1 else ''} {', '.join(map(str, numbers))}"
 
 
 def has_code_prefix(text: str) -> bool:

@@ -152,6 +152,11 @@ def seal_manifest_part(
     return _PREFIX.pack(PART_MARKER, epoch) + seed + data
 
 
+def epoch_of_part(sealed: bytes) -> int:
+    """Return the number of the cluster secret that decrypts a manifest's head or page."""
+    return int.from_bytes(sealed[len(PART_MARKER) : _PREFIX.size], "big")
+
+
 def open_manifest_part(
     sealed: bytes | bytearray | memoryview,
     *,

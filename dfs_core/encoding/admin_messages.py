@@ -659,13 +659,15 @@ class SecretEpochEntry(msgspec.Struct, frozen=True):
     """One secret epoch: a period in which one cluster secret encrypts new data.
 
     `hash` is the hash of its secret, in hex. `confirmed` is true if a user confirmed that its recovery sheet is in a
-    safe place. `held` is true if this node has its secret.
+    safe place. `held` is true if this node has its secret, and `lost` if all full nodes have reported that they lack
+    it.
     """
 
     number: int
     hash: str
     confirmed: bool
     held: bool
+    lost: bool = False
 
 
 class SecretEpochsListed(Message, frozen=True, tag="secret_epochs_listed"):

@@ -8,9 +8,13 @@ from dfs_core.encoding.message_base import FULL, JOINER, LOCAL, ClientRequest, D
 
 
 class Unlock(Message, frozen=True, tag="unlock"):
-    """A request to unlock the node with its passphrase or a recovery sheet. An unlocked node ignores it."""
+    """A request to unlock the node with its passphrase or a recovery sheet. An unlocked node ignores it.
+
+    `key_file` has the bytes from which `text` was decoded, since they may be those of the node's key file.
+    """
 
     text: str
+    key_file: bytes = b""
     reply = Done
     senders = LOCAL
     protocol = 16

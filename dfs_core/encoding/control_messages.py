@@ -862,8 +862,12 @@ class RemoveMember(ClientRequest, frozen=True, tag="remove_member"):
 
 
 class ConfirmRecovery(Message, frozen=True, tag="confirm_recovery"):
-    """A user's confirmation that the recovery sheet is in a safe place. It ends the reminder in `status`."""
+    """A user's confirmation that the recovery sheet is in a safe place. It ends the reminder in `status`.
 
+    `epoch` is that of the sheet, since another rotation may have followed it. 0 means the current one.
+    """
+
+    epoch: int = 0
     reply = Done
     senders = LOCAL
 

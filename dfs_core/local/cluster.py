@@ -379,7 +379,7 @@ class LocalCluster:
         data_dir = self._processes.plan(record).data_dir
         # The node already exists if an earlier run was interrupted after this step, or if cluster.json was lost.
         if presence.exists(data_dir / MARKER_NAME):
-            from dfs_core.server.cluster_init import recovery_sheet_of  # rarely needed
+            from dfs_core.local.recovery_sheet_builder import recovery_sheet_of  # rarely needed
 
             text = await asyncio.to_thread(recovery_sheet_of, data_dir)
         else:

@@ -18,9 +18,9 @@ from dfs_core.system_node import is_administrator, system_node_in
 if TYPE_CHECKING:
     import segno
 
-    from dfs_core.catalog.query import SecretEpochRecord
     from dfs_core.client import Client
     from dfs_core.crypto.recovery import RecoverySheet
+    from dfs_core.encoding.admin_messages import SecretEpochEntry
 
 QUIET_ZONE = 4  # modules of empty space around the code, as the standard requires
 BYTES_MAX = 3391  # capacity of the largest alphanumeric QR code at error correction level M
@@ -31,7 +31,7 @@ async def read_recovery_sheet(client: Client) -> RecoverySheet:
 
     The secrets are read from the node's files and never sent over the control socket, so only users who can read those
     files get them. Raises StoreError or NotAllowed if this user cannot read them, and InvalidInput if the node lacks a
-    secret.
+    secret that another full node may have.
     """
     build = await sheet_builder(client)
     try:
@@ -45,16 +45,13 @@ async def read_recovery_sheet(client: Client) -> RecoverySheet:
 
 async def sheet_builder(client: Client) -> Callable[[], RecoverySheet]:
     """Return a blocking function that builds the sheet. It raises NodeLocked if this process lacks the disk key."""
-    from dfs_core.catalog.query import SecretEpochRecord
-
     status, listed = await client.status(), await client.secret_epochs()
-    epochs = [
-        SecretEpochRecord(epoch.number, bytes.fromhex(epoch.hash), b"", epoch.confirmed, 0) for epoch in listed.epochs
-    ]
-    return partial(_read, status.cluster, Path(status.data_dir), epochs)
+    return partial(_read, status.cluster, Path(status.data_dir), listed.epochs)
 
 
-def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochRecord]) -> RecoverySheet:
+def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochEntry]) -> RecoverySheet:
+    from dfs_core.catalog.query import SecretEpochRecord
+    from dfs_core.client.api.sheet_checks import missing_from, required_epochs
     from dfs_core.crypto.recovery import RecoverySheet
     from dfs_core.model.ids import ClusterId
     from dfs_core.server.recovery.keyring import Keyring
@@ -64,13 +61,29 @@ def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochRecord]) -> Reco
     if system is not None and not is_administrator(system, os.geteuid()):
         raise NotAllowed("only root may read the system node's secrets: run the same command with sudo")
     keyring = Keyring(ReadOnlyDataDir(data_dir))
-    keyring.follow(epochs)
-    if keyring.missing_epoch is not None:
+    keyring.follow([SecretEpochRecord(each.number, bytes.fromhex(each.hash), b"", False, 0) for each in epochs])
+    sheet = RecoverySheet(ClusterId.parse(cluster), keyring.secrets)
+    if missing := missing_from(sheet, required_epochs(epochs)):
         raise InvalidInput(
-            f"this node lacks version {keyring.missing_epoch.number} of the cluster secret (epoch); run the command on"
-            " another full node"
+            f"this node lacks version {missing[0]} of the cluster secret (epoch): start the other full nodes, or run"
+            " the command on one of them"
         )
-    return RecoverySheet(ClusterId.parse(cluster), keyring.secrets)
+    return sheet
+
+
+def recovery_sheet_of(data_dir: Path) -> str:
+    """Return the recovery sheet as text, from the data directory of a stopped full node.
+
+    Raises StoreError if the node is running or the directory has no cluster secrets.
+    """
+    from dfs_core.crypto.recovery import RecoverySheet
+    from dfs_core.server.db_upgrade import upgrade_databases
+    from dfs_core.server.recovery.keyring import stored_secrets
+    from dfs_core.store.data_dir import DataDir
+
+    with DataDir.open(data_dir) as directory:
+        upgrade_databases(data_dir)
+        return RecoverySheet(directory.marker.cluster, stored_secrets(directory)).text()
 
 
 def qr_matrix(text: str) -> list[list[bool]]:

@@ -33,6 +33,8 @@ class Exposure(msgspec.Struct, frozen=True):
     with_keeper: dict[str, list[str]]  # by vault or witness: the full nodes whose keys it keeps
     unknown: list[str]
     sheet_file: str = ""  # the recovery sheet that a local cluster keeps beside its nodes
+    with_replaced_sheet: list[str] = []  # a sheet from before the last rotation still unlocks them
+    replaced_sheets: int = 0  # each decrypts the catalog snapshots of its time, which the disk key does not cover
 
 
 class PowerCut(msgspec.Struct, frozen=True):
@@ -49,14 +51,14 @@ class PowerCut(msgspec.Struct, frozen=True):
     unknown: list[str]
 
 
-def exposure(nodes: Sequence[AssessedNode]) -> Exposure:
-    """Return the nodes that give away the files, alone or in pairs.
+def exposure(nodes: Sequence[AssessedNode], epoch: int = 1) -> Exposure:
+    """Return the nodes that give away the files, alone or in pairs. `epoch` is that of the current secret.
 
     A keeper counts even if it is offline or unrehearsed. A full keeper never adds a pair: it either gives away the
     files by itself, or keeps the key inside its own lock.
     """
     full = _running_full(nodes)
-    sealed = {node: setup for node, setup in full.items() if setup.on and not setup.key_file}
+    sealed = {node: setup for node, setup in full.items() if setup.on}
     kept = {
         vault.node: [node for node, setup in sealed.items() if vault.node in (*setup.keepers, *setup.unrehearsed)]
         for vault in nodes
@@ -67,6 +69,8 @@ def exposure(nodes: Sequence[AssessedNode]) -> Exposure:
         with_key_file=[node for node, setup in full.items() if setup.on and setup.key_file],
         with_keeper={vault: opened for vault, opened in kept.items() if opened},
         unknown=[each.node for each in nodes if each.is_full and each.setup is None],
+        with_replaced_sheet=[node for node, setup in sealed.items() if 0 < setup.sheet_epoch < epoch],
+        replaced_sheets=max(0, epoch - 1),
     )
 
 

@@ -231,16 +231,6 @@ def claim_object_storage(directory: DataDir, chunks: str, node: NodeId) -> Itera
         yield
 
 
-def recovery_sheet_of(data_dir: Path) -> str:
-    """Return the recovery sheet as text, from the data directory of a stopped full node.
-
-    Raises StoreError if the node is running or the directory has no cluster secrets.
-    """
-    with DataDir.open(data_dir) as directory:
-        secrets = ClusterSecrets.decode(directory.read_secret("secrets", SECRETS_NAME))
-        return RecoverySheet(directory.marker.cluster, secrets).text()
-
-
 def _write_first_entry(path: Path, founder: NodeId, commands: Sequence[AnyCommand]) -> None:
     with closing(LogStore(path)) as log:
         log.found(Configuration.of([founder.digest]))

@@ -341,7 +341,7 @@ def _build_status(
         on_space_changed=chunk_service.disk_space.check_soon if chunk_service.disk_space else lambda: None,
         witnessed=witness_role.voters if witness_role else tuple,
         awaited_voters=voter.awaited_voters if (voter := full.consensus if full else witness_role) else tuple,
-        autolock=partial(own_setup, local.data_dir, slot_renewal),
+        autolock=partial(own_setup, local.data_dir, slot_renewal, keeper),
         unlock_refusals=partial(own_refusals, keeper),
     )
 

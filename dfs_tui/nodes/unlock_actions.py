@@ -9,13 +9,15 @@ from typing import TYPE_CHECKING
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import Connection
+from dfs_tui.nodes.secret_dialog import SecretDialog
 from dfs_tui.nodes.state import NodeRow, NodeState, node_rows
-from dfs_tui.nodes.unlock_dialog import UnlockDialog
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
+
+_UNLOCK = "Unlock"
 
 
 class UnlockActions(Controller):
@@ -29,7 +31,8 @@ class UnlockActions(Controller):
         view, screen = self.bridge.view, self.app.screen
         if view.connection is not Connection.LOCKED:
             self._has_asked = False
-            if isinstance(screen, UnlockDialog) and view.live and not self._locked() and screen.is_idle:
+            is_asking = isinstance(screen, SecretDialog) and screen.verb == _UNLOCK and screen.is_idle
+            if is_asking and view.live and not self._locked():
                 screen.dismiss(None)
         elif not self._has_asked and len(self.app.screen_stack) == 1 and self.app.is_available("unlock"):
             self._has_asked = True
@@ -60,9 +63,10 @@ class UnlockActions(Controller):
         text = ["Type the passphrase, or type or paste the recovery sheet."]
         if bridge.view.locked:
             text = [f"{bridge.view.locked[:1].upper()}{bridge.view.locked[1:]}.", "", *text]
-        dialog = UnlockDialog(
+        dialog = SecretDialog(
             "This machine is locked",
             text,
+            _UNLOCK,
             lambda secret: bridge.result_or_error(bridge.source.unlock(secret)),
             self.glyphs,
         )

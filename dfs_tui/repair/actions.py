@@ -7,12 +7,13 @@ from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client import WorkerStatus
+from dfs_core.client import Client, Refused, WorkerStatus
 from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import RepairLimitAsked
 from dfs_tui.cluster.shared_value_types import Level, Sheet
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.nodes.secret_dialog import SecretDialog
 from dfs_tui.repair.render import format_limit, next_limit
 from dfs_tui.repair.state import (
     ALL_WORKERS,
@@ -33,6 +34,7 @@ from dfs_tui.widgets.filter import parse_size
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
+_CONFIRMED = "confirmed: the recovery sheet is in a safe place"
 _REPAIR_ACTIONS = ("repair_now", "limit_less", "limit_more")
 LIMIT_SETTING = "repair_bytes_s"  # the name of the cluster setting that limits the repair rate
 
@@ -167,7 +169,27 @@ class RepairActions(Controller):
             return
         read = None if self.app.is_web else partial(recovery_sheet, self.bridge, self.app.clusters.location)
         dialog = SheetDialog(read, self.glyphs, confirmed=report.recovery_confirmed)
-        self.ask(dialog, lambda _: self.run(confirm_recovery(self.bridge), "confirm"))
+        self.ask(dialog, lambda _: self.run(self._confirm_sheet(self.bridge), "confirm"))
+
+    async def _confirm_sheet(self, bridge: Bridge) -> None:
+        """Record that the sheet is in a safe place. With autolock, the user's copy may have to be tested first."""
+        with bridge.track_action(
+            "dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery"
+        ) as action:
+            if await bridge.source.call(_confirm_without_sheet):
+                action.outcome = _CONFIRMED
+                action.message = _CONFIRMED.capitalize()
+            else:
+                action.outcome = "the code of the new sheet is needed"
+                self._ask_for_sheet(bridge)
+
+    def _ask_for_sheet(self, bridge: Bridge) -> None:
+        async def submit(sheet: str) -> str | None:
+            return await bridge.result_or_error(bridge.source.call(lambda client: client.confirm_recovery(sheet)))
+
+        text = ["Earlier sheets will no longer unlock the nodes. Type the code from your copy of the new sheet."]
+        dialog = SecretDialog("Test the new sheet", text, "Confirm", submit, self.glyphs)
+        self.ask(dialog, lambda _: bridge.note(Level.INFO, _CONFIRMED.capitalize()))
 
     # -- repair
 
@@ -256,14 +278,15 @@ async def recovery_sheet(bridge: Bridge, location: str) -> Sheet | str:
     return Sheet(found.text(), tuple(map(tuple, qr_matrix(text))) if len(text) <= BYTES_MAX else ())
 
 
-async def confirm_recovery(bridge: Bridge) -> None:
-    """Record in the cluster that the user has put the recovery sheet (the secrets on paper) in a safe place."""
-    with bridge.track_action(
-        "dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery"
-    ) as action:
-        await bridge.source.call(lambda client: client.confirm_recovery())
-        action.outcome = "confirmed: the recovery sheet is in a safe place"
-        action.message = action.outcome.capitalize()
+async def _confirm_without_sheet(client: Client) -> bool:
+    """Confirm the recovery sheet. Returns False if that needs its code."""
+    try:
+        await client.confirm_recovery()
+    except Refused as error:
+        if error.reason != "sheet":
+            raise
+        return False
+    return True
 
 
 async def set_workers(bridge: Bridge, request: WorkerRequest, chosen: Sequence[WorkerAt]) -> None:

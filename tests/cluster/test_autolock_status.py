@@ -29,7 +29,7 @@ async def test_status_follows_the_setup_of_other_nodes_and_does_not_guess_that_o
     output = await output_with(world, f"{second} together with {third}, which keeps its key", "autolock", "status")
     assert f"{second} on sheet, passphrase" in output
     assert f"{first} alone: it has no autolock" in output
-    assert "It returns without a person" in output
+    assert "It returns without a person" in output and "off for more than a day" in output
     code, output = await world.run("autolock", "status", node=vault)
     assert code and "use a full node" in output
     assert {peer.autolock for peer in await (await world.client_of(vault)).peers()} == {None}

@@ -1,130 +1,31 @@
 """A node with autolock is unlocked by its keepers, under the four rules, or by its owner."""
 
-import asyncio
+import json
 import shutil
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 import pytest_asyncio
-from msgspec.structs import replace
 
 from dfs_core.autolock import disk_key
-from dfs_core.autolock.slots import KeySlots, read_slots
 from dfs_core.client import Client
-from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.errors import NodeLocked, NodeNotRunning, PeerUnreachable, Refused, StoreError
-from dfs_core.server import Node, NodeConfig
+from dfs_core.crypto.recovery import PREFIX, RecoverySheet
+from dfs_core.errors import PeerUnreachable, Refused, StoreError
 from dfs_core.server.autolock import keeper, slot_renewal
 from dfs_core.server.autolock.kept_keys import KEPT_KEYS_NAME
-from dfs_core.server.autolock.locked_node import wait_until_unlocked
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.control_socket import find_control_socket
+from tests.support.autolock import reboot
+from tests.support.autolock_machines import Machines
 from tests.support.virtual_time import advance, advance_until
+from tests.support.waiting_nodes import switch_off
 from tests.world import World, back_up_running
 
 pytestmark = pytest.mark.needs("sqlite3mc")
 
 PASSPHRASE = "a long passphrase"
-
-
-class Machines:
-    """Nodes on machines of their own. The first one, n1, has no autolock, and only invites the others."""
-
-    def __init__(self, world: World) -> None:
-        self.world = world
-        self.waiting: dict[str, asyncio.Task[None]] = {}
-
-    def node(self, name: str) -> Node:
-        return next(node for node in self.world.nodes.values() if self.world.folders[node.node_id] == name)
-
-    def slots(self, name: str) -> KeySlots:
-        return read_slots(self.world.place / name)
-
-    async def join(self, role: str = "full", machine: str = "", **options) -> Node:
-        name = f"n{len(self.world.chunks) + 1}"
-        self.world.machines[name] = machine or name
-        node = await self.world.join(role, name=name, **({"autolock": True} if role == "full" else {}), **options)
-        self.listen_at(name, str(node.ready_line["listen"]))
-        return node
-
-    def listen_at(self, name: str, address: str) -> None:
-        """Give the node a fixed port, as on a real machine."""
-        path = self.world.place / name / "node.toml"
-        others = [line for line in path.read_text().splitlines() if not line.startswith("listen")]
-        path.write_text("\n".join([f'listen = "{address}"', *others, ""]))
-
-    async def has_keepers(self, name: str, *keepers: str) -> None:
-        wanted = sorted((self.node(each).node_id.digest, True) for each in keepers)
-        await advance(3)
-        await advance_until(lambda: sorted((s.keeper, s.is_rehearsed) for s in self.slots(name).keepers) == wanted)
-
-    async def switch_off(self, *names: str) -> None:
-        for name in names:
-            if task := self.waiting.pop(name, None):
-                task.cancel()
-                await asyncio.wait([task])
-            else:
-                await self.world.stop(self.node(name))
-        for name in names:
-            if slots := self.slots(name):
-                disk_key.forget(self.world.place / name, slots.key_id)
-
-    def switch_on(self, *names: str) -> None:
-        for name in names:
-            config = NodeConfig.load(self.world.place / name)
-            self.waiting[name] = asyncio.create_task(wait_until_unlocked(config, asyncio.Event()))
-
-    async def returns(self, *names: str) -> None:
-        for name in names:
-            await advance_until(self.waiting[name].done)
-            await self.waiting.pop(name)
-            await self.world.start(name)
-
-    async def stays_locked(self, name: str, **reasons: str) -> None:
-        """Wait until each keeper that is named has refused the node with these words."""
-
-        async def has_reasons() -> bool:
-            assert not self.waiting[name].done(), "it was unlocked"
-            try:
-                async with Client.connect(find_control_socket(self.world.place / name)) as client:
-                    await client.status()
-            except NodeLocked as error:
-                return all(words in error.reasons.get(each, "") for each, words in reasons.items())
-            except NodeNotRunning:
-                return False
-            raise AssertionError("a locked node has answered")
-
-        await advance(5)
-        await advance_until(has_reasons)
-
-    @asynccontextmanager
-    async def elsewhere(self, name: str) -> AsyncIterator[None]:
-        """Make the keepers see the requests of a stopped node come from 127.0.9.1, as through the internet."""
-
-        async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            while data := await reader.read(65536):
-                writer.write(data)
-            writer.close()
-
-        async def forward(address: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            far = await asyncio.open_connection(*address.split(":"), local_addr=("127.0.9.1", 0))
-            await asyncio.gather(copy(reader, far[1]), copy(far[0], writer), return_exceptions=True)
-
-        slots = self.slots(name).keepers
-        servers = [await asyncio.start_server(partial(forward, slot.addresses[0]), "127.0.0.1", 0) for slot in slots]
-        addresses = [f"127.0.0.1:{server.sockets[0].getsockname()[1]}" for server in servers]
-        moved = tuple(replace(slot, addresses=(address,)) for slot, address in zip(slots, addresses, strict=True))
-        with DataDir.open(self.world.place / name, even_if_locked=True) as directory:
-            directory.update_slots(lambda slots: replace(slots, keepers=moved))
-        try:
-            yield
-        finally:
-            for server in servers:
-                server.close()
 
 
 @pytest_asyncio.fixture(loop_scope="module")
@@ -338,7 +239,15 @@ async def test_the_old_sheet_unlocks_until_the_new_one_is_confirmed(machines, tm
         assert code in (0, 2), said
         return disk_key.available_key(world.place / "n2", machines.slots("n2")) is not None
 
+    async def exposure() -> tuple[list[str], int]:
+        found = json.loads((await world.run("autolock", "status", "--json"))[1])["exposure"]
+        return found["with_replaced_sheet"], found["replaced_sheets"]
+
+    assert await exposure() == (["n2"], 1)
     await machines.switch_off("n2")
+    await advance(3)
+    with pytest.raises(Refused, match="earlier sheets"):  # although no running node has autolock
+        await world.client.confirm_recovery()
     assert await unlocks("--file", old) and await unlocks("--file", new)
     await world.start("n2")
     await advance(10)
@@ -349,6 +258,7 @@ async def test_the_old_sheet_unlocks_until_the_new_one_is_confirmed(machines, tm
     assert not (await world.client.status()).recovery_confirmed
     assert (await world.run("recovery", "confirm", given=new.read_text()))[0] == 0
     await advance(10)
+    assert await exposure() == ([], 1), "it still decrypts the snapshots of its time"
     await machines.switch_off("n2")
     assert not await unlocks("--file", old) and await unlocks("--file", new)
     assert not await unlocks(given="wrong") and await unlocks(given=f"{PASSPHRASE}\n")
@@ -367,3 +277,18 @@ async def test_a_key_file_unlocks_as_soon_as_its_disk_is_there(machines, tmp_pat
     await machines.stays_locked("n3", **{"the key file": "wrong key"})
     shutil.move(away, key_file)
     await machines.returns("n3")
+
+
+async def test_unlock_takes_a_binary_key_file_and_a_passphrase_as_editors_save_it(own_world, tmp_path: Path):
+    passphrase, key_file, given = "für die Tür im Keller", tmp_path / "key", tmp_path / "given"
+    key_file.write_bytes(key := bytes(range(256)))
+    node = await own_world.join("full", passphrase=passphrase, key_file=key_file)
+    key_file.unlink()
+    await switch_off(own_world, node)
+    code, said = await own_world.run("unlock", node=node, given=own_world.founded.recovery_sheet.partition(PREFIX)[2])
+    assert code == 2 and f"begin with the {PREFIX!r}" in said
+    for content in (key, f"{passphrase}\r\n".encode("utf-16"), f"{passphrase}\0".encode()):
+        given.write_bytes(content)
+        await own_world.run("unlock", "--file", str(given), node=node)
+        assert disk_key.key_of(node.data_dir)
+        reboot(node.data_dir)

@@ -13,7 +13,6 @@ from dfs_core.errors import InvalidInput, NotAllowed, StoreError
 from dfs_core.limits import GIB
 from dfs_core.server import cluster_join
 from dfs_core.server.cluster_init import init
-from dfs_core.server.recovery.restore import restore
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.durable_io import Disk
 from tests.support.lost_cluster import LostCluster
@@ -70,12 +69,14 @@ def test_init_starts_locked_and_leaves_nothing_after_bad_input(tmp_path, written
     assert read_slots(path).open_with_passphrase(PASSPHRASE)
 
 
-async def test_a_restore_starts_locked(tmp_path, written):
+async def test_a_restore_starts_locked_or_says_before_its_question_that_it_does_not(tmp_path, written):
     async with LostCluster(tmp_path) as cluster:
-        addresses, path = [str(cluster.vault.ready_line["listen"])], tmp_path / "restored"
-        options = {**OPTIONS, "agree": lambda _: True, "ignores_full_nodes": True, "autolock": True}
-        await asyncio.to_thread(restore, cluster.sheet, path, addresses, **options)
-        assert_locked(path, cluster.sheet, written)
+        command = ("recovery", "restore", cluster.sheet.code(), "--from", cluster.vault_address, "--ignore-full-nodes")
+        _, said = await cluster.run(*command, "--data-dir", str(tmp_path / "clear"))
+        assert said.index("gets no autolock") < said.index("Continue?")
+        _, said = await cluster.run(*command, "--data-dir", str(tmp_path / "locked"), "--autolock")
+        assert "gets no autolock" not in said
+        assert_locked(tmp_path / "locked", cluster.sheet, written)
 
 
 async def test_the_confirmed_sheet_opens_a_joined_node(own_world, written):

@@ -45,7 +45,7 @@ def test_the_files_that_a_thief_has_purged_are_recovered(site):
     assert "look here" in desk.follow_block(THEFT, 1, VAULT=vault.address)
     desk.follow_block(THEFT, 2, VAULT=vault.address, BEFORE=before)
     assert desk.reads()
-    desk.follow_block("New secrets")
+    (desk.home / "new-sheet.txt").write_text(desk.follow_block("New secrets"))
     desk.follow("access revoke", NAME="backdoor")
     desk.follow("access create", NAME="backup")
     desk.store("secret")

@@ -5,6 +5,7 @@ import json
 import os
 import shlex
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -81,7 +82,7 @@ def test_on_needs_a_confirmation_and_the_current_sheet(machine, tmp_path, runs):
         machine.stop()
     for given, options, reason in (
         (foreign, ["--yes"], b"but the node belongs to cluster"),
-        (machine.sheet.read_bytes(), ["--yes"], b"lacks the current secret (epoch 2)"),
+        (machine.sheet.read_bytes(), ["--yes"], b"lacks secret epoch 2"),
         (b"", ["--yes"], b"no recovery sheet was given"),
         (current, [], b"after each reboot or power cut, it needs 'dfs-core unlock'"),
         (current, ["--yes", "--key-file", machine.path / "marker"], b"would be stolen with it"),
@@ -126,6 +127,17 @@ def test_the_new_sheet_can_be_printed_if_only_the_nodes_process_has_the_key(mach
     assert b"including the current one" in cli.ok("recovery", "check", given=printed)
 
 
+def test_a_script_confirms_a_new_sheet_only_if_it_keeps_it(machine):
+    cli, pipe = machine.cli, subprocess.PIPE
+    cli.ok(*machine.on)
+    cli.ok("rotate")
+    command = cli.command("recovery", "show", "--confirm")
+    with subprocess.Popen(command, env=cli.environment, stdin=pipe, stdout=subprocess.DEVNULL, stderr=pipe) as script:
+        assert b"waiting for the recovery sheet on standard input" in script.stderr.readline()
+    assert not json.loads(cli.ok("status", "--json"))["recovery_confirmed"]
+    assert b"confirmed" in cli.ok("recovery", "show", "--confirm")
+
+
 def in_shell(machine: Machine, *words: str) -> Terminal:
     """Run a command in a terminal, and then show the next line that the shell gets."""
     script = (
@@ -148,6 +160,11 @@ def test_a_pasted_sheet_is_read_whole_and_none_of_it_reaches_the_shell(machine):
     terminal.sees("paste the recovery sheet")
     terminal.child.send(f"{sheet}\nmore\nunfinished")
     leaves_nothing(terminal, 0)
+    terminal = in_shell(machine, "recovery", "check")
+    for prompt, line in (("paste the recovery sheet", "no code\n"), ("next line", "\n")):
+        terminal.sees(prompt)
+        terminal.child.send(line)
+    leaves_nothing(terminal, 2)
 
     machine.cli.ok(*machine.on)
     for pastes in ([f"$ a command\n\n{sheet}\nmore\nunfinished"], [code], [f"{title}\n", code], [sheet.strip(), "\n"]):
@@ -210,6 +227,9 @@ def follow_the_guide(machine: Machine, shell: dict[str, str]) -> None:
     terminal.sees("in a safe place")
     assert b"all full nodes have autolock, but an old sheet" in terminal.raw and b"stay readable" not in terminal.raw
     terminal.child.send("yes\n")
+    terminal.sees("paste the recovery sheet")
+    machine.sheet.write_bytes(machine.cli.ok("recovery", "show"))
+    terminal.child.send(machine.sheet.read_text())
     finish(terminal)
     machine.reboot()
     terminal = typed("unlock")
@@ -218,7 +238,6 @@ def follow_the_guide(machine: Machine, shell: dict[str, str]) -> None:
     finish(terminal)
     machine.start()
 
-    machine.sheet.write_bytes(machine.cli.ok("recovery", "show"))
     finish(typed("key file"))
     machine.reboot()
     machine.start()
@@ -243,6 +262,8 @@ def test_a_node_that_is_killed_during_the_conversion_loses_nothing(machine):
         file.truncate(200 << 20)  # keeps the conversion busy
     pid, command = machine.cluster.node("n1").pid, machine.cli.start(*machine.on)
     eventually_sync(lambda: (machine.path / "converting").exists())
+    os.kill(pid, signal.SIGSTOP)
+    assert any(b"waiting for process %d" % pid in line for line in command.stderr)
     os.kill(pid, signal.SIGKILL)
     assert b"repeat the command" in command.communicate(timeout=DEADLINE_S)[1]
     machine.start()

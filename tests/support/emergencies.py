@@ -23,7 +23,7 @@ import psutil
 import pytest
 
 from dfs_core.limits import CHUNK_BYTES_MIN
-from dfs_core.server.cluster_init import recovery_sheet_of
+from dfs_core.local.recovery_sheet_builder import recovery_sheet_of
 from dfs_core.store.data_dir import marker_of
 from tests.support.autolock import assert_encrypted, encrypt_stopped_nodes, reboot
 from tests.support.cli import BLOCK, Cli, draw_base_port
@@ -34,7 +34,7 @@ from tests.support.systemd import install_systemd
 from tests.support.waiting import DEADLINE_S, eventually_sync
 
 PAGES = [Path(__file__).parents[2] / "docs" / name for name in ("emergencies.md", "reference/recovery-cases.md")]
-_ROLLBACKS = "## Older copies of a node's files"  # explains behaviour that tests/cluster/test_rollback.py checks
+_ROLLBACKS = "## Older copies of a node's files"  # from here on, the page explains what tests/cluster checks
 FILM = "photos/film"  # the key of the file that every cluster has
 _CREATES_NODE = re.compile(r"dfs-core (init|join|recovery restore) ")
 _NEEDS_KEY = re.compile(r"systemctl start|dfs-core (node|service install|recovery (rejoin|force-quorum))")
@@ -124,7 +124,8 @@ class Machine:
             reboot(self.data_dir)
 
     def _execute(self, command: str, variables: dict[str, object]) -> tuple[int, str]:
-        with answering_yes() as terminal:
+        sheet = (self.home / "sheet.txt").read_text() if "recovery restore --" in command else ""
+        with answering_yes(sheet) as terminal:
             done = subprocess.run(
                 ["sh", "-uc", command],
                 cwd=self.home,

@@ -8,9 +8,14 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def answering_yes() -> Iterator[int]:
-    """Yield a terminal on which "yes" is typed whenever no input is pending, as a question discards earlier input."""
+def answering_yes(paste: str = "") -> Iterator[int]:
+    """Yield a terminal on which "yes" is typed whenever no input is pending, as a question discards earlier input.
+
+    `paste` is entered first, such as a recovery sheet.
+    """
     keyboard, terminal = os.openpty()
+    if paste:
+        os.write(keyboard, f"{paste}\n\x04".encode())  # Ctrl-D, or the answers would count as more of its lines
     done = threading.Event()
 
     def type_answers() -> None:

@@ -45,9 +45,9 @@ def test_a_failed_disk_is_unmounted_and_used_again_as_advised(nas):
 
 
 def test_a_restored_node_takes_over_the_disks_of_another_account(nas):
-    nas.login("sudo dfs-core recovery export sheet.txt; sudo dfs-core recovery snapshot")
+    nas.login("sudo dfs-core recovery show > sheet.txt; sudo dfs-core recovery snapshot")
     nas.run("systemctl stop dfs; rm -r /var/lib/dfs; dfs-core service remove --system")
-    nas.login(f"DISK1={DISKS[0]}; DISK2={DISKS[1]}; {manual.RESTORE_FROM_DISKS} --yes")
+    nas.login(f"DISK1={DISKS[0]}; DISK2={DISKS[1]}; {manual.RESTORE_FROM_DISKS} --yes < sheet.txt")
     nas.run(f"chown -R bob {DISKS[0]}")
     refused = nas.attempt(f"dfs-core disk add {DISKS[0]}")
     nas.login(re.search(r"'(sudo chown [^']+)'", refused.stderr)[1])

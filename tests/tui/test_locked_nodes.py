@@ -9,6 +9,7 @@ import pytest
 
 from dfs_core.client import Client, NodeLocked
 from dfs_core.local import LocalCluster
+from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import SystemClock
 from tests.support.cli import Cli, draw_base_port
@@ -67,6 +68,21 @@ async def test_a_waiting_node_takes_a_secret_that_appears_nowhere(own_world, wit
     assert sheet.splitlines()[2].strip() not in everything
     assert "does not answer any more" not in everything
     assert "could not be listed" not in everything
+
+
+async def test_a_sheet_that_replaces_another_is_confirmed_with_its_code(own_world):
+    node = await join_with_autolock(own_world)
+    await own_world.client.rotate_secret()
+    async with attached_to(node) as drive:
+        await drive.sees("nodes 2/2")
+        await drive.press("E", "tab", "y")
+        await drive.sees("Test the new sheet")
+        await drive.paste(own_world.founded.recovery_sheet)
+        await drive.press("enter")
+        await drive.sees("lacks secret epoch 2")
+        await drive.paste((await read_recovery_sheet(own_world.client)).text())
+        await drive.press("enter")
+        await drive.sees("Confirmed: the recovery sheet")
 
 
 @pytest.mark.integration

@@ -379,6 +379,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "key_file": "whether a key file unlocks it",
         "keepers": "the nodes that have handed out its key in a rehearsal: short ids, or names in `autolock status`",
         "unrehearsed": "other nodes that may hold a key for it",
+        "sheet_epoch": "the recovery sheets from this secret epoch on unlock it; 0 without autolock, or if it is older",
+        "is_keeper": "whether it keeps a key for another node",
     },
     UnlockRefusal: {
         "node": "short id of the locked node",
@@ -400,9 +402,11 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
     Exposure: {
         "without_autolock": "names of the full nodes without autolock",
         "with_key_file": "names of the full nodes that a key file unlocks",
-        "with_keeper": "for the name of each vault or witness, the other full nodes whose keys it keeps",
+        "with_keeper": "for the name of each vault or witness, the full nodes whose keys it keeps",
         "unknown": "names of the full nodes that are offline or locked",
         "sheet_file": "the file with a recovery sheet that lies beside the nodes of a local cluster; otherwise empty",
+        "with_replaced_sheet": "names of the full nodes that a sheet from before the last `rotate` still unlocks",
+        "replaced_sheets": "number of rotations; with a disk, a replaced sheet may decrypt the files of its time",
     },
     PowerCut: {
         "needs": "`itself` (no person), `passphrase` (on one machine), `passphrases`, `sheet` or `unknown`",

@@ -14,7 +14,7 @@ from dfs_core.cli.commands.autolock_status import autolock_status
 from dfs_core.cli.options import PATH, json_option, local_options
 from dfs_core.cli.recovery_sheet_input import read_sheet, read_sheet_file
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector
-from dfs_core.cli.terminal import confirm_with_yes, out, printable, say
+from dfs_core.cli.terminal import confirm_with_yes, out, printable, say, saying_if_slow
 
 if TYPE_CHECKING:
     from dfs_core.encoding.autolock_switch_messages import AutolockPreview
@@ -71,7 +71,8 @@ def turn_on(sheet_file: Path | None, unlocking: UnlockOptions, yes: bool, as_jso
             node.check_sheet(sheet)
         passphrase = passphrase or unlocking.passphrase()
         for node in nodes:
-            node.turn_on(sheet, passphrase, str(unlocking.key_file or ""))
+            with saying_if_slow(_waiting_text(node.preview)):
+                node.turn_on(sheet, passphrase, str(unlocking.key_file or ""))
             is_changed = not node.preview.is_on or unlocking.has_passphrase or unlocking.key_file is not None
             _report(node.preview, True, is_changed, as_json)
     data_dir = Path(nodes[0].preview.data_dir)
@@ -99,9 +100,14 @@ def turn_off(yes: bool, as_json: bool, where: NodeSelector) -> int:
         if is_on and not confirm_with_yes([warning], yes=yes, otherwise="nothing was changed"):
             return PARTIAL
         for node in nodes:
-            node.turn_off()
+            with saying_if_slow(_waiting_text(node.preview)):
+                node.turn_off()
             _report(node.preview, False, node.preview.is_on, as_json)
     return OK
+
+
+def _waiting_text(found: AutolockPreview) -> str:
+    return f"waiting for process {found.pid} to convert the files in {found.data_dir}; an interruption loses nothing"
 
 
 def _consequences(found: AutolockPreview, unlocking: UnlockOptions) -> list[str]:

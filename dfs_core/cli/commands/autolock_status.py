@@ -59,7 +59,7 @@ async def autolock_status(client: Client, as_json: bool) -> None:
         why = "runs a dfs without autolock" if status.role == "full" else "is a vault"
         advice = "upgrade it, or use another node" if status.role == "full" else "use a full node"
         raise InvalidInput(f"{status.name} {why}, and does not know how nodes are protected: {advice}")
-    found = _assess(status.peers, sheet_beside(Path(status.data_dir)))
+    found = _assess(status.peers, status.secret_epoch, sheet_beside(Path(status.data_dir)))
     if as_json:
         out_json(found)
         return
@@ -73,7 +73,7 @@ async def autolock_status(client: Client, as_json: bool) -> None:
     _answer("Does the cluster return from a power cut?", _power_cut_lines(found))
 
 
-def _assess(peers: Sequence[PeerStatus], sheet_file: Path | None) -> AutolockStatus:
+def _assess(peers: Sequence[PeerStatus], epoch: int, sheet_file: Path | None) -> AutolockStatus:
     members = sorted((peer for peer in peers if peer.member_state != "removed"), key=lambda p: natural_key(label_of(p)))
     names = {short_id(peer.node): label_of(peer) for peer in members}
 
@@ -89,7 +89,7 @@ def _assess(peers: Sequence[PeerStatus], sheet_file: Path | None) -> AutolockSta
         assessed.append(AssessedNode(label_of(peer), peer.role == "full", setup))
         if peer.role == "full":
             nodes.append(AutolockNode(peer.node, label_of(peer), state, setup, peer.locked))
-    exposure = msgspec.structs.replace(assessment.exposure(assessed), sheet_file=str(sheet_file or ""))
+    exposure = msgspec.structs.replace(assessment.exposure(assessed, epoch), sheet_file=str(sheet_file or ""))
     return AutolockStatus(nodes, exposure, assessment.power_cut(assessed))
 
 
@@ -123,7 +123,18 @@ def _exposure_lines(status: AutolockStatus) -> Iterator[str]:
     for nodes, keepers in keepers_of.items():
         yield f"{_any_of(nodes, status)} together with {_any_of(keepers, status)}, which keeps its key."
     if not (found.sheet_file or found.without_autolock or found.with_key_file or found.with_keeper):
-        yield f"None{' of the running nodes' * bool(found.unknown)}, alone or together."
+        condition = " without a recovery sheet" if found.replaced_sheets else ", alone or together"
+        yield f"None{' of the running nodes' * bool(found.unknown)}{condition}."
+    if found.with_replaced_sheet:
+        yield (
+            f"{_any_of(found.with_replaced_sheet, status)} together with a replaced sheet, which unlocks it until the"
+            " new one is confirmed."
+        )
+    if found.replaced_sheets:
+        yield (
+            "With a replaced sheet or a remnant of its secret, the disk of any full node or vault may give away the"
+            " files from before 'rotate'. Destroy such sheets once the new one is confirmed."
+        )
     if found.unknown:
         yield f"Unknown for {_absent(found.unknown)}."
 
@@ -135,7 +146,8 @@ def _power_cut_lines(status: AutolockStatus) -> Iterator[str]:
     subject = "The other nodes return" if found.unknown else "It returns"
     match found.running_nodes_need:
         case assessment.ITSELF:
-            yield f"{subject} without a person{', if the key files can be read' * bool(status.exposure.with_key_file)}."
+            condition = ", if the key files can be read and are unchanged" if status.exposure.with_key_file else ""
+            yield f"{subject} without a person{condition}."
         case assessment.PASSPHRASE:
             yield f"{subject} after one passphrase: run 'dfs-core unlock' on {_any_of(found.passphrase_on, status)}."
         case assessment.PASSPHRASES:
@@ -143,6 +155,12 @@ def _power_cut_lines(status: AutolockStatus) -> Iterator[str]:
         case assessment.SHEET:
             also = f", and a passphrase on {_each_of(found.passphrase_on)}" if found.passphrase_on else ""
             yield f"{subject} only with the recovery sheet: run 'dfs-core unlock' on {_each_of(found.sheet_on)}{also}."
+    if any(node.autolock and node.autolock.keepers for node in status.nodes):
+        yield (
+            "Keepers refuse a node that was off for more than a day while they ran, or that asks from another network,"
+            " unless the settings unlock_within and unlock_from say otherwise. Run 'dfs-core unlock NODE' on a keeper"
+            " for each such node."
+        )
 
 
 def _any_of(names: Sequence[str], status: AutolockStatus) -> str:

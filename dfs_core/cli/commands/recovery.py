@@ -9,6 +9,7 @@ from __future__ import annotations
 import datetime
 import json
 import os
+import stat
 import sys
 import zlib
 from collections.abc import Callable, Sequence
@@ -71,6 +72,7 @@ if TYPE_CHECKING:
     from dfs_core.cli.new_node import NodePlace
     from dfs_core.client import Client, PeerStatus
     from dfs_core.crypto.recovery import RecoverySheet
+    from dfs_core.encoding.admin_messages import SecretEpochEntry
     from dfs_core.server.recovery.restore import ClusterAlive, DrillResult, RestoreResult, SnapshotSummary
 
 
@@ -79,6 +81,11 @@ DRILL_FILES = 20
 
 _SHEET_PROMPT = (
     "Is the sheet printed or written down, and in a safe place away from these machines? Type 'yes' if it is: "
+)
+_RETURN_SECRET = "if any sheet has that secret, stop a full node and run 'dfs-core recovery restore SHEET' there"
+_NO_AUTOLOCK = (
+    "the new node gets no autolock, even if the lost nodes had it: to encrypt its keys and catalog, restore with"
+    " --autolock, or run 'dfs-core autolock on' later"
 )
 
 
@@ -105,15 +112,21 @@ def show(confirmed: bool, where: NodeSelector) -> int:
     """Print the cluster's recovery sheet. Anyone who has it can read every stored file.
 
     On a terminal, this also prints a QR code and asks whether the sheet is in a safe place. Until you confirm that,
-    'dfs-core status' shows a reminder. Run this on a full node.
+    'dfs-core status' shows a reminder. With autolock, a sheet that replaces another is confirmed by typing its code
+    from your copy, unless it was written to a file or a pipe. Run this on a full node.
     """
+    from dfs_core.client.api.sheet_checks import check_complete
+
     sheet = _sheet_of(where)
     out(sheet.text())
     terminal = sys.stdout.isatty()
     if terminal:
         _show_qr_code(sheet.qr_text())
     if confirmed or (terminal and sys.stdin.isatty() and read_answer(_SHEET_PROMPT) in ("yes", "y")):
-        _confirm(where, sheet.code())
+        sys.stdout.flush()  # a sheet that could not be written must not be confirmed
+        listed = with_client(where, lambda client: client.secret_epochs())
+        check_complete(sheet.code(), listed.epochs)  # `rotate` may have run while the user was copying it
+        _confirm(where, sheet.code() if _is_output_kept() else "")
     return 0
 
 
@@ -125,12 +138,7 @@ def confirm(where: NodeSelector) -> int:
     With autolock, earlier sheets then no longer unlock the nodes. After 'rotate', the command therefore reads the new
     sheet from standard input.
     """
-    try:
-        _confirm(where)
-    except Refused as error:
-        if error.reason != "sheet":
-            raise
-        _confirm(where, read_sheet(()).code())
+    _confirm(where)
     return 0
 
 
@@ -155,29 +163,47 @@ def export(file: Path, where: NodeSelector) -> int:
 @click.argument("words", metavar="[SHEET]...", nargs=-1)
 @node_options
 def check(words: tuple[str, ...], where: NodeSelector) -> int:
-    """Check that a recovery sheet is up to date, and list the cluster secrets (epochs) that it contains.
+    """Check that a recovery sheet has all of the cluster's secrets (epochs).
 
     SHEET is a file or the recovery code itself. If it is omitted or '-', it is read from standard input. The
     sheet's secrets are not sent anywhere: they are compared with hashes from the node.
     """
+    from dfs_core.client.api.sheet_checks import missing_from
+    from dfs_core.crypto.recovery import epochs_text
+
     sheet = read_sheet(words)
 
     async def run(client: Client) -> int:
         await _check_cluster(sheet, client)
         listed = await client.secret_epochs()
-        hashes = {number: sheet.secrets.hash(number).hex() for number in sheet.epochs}
-        good = [epoch.number for epoch in listed.epochs if hashes.get(epoch.number) == epoch.hash]
-        newest = listed.epochs[-1].number if listed.epochs else 0
-        if newest not in good:
-            known = f"it only covers {_epochs(good)}" if good else "it covers none of the cluster's epochs"
-            raise InvalidInput(
-                f"this sheet is out of date: the current secret epoch is {newest}, and {known}. Print a new one "
-                "('dfs-core recovery show') and destroy this one"
-            )
-        out(f"this sheet is valid for cluster {sheet.cluster}: it covers {_epochs(good)}, including the current one")
+        if missing := missing_from(sheet, listed.epochs):
+            raise InvalidInput(_incomplete_sheet_text(missing, listed.epochs))
+        covers = f"it covers {epochs_text(sheet.epochs)}"
+        if listed.stale or not listed.epochs:
+            out(f"this sheet belongs to cluster {sheet.cluster}: {covers}, but this node may not know of a later one")
+        else:
+            out(f"this sheet is valid for cluster {sheet.cluster}: {covers}, including the current one")
         return 0
 
     return with_client(where, run)
+
+
+def _incomplete_sheet_text(missing: Sequence[int], epochs: Sequence[SecretEpochEntry]) -> str:
+    """Return what a sheet lacks, and what to do. It may have the last copy of a secret that the node lacks."""
+    from dfs_core.crypto.recovery import epochs_text
+
+    state = "out of date" if epochs[-1].number in missing else "incomplete"
+    problem = f"this sheet is {state}: it lacks {epochs_text(missing)}"
+    if lost := [epoch.number for epoch in epochs if epoch.lost]:
+        return f"{problem}. Keep it, because no full node has {epochs_text(lost)}: {_RETURN_SECRET}"
+    return f"{problem}. Print a new one ('dfs-core recovery show'), and destroy this one once that is confirmed"
+
+
+def _warn_about_gaps(sheet: RecoverySheet, advice: str = "use a sheet from another full node if you have one") -> None:
+    from dfs_core.crypto.recovery import epochs_text
+
+    if sheet.gaps:
+        say(f"warning: this sheet lacks {epochs_text(sheet.gaps)}, and cannot decrypt the files of that time: {advice}")
 
 
 @click.command()
@@ -210,8 +236,8 @@ def _old_disks_warning(peers: Sequence[PeerStatus]) -> str:
     has_autolock = [bool(peer.autolock and peer.autolock.on) for peer in full]
     if full and all(has_autolock):
         return (
-            "all full nodes have autolock, but an old sheet or passphrase still opens an old copy of their disks, and"
-            " autolock does not protect a disk or a backup from before it was turned on"
+            "all full nodes have autolock, but an old sheet still decrypts the earlier files on their disks: destroy it"
+            " once the new one is confirmed. Autolock does not protect a backup from before it was turned on"
         )
     which = "a full node without autolock" if any(has_autolock) else "a full node"
     return f"the files stored so far stay readable on the old disk of {which}: erase or destroy such a disk"
@@ -294,11 +320,13 @@ def restore(
 
     If the data directory already contains a node whose secrets are lost or damaged, only the secrets are restored.
     """
+    from dfs_core.autolock.slots import read_slots
     from dfs_core.cli.new_node import NodePlace, awaits_system_node, place_for_node
     from dfs_core.server.recovery.restore import is_data_dir, restore_secrets
     from dfs_core.server.recovery.restore import restore as restore_cluster
 
     sheet = read_sheet(words)  # first, since the owner of the data directory may not be able to read it
+    _warn_about_gaps(sheet)
     passphrase = unlocking.passphrase()
     if awaits_system_node(data_dir):
         place = place_for_node(data_dir, system=True, chunks=None)
@@ -312,7 +340,10 @@ def restore(
         return 0
 
     def agree(found: SnapshotSummary) -> bool:
-        return confirm_with_yes(_describe_snapshot(found), yes=yes)
+        lines = _describe_snapshot(found)
+        if read_slots(directory) is None:  # a snapshot does not record whether the lost nodes had autolock
+            lines.append(_NO_AUTOLOCK)
+        return confirm_with_yes(lines, yes=yes)
 
     with place.creating():
         result = restore_cluster(
@@ -411,6 +442,7 @@ def drill(
     from dfs_core.server.recovery.restore import drill as run_drill
 
     sheet = read_sheet(words)
+    _warn_about_gaps(sheet)
     known = addresses or _vault_addresses(sheet, where)
     found = run_drill(
         sheet,
@@ -446,7 +478,7 @@ def drill(
         older = f", but {FELL_BACK}" if snapshot.passed_over else ""
         out(f"OK: {vaults} can restore {restorable} from {_snapshot_time_text(snapshot)}{older}; {compared}")
         return 0
-    if snapshot.lost_files and not snapshot.missing_disks:
+    if snapshot.lost_files and not snapshot.missing_disks and not sheet.gaps:
         say("if files were purged since this snapshot, run 'dfs-core recovery snapshot' on a full node and test again")
     bad = len({*(each.key for each in snapshot.lost_files), *(key for key, _ in found.failed)})
     out(f"NOT OK: {bad:,} of {counted(snapshot.keys, 'file')} would not be restored completely; {compared}")
@@ -574,11 +606,28 @@ def _describe_snapshot(found: SnapshotSummary) -> list[str]:
     return lines
 
 
-def _confirm(where: NodeSelector, sheet: str = "") -> None:
-    async def run(client: Client) -> None:
-        await with_wait_notice(client, client.confirm_recovery(sheet))
+def _is_output_kept() -> bool:
+    """Return whether standard output makes an exact copy, as a file or a pipe does, unlike a terminal or /dev/null."""
+    with suppress(OSError):  # a program has replaced it with a stream that has no descriptor
+        if stat.S_ISCHR(os.fstat(sys.stdout.fileno()).st_mode):
+            return False
+    return not sys.stdout.isatty()
 
-    with_client(where, run)
+
+def _confirm(where: NodeSelector, sheet: str = "") -> None:
+    """Confirm the sheet. Without `sheet`, the user's copy is read from standard input if it has to be tested."""
+
+    def send(text: str) -> None:
+        with_client(where, lambda client: with_wait_notice(client, client.confirm_recovery(text)))
+
+    try:
+        send(sheet)
+    except Refused as error:
+        if sheet or error.reason != "sheet":
+            raise
+        if sys.stdin.isatty():
+            say("earlier sheets will no longer unlock the nodes, so take the code from your copy of the new one")
+        send(read_sheet(()).code())
     out("confirmed: the recovery sheet is in a safe place")
 
 
@@ -609,10 +658,6 @@ def _write_new(file: Path, content: bytes) -> None:
         os.fsync(handle)
 
 
-def _epochs(numbers: Sequence[int]) -> str:
-    return f"secret epoch{'s' if len(numbers) > 1 else ''} {', '.join(map(str, numbers))}"
-
-
 def _sheet_of(where: NodeSelector) -> RecoverySheet:
     """Build the recovery sheet from the data directory of the selected full node.
 
@@ -622,10 +667,12 @@ def _sheet_of(where: NodeSelector) -> RecoverySheet:
         raise NotAllowed("the recovery sheet is built from a full node's data directory, so run this on that machine")
     build: Callable[[], RecoverySheet] = with_client(where, sheet_builder)
     try:
-        return build()
+        sheet = build()
     except NodeLocked as error:  # the node runs, but its machine keeps no key in memory, as on macOS
         ask_for_key(Path(error.data_dir))
-        return build()
+        sheet = build()
+    _warn_about_gaps(sheet, _RETURN_SECRET)
+    return sheet
 
 
 _PNG_END = b"\0\0\0\0IEND"

@@ -6,15 +6,15 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 import click
 
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import NODE, PATH, node_options, not_empty
 from dfs_core.cli.run import NodeSelector, connected, run_async, with_client
-from dfs_core.cli.secret_prompt import ask_for_sheet
-from dfs_core.cli.terminal import out, printable, say
+from dfs_core.cli.secret_prompt import ask_for_sheet, read_piped
+from dfs_core.cli.terminal import out, printable, say, saying_if_slow
 from dfs_core.errors import FileUnusable, InvalidInput, NodeLocked, NodeNotRunning, PeerUnreachable, StoreError
 
 if TYPE_CHECKING:
@@ -29,9 +29,18 @@ _NOT_LOCKED = "the node is not locked"
 _NO_KEY_MEMORY = "this machine cannot keep the key in memory: start the node first, and then unlock it"
 
 
+class _Secret(NamedTuple):
+    """The user's input. Only the node's slots show whether a file is text or a key file."""
+
+    text: str
+    key_file: bytes = b""
+
+
 @click.command()
 @click.argument("node", type=NODE, required=False, callback=not_empty)
-@click.option("--file", type=PATH, help="Read the passphrase or the recovery sheet from this file.")
+@click.option(
+    "--file", type=PATH, help="Read the passphrase or the recovery sheet from this file, or use it as the key file."
+)
 @node_options
 def unlock(node: str | None, file: Path | None, where: NodeSelector) -> None:
     """Unlock this machine's node with its passphrase or the recovery sheet, or let the cluster unlock NODE.
@@ -54,7 +63,7 @@ def unlock(node: str | None, file: Path | None, where: NodeSelector) -> None:
     elif (is_locked := run_async(_is_locked(where))) is None:
         _unlock_stopped(file, where)
     elif is_locked:
-        _with_secret(_read_text(file) if file else None, lambda text: run_async(_unlock_running(where, text)))
+        _with_secret(_read_secret(file) if file else None, lambda secret: run_async(_unlock_running(where, secret)))
         out("unlocked")
     else:
         out(_NOT_LOCKED)
@@ -86,21 +95,21 @@ async def _is_locked(where: NodeSelector) -> bool | None:
     return False
 
 
-async def _unlock_running(where: NodeSelector, text: str) -> None:
+async def _unlock_running(where: NodeSelector, secret: _Secret) -> None:
     """Unlock the node, and give it some time to start, so that the user's next command finds it."""
-    await _send(where, text)
+    await _send(where, secret)
     await _wait_for_start(where)
 
 
-async def _send(where: NodeSelector, text: str) -> None:
+async def _send(where: NodeSelector, secret: _Secret) -> None:
     async with await connected(where) as client:
-        await client.unlock(text)
+        await client.unlock(secret.text, key_file=secret.key_file)
 
 
 async def _wait_for_start(where: NodeSelector) -> None:
     import asyncio
 
-    with suppress(TimeoutError):
+    with suppress(TimeoutError), saying_if_slow("waiting for the node to start"):
         async with asyncio.timeout(START_WAIT_S):
             while True:
                 with suppress(NodeNotRunning, PeerUnreachable):
@@ -121,19 +130,19 @@ def _unlock_local_cluster(nodes: list[NodeSelector], file: Path | None) -> None:
         slots = read_slots(data_dir := enter_data_dir(where.data_dir))
         return slots is not None and not disk_key.available_key(data_dir, slots)
 
-    def unlock_one(where: NodeSelector, text: str) -> None:
+    def unlock_one(where: NodeSelector, secret: _Secret) -> None:
         if where in running:
-            run_async(_send(where, text))
+            run_async(_send(where, secret))
             return
         slots = read_slots(data_dir := enter_data_dir(where.data_dir))
-        if slots and not disk_key.unlock(data_dir, key_from_text(slots, text)):
+        if slots and not disk_key.unlock(data_dir, key_from_text(slots, *secret)):
             raise StoreError(_NO_KEY_MEMORY)
 
-    def unlock_all(text: str) -> None:
+    def unlock_all(secret: _Secret) -> None:
         refusals = []
         for where in locked:
             try:
-                unlock_one(where, text)
+                unlock_one(where, secret)
             except InvalidInput as error:
                 refusals.append(error)
             except (NodeNotRunning, PeerUnreachable):  # a keeper has just unlocked it, and it is starting
@@ -146,7 +155,7 @@ def _unlock_local_cluster(nodes: list[NodeSelector], file: Path | None) -> None:
     if not locked:
         out("no node of the local cluster is locked")
         return
-    _with_secret(_read_text(file) if file else None, unlock_all)
+    _with_secret(_read_secret(file) if file else None, unlock_all)
     for where in locked:
         if where in running:
             run_async(_wait_for_start(where))
@@ -159,14 +168,14 @@ def _unlock_stopped(file: Path | None, where: NodeSelector) -> None:
     from dfs_core.autolock.slots import read_slots
     from dfs_core.server.autolock.typed_key import key_from_text
 
-    given = None if file is None else _read_text(file)  # root reads it before it becomes the node's user
+    given = None if file is None else _read_secret(file)  # root reads it before it becomes the node's user
     data_dir = enter_data_dir(where.data_dir)
     slots = read_slots(data_dir)
     if slots is None:
         raise InvalidInput(f"there is no node with autolock in {data_dir}")
     if disk_key.available_key(data_dir, slots):
         out(_NOT_LOCKED)
-    elif disk_key.unlock(data_dir, _with_secret(given, lambda text: key_from_text(slots, text))):
+    elif disk_key.unlock(data_dir, _with_secret(given, lambda secret: key_from_text(slots, *secret))):
         out("unlocked until this machine is switched off; the node is not running")
     else:
         raise StoreError(_NO_KEY_MEMORY)
@@ -193,34 +202,43 @@ def ask_for_key(data_dir: Path) -> None:
 
     slots = read_slots(data_dir)
     if slots is not None and not disk_key.available_key(data_dir, slots):
-        disk_key.unlock_for_process(_with_secret(None, lambda text: key_from_text(slots, text)))
+        disk_key.unlock_for_process(_with_secret(None, lambda secret: key_from_text(slots, *secret)))
 
 
-def _read_text(file: Path | None) -> str:
-    """Return the passphrase or the sheet from `file`, a terminal or standard input."""
+def _read_secret(file: Path | None) -> _Secret:
+    """Return the passphrase, the key file or the sheet from `file`, a terminal or standard input."""
     if file is not None:
         try:
-            with file.open("rb") as opened:
-                text = opened.read(_INPUT_BYTES_MAX).replace(b"\0", b"").decode("utf-8-sig", errors="replace")
+            with saying_if_slow(f"waiting for the content of {file}"), file.open("rb") as opened:
+                secret = _decode(opened.read(_INPUT_BYTES_MAX))
         except OSError as error:
             raise FileUnusable(str(file), f"cannot be read: {error.strerror}") from error
     elif sys.stdin.isatty():
-        text = ask_for_sheet("passphrase or recovery code: ", or_passphrase=True)
+        secret = _Secret(ask_for_sheet("passphrase or recovery code: ", or_passphrase=True))
     else:
-        text = sys.stdin.read(_INPUT_BYTES_MAX).encode(errors="replace").decode()
-    if not text.strip():
+        secret = _decode(read_piped("the passphrase or the recovery sheet", _INPUT_BYTES_MAX))
+    if not secret.text.strip():
         raise InvalidInput("neither a passphrase nor a recovery sheet was given")
-    return text
+    return secret
 
 
-def _with_secret(given: str | None, attempt: Callable[[str], T]) -> T:
+def _decode(content: bytes) -> _Secret:
+    from dfs_core.autolock.passphrases import KEY_FILE_BYTES_MAX
+    from dfs_core.util.typed_text import decode
+
+    text = decode(content).replace("\0", "")  # some programs end a secret with a zero byte
+    text = text.encode(errors="surrogateescape").decode(errors="replace")  # a message takes only valid text
+    return _Secret(text, content if len(content) <= KEY_FILE_BYTES_MAX else b"")
+
+
+def _with_secret(given: _Secret | None, attempt: Callable[[_Secret], T]) -> T:
     """Call `attempt` with `given`, or else with the secret from standard input. A terminal may try several times."""
     if given is not None or not sys.stdin.isatty():
-        return attempt(given or _read_text(None))
+        return attempt(given or _read_secret(None))
     for _ in range(ATTEMPTS):
-        text = _read_text(None)
+        secret = _read_secret(None)
         try:
-            return attempt(text)
+            return attempt(secret)
         except InvalidInput as error:
             say(str(error))
     raise InvalidInput(f"the node is still locked after {ATTEMPTS} attempts")

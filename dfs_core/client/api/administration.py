@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
+from dfs_core.client.api.sheet_checks import check_complete, may_have_autolock
 from dfs_core.client.api.version_history import wall_ms
 from dfs_core.client.connections.connection import Calls, label_link_errors
 from dfs_core.client.connections.read_scope import confirmed_reads
@@ -96,13 +97,13 @@ class AdministrationCalls(Calls):
         """
         await self._call(messages.RenameNode(node, name), Done)
 
-    async def unlock(self, text: str) -> None:
-        """Unlock this machine's waiting node with its passphrase or a recovery sheet.
+    async def unlock(self, text: str, *, key_file: bytes = b"") -> None:
+        """Unlock this machine's waiting node with its passphrase, a recovery sheet, or the content of its key file.
 
         The node then closes its connections and starts. If it is not locked, nothing happens. Raises InvalidInput if
-        `text` is wrong.
+        neither `text` nor `key_file` is right.
         """
-        await self._call(autolock_messages.Unlock(text), Done)
+        await self._call(autolock_messages.Unlock(text, key_file), Done)
 
     async def allow_unlock(self, node: str) -> list[str]:
         """Let the keepers unlock `node` once, from any network and however long it has been away. Return their names.
@@ -594,17 +595,20 @@ class AdministrationCalls(Calls):
 
         This ends the reminder in `status` on all nodes. With autolock, earlier sheets then no longer unlock the nodes.
         After a rotation, this therefore raises Refused unless `sheet` is the text of the new sheet, which is not sent.
+        A `sheet` that lacks a secret is always refused.
         """
         epochs = (await self.secret_epochs()).epochs
-        if len(epochs) > 1 and not epochs[-1].confirmed and not _is_on_sheet(epochs[-1], sheet):
+        if sheet:
+            check_complete(sheet, epochs)
+        elif len(epochs) > 1 and not epochs[-1].confirmed:
             peers = (await self._call(ListPeers(), PeersListed)).peers
-            if any(peer.autolock and peer.autolock.on for peer in peers):
+            if may_have_autolock(peers):
                 raise Refused(
                     "sheet",
                     "earlier sheets would no longer unlock the nodes, so the current one is needed: print and confirm"
                     " it with 'dfs-core recovery show'",
                 )
-        await self._call(ConfirmRecovery(), Done)
+        await self._call(ConfirmRecovery(epochs[-1].number if epochs else 0), Done)
 
     async def record_drill(self, files: int, read: int, remark: str = "") -> None:
         """Record a successful trial restore for `status`: it found `files` files, and compared `read` of them."""
@@ -639,12 +643,3 @@ class AdministrationCalls(Calls):
 
 def _ignore(text: str) -> None:
     return
-
-
-def _is_on_sheet(epoch: messages.SecretEpochEntry, sheet: str) -> bool:
-    from dfs_core.crypto.recovery import RecoverySheet  # most programs never need it
-
-    if not sheet:
-        return False
-    secrets = RecoverySheet.parse(sheet).secrets
-    return epoch.number in secrets.epochs and secrets.hash(epoch.number).hex() == epoch.hash

@@ -464,8 +464,12 @@ class SnapshotWorker:
     def _needs_renewal(self, kept: Sequence[KeptSnapshot]) -> bool:
         """Return whether a cluster without changes needs a snapshot all the same.
 
-        New snapshots replace those that have purged rows. A vault of an older release raises an alarm if it gets none.
+        New snapshots replace those that have purged rows, and those that a replaced recovery sheet decrypts. A vault of
+        an older release raises an alarm if it gets none.
         """
+        confirmed = max((each.number for each in self._catalog.secret_epochs() if each.confirmed), default=0)
+        if any(each.epoch < confirmed for each in kept[-SNAPSHOTS_KEPT:]):
+            return True
         deleted, notes = self._catalog.deleted_versions(), map(self._catalog.snapshot_note, kept[-SNAPSHOTS_KEPT:])
         return any(note and has_old_purged_rows(note, deleted, self._clock.wall()) for note in notes) or not all(
             map(self._receipts.issues_receipts, self._members.layout.vaults)

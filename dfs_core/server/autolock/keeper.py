@@ -124,6 +124,10 @@ class Keeper:
         since, alive = self._clock.now() - ASKING_S, self._context.peers.alive()
         return [each for node, each in sorted(self._refused.items()) if each.at > since and node not in alive]
 
+    @property
+    def keeps_keys(self) -> bool:
+        return bool(self._kept.keys)
+
     def keeps_key_for(self, node: NodeId) -> bool:
         return node.digest in self._kept.keys and self._is_member(node)
 

@@ -85,7 +85,7 @@ class LockedNode:
     async def _handle(self, exchange: Exchange) -> None:
         if not isinstance(exchange.request, Unlock):
             raise self._error()
-        disk_key = await asyncio.to_thread(key_from_text, self._slots, exchange.request.text)
+        disk_key = await asyncio.to_thread(key_from_text, self._slots, exchange.request.text, exchange.request.key_file)
         try:
             await exchange.respond(Done())
         finally:

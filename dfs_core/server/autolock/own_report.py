@@ -10,10 +10,10 @@ from dfs_core.server.autolock.slot_renewal import SlotRenewal
 from dfs_core.store.data_dir import DataDir
 
 
-def own_setup(directory: DataDir, renewal: SlotRenewal | None) -> AutolockSetup | None:
-    """Return the ways to unlock this node, or None if it has no autolock."""
+def own_setup(directory: DataDir, renewal: SlotRenewal | None, keeper: Keeper) -> AutolockSetup | None:
+    """Return the ways to unlock this node, or None if it has no autolock and keeps no key."""
     if (slots := directory.slots) is None:
-        return None
+        return AutolockSetup(is_keeper=True) if keeper.keeps_keys else None
     rehearsed = renewal.rehearsed_keepers() if renewal else []
     others = {NodeId(slot.keeper) for slot in slots.keepers}.difference(rehearsed)
     return AutolockSetup(
@@ -22,6 +22,8 @@ def own_setup(directory: DataDir, renewal: SlotRenewal | None) -> AutolockSetup 
         key_file=any(slot.is_key_file for slot in slots.passphrases),
         keepers=[node.short for node in rehearsed],
         unrehearsed=sorted(node.short for node in others),
+        sheet_epoch=min((slot.epoch for slot in slots.sheets), default=0),
+        is_keeper=keeper.keeps_keys,
     )
 
 

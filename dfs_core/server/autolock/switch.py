@@ -1,6 +1,6 @@
 """The rules of `autolock on` and `off`, which are the same for a running and a stopped node.
 
-Autolock is turned on only for a user who presents a sheet with the node's current cluster secret. An older sheet is
+Autolock is turned on only for a user who presents a sheet with all of the node's secrets. An older sheet is
 refused: it stops opening the node as soon as the current one is confirmed. All functions do blocking I/O.
 """
 
@@ -17,22 +17,19 @@ from msgspec.structs import replace
 from dfs_core.autolock.disk_key import key_of
 from dfs_core.autolock.passphrases import Passphrases
 from dfs_core.autolock.slots import KEY_BYTES, KeySlots, SheetSlot, id_of
-from dfs_core.catalog.query import CatalogReader
-from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.crypto.recovery import RecoverySheet, epochs_text
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.db import page_encryption
-from dfs_core.disk import presence
 from dfs_core.encoding.autolock_switch_messages import AutolockPreview
 from dfs_core.encoding.peer_messages import MemberRecord
 from dfs_core.errors import InvalidInput
 from dfs_core.server.autolock.conversion import turn_off, turn_on
 from dfs_core.server.config import CONFIG_NAME, edited_config, has_setting
 from dfs_core.server.config_file import save_config
-from dfs_core.server.db_repair import CATALOG_NAME, STATE_NAME
+from dfs_core.server.db_repair import STATE_NAME
 from dfs_core.server.db_upgrade import upgrade_databases
 from dfs_core.server.locked_creation import ONLY_FULL_NODES
 from dfs_core.server.members.heartbeat import load_members
-from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.store.data_dir import DataDir, Marker
 from dfs_core.store.node_state import NodeState
 
@@ -44,15 +41,14 @@ def check_role(marker: Marker) -> None:
 
 
 def check_sheet(sheet: RecoverySheet, marker: Marker, secrets: ClusterSecrets) -> None:
-    """Raise InvalidInput unless `sheet` has the current one of the node's `secrets`."""
+    """Raise InvalidInput unless `sheet` has all of the node's `secrets`."""
     if sheet.cluster != marker.cluster:
         raise InvalidInput(
             f"this is the recovery sheet of cluster {sheet.cluster}, but the node belongs to cluster {marker.cluster}"
         )
-    if sheet.secrets.epochs.get(secrets.current) != secrets.epochs[secrets.current]:
+    if missing := [number for number, secret in secrets.epochs.items() if sheet.secrets.epochs.get(number) != secret]:
         raise InvalidInput(
-            f"this recovery sheet would not open the node, because it lacks the current secret (epoch"
-            f" {secrets.current}): 'dfs-core recovery show' prints the current sheet"
+            f"this recovery sheet lacks {epochs_text(missing)}: 'dfs-core recovery show' prints the current sheet"
         )
 
 
@@ -76,15 +72,6 @@ def stored_members(directory: DataDir) -> list[MemberRecord]:
     upgrade_databases(directory.path)
     with closing(NodeState(directory.path / STATE_NAME)) as state:
         return load_members(state).members
-
-
-def stored_secrets(directory: DataDir) -> ClusterSecrets:
-    """Return the cluster secrets of a stopped node, without those of rotations that have not taken place."""
-    keyring = Keyring(directory)
-    if presence.exists(directory.path / CATALOG_NAME):
-        with closing(CatalogReader(directory.path / CATALOG_NAME)) as catalog:
-            keyring.follow(catalog.secret_epochs())
-    return keyring.secrets
 
 
 @dataclass(frozen=True, slots=True)

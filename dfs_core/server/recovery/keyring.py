@@ -13,12 +13,14 @@ not store them.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Protocol
 
 from dfs_core.advice import RESTORE_SECRETS, explained
-from dfs_core.catalog.query import SecretEpochRecord
+from dfs_core.catalog.query import CatalogReader, SecretEpochRecord
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.disk import presence
 from dfs_core.errors import InvalidInput, Refused, StoreError
 from dfs_core.server.config import SECRETS_NAME
 from dfs_core.store.data_dir import SecretKind
@@ -83,9 +85,9 @@ class Keyring:
         return self._secrets
 
     @property
-    def missing_epoch(self) -> SecretEpochRecord | None:
-        """The log's record of the current cluster secret (epoch) if this node lacks that secret, otherwise None."""
-        return self._epochs[-1] if self._lacking else None
+    def missing_epochs(self) -> list[SecretEpochRecord]:
+        """The log's records of the cluster secrets that this node lacks, oldest first."""
+        return [epoch for epoch in self._epochs if epoch.number not in self._secrets.epochs]
 
     @property
     def current(self) -> int:
@@ -121,7 +123,7 @@ class Keyring:
 
         Returns False if there was nothing to do. Raises StoreError if none of this node's secrets is on that list.
         """
-        if tuple(epochs) == self._epochs and not self._lacking:
+        if tuple(epochs) == self._epochs and not self.missing_epochs:
             return False
         known = dict(self._base.epochs)
         for epoch in epochs:
@@ -166,3 +168,12 @@ class Keyring:
         if (number, one.hash(number)) not in self._held:
             self._data_dir.write_secret("secrets", name, one.encode())
             self._remember(one)
+
+
+def stored_secrets(data_dir: SecretFiles) -> ClusterSecrets:
+    """Return the cluster secrets of a stopped node, without those of rotations that have not taken place."""
+    keyring, path = Keyring(data_dir), data_dir.path / "catalog.sqlite"
+    if presence.exists(path):
+        with closing(CatalogReader(path)) as catalog:
+            keyring.follow(catalog.secret_epochs())
+    return keyring.secrets

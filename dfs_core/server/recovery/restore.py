@@ -22,7 +22,7 @@ import asyncio
 import logging
 import secrets as random_bytes
 import tempfile
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -47,6 +47,7 @@ from dfs_core.catalog.snapshot import (
 )
 from dfs_core.catalog.untrusted_snapshot import delete_catalog, has_given_up
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
+from dfs_core.crypto.seal import epoch_of_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.disk import presence
 from dfs_core.encoding.admin_messages import HealthItem
@@ -77,6 +78,7 @@ from dfs_core.limits import ASK_CHUNKS_MAX, FILE_BYTES_MAX, SNAPSHOTS_KEPT
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, NodeId, is_hidden
 from dfs_core.model.layout import FEATURE_LEVEL, Layout
+from dfs_core.model.manifest import SECRET_BYTES
 from dfs_core.model.member import check_listen, check_zone
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
 from dfs_core.replication.files.reader import ChunkSource, FileReader
@@ -138,7 +140,7 @@ class RescuedCatalog:
 
 @dataclass(frozen=True, slots=True)
 class LostVersion:
-    """A version with a chunk that no node has. `current` is true if it is the key's current version."""
+    """A version whose secret, or one of whose chunks, is missing. `current` is true for the key's current version."""
 
     key: str
     number: int
@@ -254,11 +256,22 @@ def _versions_with(catalog: CatalogReader, lost: dict[bytes, int]) -> tuple[Lost
         key, version = found.key, found.version
         if not key:
             break
-    versions = []
-    for item in items:
-        current = catalog.current(item.key)
-        versions.append(LostVersion(item.key, item.version, current is not None and current.number == item.version))
-    return tuple(versions)
+    return tuple(_lost_version(catalog, item.key, item.version) for item in items)
+
+
+def _versions_in_gaps(catalog: CatalogReader, sheet: RecoverySheet) -> Iterator[LostVersion]:
+    """Yield the versions that need a secret which the sheet lacks."""
+    gaps, after = sheet.gaps, 0
+    while gaps and (page := catalog.stored_after(after, _ITEMS_PAGE)):
+        after = page[-1].number
+        for version in page:
+            if not version.removed and epoch_of_part(version.head) in gaps:
+                yield _lost_version(catalog, version.key, version.number)
+
+
+def _lost_version(catalog: CatalogReader, key: str, number: int) -> LostVersion:
+    current = catalog.current(key)
+    return LostVersion(key, number, current is not None and current.number == number)
 
 
 async def check_file(reader: FileReader, version: Version) -> None:
@@ -287,7 +300,7 @@ class SnapshotSummary:
     vaults: tuple[str, ...]  # nodes that responded
     passed_over: tuple[str, ...]  # the newer snapshots that were skipped, each with the reason
     taken_ms: int = 0  # by the clock of the node that took it; 0 if an earlier release took it
-    lost_files: tuple[LostVersion, ...] = ()  # versions with a chunk that none of these nodes has
+    lost_files: tuple[LostVersion, ...] = ()
     removed_later: int = 0  # if the newest snapshot differs from this one only by removed files, their number
     silent: tuple[str, ...] = ()  # vaults that did not respond, and may have the missing chunks
     earlier: tuple[EarlierVersion, ...] = ()  # the files that get an earlier version; they are not in `lost_files`
@@ -393,6 +406,7 @@ def create_restored_node(
 ) -> NodeId:
     """Complete the data directory after `restore_catalog`, and return the node's id. `settings` go into node.toml."""
     identity = load_or_create_identity(directory, token)
+    sheet = _with_later_gaps_filled(sheet, directory.path / "catalog.sqlite", token)
     give_sheet_slot(directory, sheet.secrets, sheet.secrets.current)
     directory.write_secret("secrets", SECRETS_NAME, sheet.secrets.encode())
     _, port = check_listen(config.listen)
@@ -411,6 +425,17 @@ def create_restored_node(
     directory.replace_document(CONFIG_NAME, render_config(settings).encode())
     directory.commit(Marker(sheet.cluster, identity.node_id, "full", me.capacity))
     return identity.node_id
+
+
+def _with_later_gaps_filled(sheet: RecoverySheet, catalog: Path, token: Callable[[int], bytes]) -> RecoverySheet:
+    """Return the sheet with a new secret for each missing epoch that began after the restored `catalog`.
+
+    The log accepts only consecutive epochs, and no restored file needs the original secrets.
+    """
+    with closing(CatalogReader(catalog)) as reader:
+        known = {epoch.number for epoch in reader.secret_epochs()}
+    new = {number: token(SECRET_BYTES) for number in sheet.gaps if number not in known}
+    return replace(sheet, secrets=ClusterSecrets({**sheet.secrets.epochs, **new}, sheet.secrets.current))
 
 
 def restore_secrets(sheet: RecoverySheet, data_dir: Path) -> bool:
@@ -436,11 +461,11 @@ def restore_secrets(sheet: RecoverySheet, data_dir: Path) -> bool:
         lost = not directory.has_secret("secrets", SECRETS_NAME)
         if lost:
             directory.write_secret("secrets", SECRETS_NAME, sheet.secrets.encode())
-        elif damaged:
-            keyring = Keyring(directory)
-            for number, secret in sheet.secrets.epochs.items():
-                keyring.save(number, secret)
-        return lost or bool(damaged)
+        keyring = Keyring(directory)
+        missing = [number for number in sheet.epochs if keyring.get(number, sheet.secrets.hash(number)) is None]
+        for number in missing:
+            keyring.save(number, sheet.secrets.epochs[number])
+        return lost or bool(damaged or missing)
 
 
 def _is_damaged(directory: DataDir, name: str) -> bool:
@@ -578,7 +603,7 @@ async def _complete(
         last = await asyncio.to_thread(reader.newest_version, point.taken_at) if point else VERSION_MAX
         left_out = [each for each in lost if each.number > last]
         vaults = tuple(str(survivor.node) for survivor in remains.survivors.found)
-        found = await asyncio.to_thread(summarize, reader, rescued, vaults, lost)
+        found = await asyncio.to_thread(summarize, sheet, reader, rescued, vaults, lost)
     replacements.missing.update((each.key, each.number) for each in left_out)
     return replace(
         found,
@@ -668,7 +693,11 @@ async def _before_removal(snapshots: VaultSnapshots, restored: Candidate) -> tup
 
 
 def summarize(
-    catalog: CatalogReader, rescued: RescuedCatalog, vaults: tuple[str, ...], lost_files: tuple[LostVersion, ...]
+    sheet: RecoverySheet,
+    catalog: CatalogReader,
+    rescued: RescuedCatalog,
+    vaults: tuple[str, ...],
+    lost_files: tuple[LostVersion, ...],
 ) -> SnapshotSummary:
     """Summarize a restored catalog for the user. Does blocking I/O."""
     pointer = rescued.pointer
@@ -682,7 +711,7 @@ def summarize(
         vaults=vaults,
         passed_over=rescued.passed_over,
         taken_ms=rescued.root.taken_ms,
-        lost_files=lost_files,
+        lost_files=tuple(dict.fromkeys((*lost_files, *_versions_in_gaps(catalog, sheet)))),
     )
 
 
@@ -853,7 +882,7 @@ async def drill_in(
         try:
             lost = await lost_versions(reader, survivors.lacking)
             vaults = tuple(str(survivor.node) for survivor in survivors.found)
-            snapshot = await asyncio.to_thread(summarize, reader, rescued, vaults, lost)
+            snapshot = await asyncio.to_thread(summarize, sheet, reader, rescued, vaults, lost)
             snapshot = replace(snapshot, missing_disks=await remains.missing_disks())
             chosen = await asyncio.to_thread(_sample_files, reader, sample, rng, size_max)
             files = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=survivors, catalog=reader)

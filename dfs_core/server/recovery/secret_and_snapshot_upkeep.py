@@ -382,13 +382,11 @@ class RecoveryService:
     # -- requests
 
     @answers(ConfirmRecovery)
-    async def _confirm(self, exchange: Exchange, _: ConfirmRecovery) -> None:
-        """Record in the log that the current recovery sheet is in a safe place, which ends the reminder on all
-        nodes.
-        """
+    async def _confirm(self, exchange: Exchange, request: ConfirmRecovery) -> None:
+        """Record in the log that a recovery sheet is in a safe place, which ends the reminder on all nodes."""
         await self._context.consensus.catch_up()
         await self.refresh()
-        await self._writer.propose(ConfirmSheet(self._writer.command_id(), self.keyring.current))
+        await self._writer.propose(ConfirmSheet(self._writer.command_id(), request.epoch or self.keyring.current))
         await self.refresh()
         self._context.events.record("info", "the recovery sheet was confirmed to be in a safe place")
 
@@ -418,12 +416,17 @@ class RecoveryService:
     async def _epochs(self, exchange: Exchange, _: GetSecretEpochs) -> None:
         stale = not await self._context.consensus.catch_up()
         epochs = await asyncio.to_thread(self._catalog.secret_epochs)
+        lost = []
+        if not all(self.keyring.get(epoch.number, epoch.hash) for epoch in epochs):  # the client may print a sheet
+            await self.refresh()
+            lost = await self.rotation.fetch_missing()
         listed = [
             SecretEpochEntry(
                 number=epoch.number,
                 hash=epoch.hash.hex(),
                 confirmed=epoch.confirmed,
                 held=self.keyring.get(epoch.number, epoch.hash) is not None,
+                lost=epoch in lost,
             )
             for epoch in epochs
         ]

@@ -34,7 +34,7 @@ FETCH_PAUSE_S = 1.0
 
 
 class Rotation:
-    """Rotate the cluster secret, and fetch the current one from other full nodes if this node missed a rotation."""
+    """Rotate the cluster secret, and fetch from other full nodes the secret of each rotation that this node missed."""
 
     def __init__(self, context: FullContext, keyring: Keyring, refresh: Callable[[], Awaitable[None]]) -> None:
         """`refresh` reloads the list of cluster secrets from the catalog into the keyring."""
@@ -43,6 +43,7 @@ class Rotation:
         self._watch = context.watch(FETCH_PAUSE_S)
         self._keyring, self._refresh = keyring, refresh
         self._lock = asyncio.Lock()
+        self._fetching = asyncio.Lock()
 
     async def rotate(self) -> SecretRotated:
         """Replace the cluster secret with a new one. On return the new secret is active, also on this node.
@@ -88,20 +89,28 @@ class Rotation:
         return True
 
     async def run(self) -> None:
-        """Fetch the current cluster secret from a peer whenever this node lacks it, until cancelled."""
+        """Fetch the cluster secrets that this node lacks, until cancelled."""
         while True:
-            lacking = self._keyring.missing_epoch
-            if lacking is not None:
+            lost = await self.fetch_missing()
+            if self._keyring.missing_epochs != lost:
                 self._watch.check_soon()
-                if await self._fetch(lacking):
-                    await self._refresh()
             await self._watch.wait()
 
-    async def _fetch(self, epoch: SecretEpochRecord) -> bool:
-        """Request the secret of `epoch` from each reachable full node in turn. Return whether it was fetched and
-        saved.
-        """
-        alive = self._peers.alive()
+    async def fetch_missing(self) -> list[SecretEpochRecord]:
+        """Request each missing secret once. Return the epochs that are lost: no full node has their secret."""
+        lost = []
+        async with self._fetching:
+            for epoch in self._keyring.missing_epochs:
+                lacking = await self._fetch(epoch)
+                if self._keyring.get(epoch.number, epoch.hash):
+                    await self._refresh()
+                elif lacking.issuperset(self._other_full_nodes()):
+                    lost.append(epoch)
+        return lost
+
+    async def _fetch(self, epoch: SecretEpochRecord) -> set[NodeId]:
+        """Save the secret of `epoch` from the first reachable full node that has it. Return those found to lack it."""
+        alive, lacking = self._peers.alive(), set()
         for node in (node for node in self._other_full_nodes() if node in alive):
             try:
                 response = await self._peers.call(
@@ -117,10 +126,11 @@ class Rotation:
                     )
                     continue
                 await asyncio.to_thread(self._keyring.save, epoch.number, response.secret)
+                break
+            except Refused:
+                lacking.add(node)
             except DfsError as error:
                 _log.info(
                     "%s did not supply version %d of the cluster secret (epoch): %s", node.short, epoch.number, error
                 )
-                continue
-            return True
-        return False
+        return lacking

@@ -1,7 +1,5 @@
 """The restore from the vault, with the commands that docs/emergencies.md prints."""
 
-import shutil
-
 from tests.support.emergencies import PROCEDURES
 from tests.thrash.long.backups import Backups
 from tests.thrash.long.cluster import Cluster, join, until_healthy
@@ -26,10 +24,9 @@ async def until_receipt_is_current(machine: Machine) -> None:
 
 async def restore(cluster: Cluster) -> None:
     new = cluster.spare[0]
-    shutil.copy(cluster.sheet, new.directory / "sheet.txt")
     (block,) = _PROCEDURE.blocks
     for command in block:
-        await new.type(command, VAULT=cluster.vault.address)
+        await new.type(command, cluster.sheet.read_text(), VAULT=cluster.vault.address)
     await new.start()  # with the Debian package, the command does this
 
     async def reaches_vault() -> bool:

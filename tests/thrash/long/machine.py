@@ -102,9 +102,9 @@ class Machine(ThrashNode):
     async def dfs(self, *arguments: str | Path) -> str:
         return await self.run("dfs-core", *arguments)
 
-    async def type(self, command: str, **variables: str) -> None:
-        """Run a shell command, answer its questions with yes, and show its output."""
-        with answering_yes() as keyboard:
+    async def type(self, command: str, paste: str = "", **variables: str) -> None:
+        """Run a shell command, enter `paste`, answer its questions with yes, and show its output."""
+        with answering_yes(paste) as keyboard:
             done = await self.attempt("/bin/sh", "-uc", command, keyboard=keyboard, **variables)
         say(f"{self.name}$ {command}\n{done.stderr}{self.output_of(done)}")
 

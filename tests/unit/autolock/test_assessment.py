@@ -27,7 +27,7 @@ VAULT, OFFLINE_VAULT = AssessedNode("v", False, AutolockSetup()), AssessedNode("
     [
         ([on("a", "b", passphrase=True), on("b", "a"), VAULT], Exposure([], [], {}, [])),
         ([on("a", "b"), off("b")], Exposure(["b"], [], {}, [])),
-        ([on("a", "bv", key_file=True), on("b", "av"), VAULT], Exposure([], ["a"], {"v": ["b"]}, [])),
+        ([on("a", "bv", key_file=True), on("b", "av"), VAULT], Exposure([], ["a"], {"v": ["a", "b"]}, [])),
         ([on("a", "v"), on("b", unrehearsed="v"), on("c"), OFFLINE_VAULT], Exposure([], [], {"v": ["a", "b"]}, [])),
         ([on("a", "b"), offline("b")], Exposure([], [], {}, ["b"])),
     ],

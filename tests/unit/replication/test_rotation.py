@@ -28,7 +28,7 @@ class World:
 
     def __init__(self):
         self.current = 1
-        self.missing_epoch: SecretEpochRecord | None = None
+        self.missing_epochs: list[SecretEpochRecord] = []
         self.happened: list[object] = []
         self.down: set[NodeId] = set()
         self.told: dict[NodeId, bytes] = {}
@@ -41,6 +41,9 @@ class World:
 
     def save(self, number, secret):
         self.happened.append(("held here", number, secret))
+
+    def get(self, number, secret_hash):
+        return next((secret for secret in self.told.values() if ("held here", number, secret) in self.happened), None)
 
     async def refresh(self):
         self.happened.append("refreshed")
@@ -108,7 +111,7 @@ async def test_a_rotation_refused_by_the_log_fails(world):
 @pytest.mark.parametrize("first", [{}, {TWO: b"w" * 32}], ids=["lacks it", "has another one"])
 async def test_a_node_that_was_offline_queries_full_nodes_until_one_sends_the_current_secret(world, first):
     secret = b"t" * 32
-    world.missing_epoch = SecretEpochRecord(2, ClusterSecrets({2: secret}, 2).hash(2), b"certificate", False, 7)
+    world.missing_epochs = [SecretEpochRecord(2, ClusterSecrets({2: secret}, 2).hash(2), b"certificate", False, 7)]
     world.told = {**first, THREE: secret}
     async with beside(world.rotation.run()):
         await advance_until(lambda: "refreshed" in world.happened)

@@ -15,6 +15,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.server.config import SECRETS_NAME
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.store.data_dir import DataDir, ReadOnlyDataDir
+from tests.support.virtual_time import advance_until
 
 from .exchanges import FakeLink, ask
 
@@ -87,7 +88,7 @@ def folder(tmp_path):
 
 def test_a_secret_is_used_only_after_its_epoch_has_begun(folder):
     keyring = Keyring(folder)
-    assert (keyring.current, keyring.missing_epoch, keyring.authority) == (1, None, (0, b"")), "before the log is read"
+    assert (keyring.current, keyring.missing_epochs, keyring.authority) == (1, [], (0, b"")), "before the log is read"
     assert [keyring.follow([decided(1, ONE)]) for _ in range(2)] == [True, False]
     keyring.save(2, TWO)
     assert keyring.for_sealing().current == 1
@@ -113,12 +114,12 @@ def test_the_log_decides_between_two_proposed_secrets(folder):
 def test_without_the_current_secret_a_node_reads_but_does_not_store(folder):
     keyring = Keyring(folder)
     keyring.follow([decided(1, ONE), decided(2, TWO)])
-    assert (keyring.missing_epoch, keyring.current, dict(keyring.secrets.epochs)) == (decided(2, TWO), 2, {1: ONE})
+    assert (keyring.missing_epochs, keyring.current, dict(keyring.secrets.epochs)) == ([decided(2, TWO)], 2, {1: ONE})
     with pytest.raises(Refused, match="lacks version 2"):
         keyring.for_sealing()
     keyring.save(2, TWO)
     assert keyring.follow([decided(1, ONE), decided(2, TWO)])
-    assert (keyring.missing_epoch, keyring.for_sealing().current) == (None, 2)
+    assert (keyring.missing_epochs, keyring.for_sealing().current) == ([], 2)
 
 
 def test_a_joining_node_that_got_later_epochs_uses_them_immediately(tmp_path):
@@ -139,3 +140,13 @@ def test_the_secrets_of_a_running_node_can_be_read_but_not_written(folder):
     assert dict(in_use.secrets.epochs) == {1: ONE}
     with pytest.raises(StoreError, match="in use"):
         in_use.save(2, TWO)
+
+
+async def test_an_idle_cluster_drops_the_snapshots_that_a_replaced_sheet_decrypts(own_world):
+    client = own_world.client
+    await client.change_setting("snapshot_ms", 60_000)
+    await client.take_snapshot()
+    await client.rotate_secret()
+    await client.confirm_recovery()
+    own_world.resume("snapshot", "collect")
+    await advance_until(client.snapshots, lambda found: {each.epoch for each in found.snapshots} == {2}, within_s=900)

@@ -1,6 +1,6 @@
-"""The dialog that takes the passphrase or the recovery sheet of a locked node.
+"""The dialog that takes a passphrase or the recovery sheet.
 
-The secret goes only to the `unlock` function. It is no result of the dialog, and errors about it, which may quote a
+The secret goes only to the `submit` function. It is no result of the dialog, and errors about it, which may quote a
 part of a sheet, are shown only here.
 """
 
@@ -33,16 +33,21 @@ class SecretField(Field):
         self.insert_text_at_cursor(" ".join(event.text.splitlines()))
 
 
-class UnlockDialog(Dialog[bool]):
-    """A prompt that stays open until `unlock(text)` returns no error message. Its result is then True."""
+class SecretDialog(Dialog[bool]):
+    """A prompt that stays open until `submit(text)` returns no error message. Its result is then True."""
 
     takes_text = True
 
     def __init__(
-        self, title: str, text: Sequence[str | Cell], unlock: Callable[[str], Awaitable[str | None]], glyphs: Glyphs
+        self,
+        title: str,
+        text: Sequence[str | Cell],
+        verb: str,
+        submit: Callable[[str], Awaitable[str | None]],
+        glyphs: Glyphs,
     ) -> None:
         super().__init__(glyphs)
-        self.heading, self._unlock = title, unlock
+        self.heading, self.verb, self._submit = title, verb, submit
         self._above, self._below = Prose("answer-above", [*text, ""]), Prose("answer-below")
         self._field = SecretField()
         self._is_trying = False
@@ -67,7 +72,7 @@ class UnlockDialog(Dialog[bool]):
         self._show(())
 
     def _show(self, message: Cell) -> None:
-        self._below.set_lines([message, self.buttons([("enter", "Unlock"), ("ctrl+u", "Clear"), ("esc", "Cancel")])])
+        self._below.set_lines([message, self.buttons([("enter", self.verb), ("ctrl+u", "Clear"), ("esc", "Cancel")])])
 
     def on_input_changed(self, event: Input.Changed) -> None:
         event.stop()
@@ -76,12 +81,12 @@ class UnlockDialog(Dialog[bool]):
         event.stop()
         if self._field.value.strip() and not self._is_trying:
             self._is_trying = True
-            self._show(cell("Unlocking ...", "accent"))
-            self.run_worker(self._try(), name="unlock", description="unlock", exit_on_error=False)
+            self._show(cell(f"{self.verb}ing ...", "accent"))
+            self.run_worker(self._try(), name="secret", description="secret", exit_on_error=False)
 
     async def _try(self) -> None:
         try:
-            error = await self._unlock(self._field.value)
+            error = await self._submit(self._field.value)
         finally:
             self._is_trying = False
         if error is None:
