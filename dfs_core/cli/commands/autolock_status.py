@@ -22,7 +22,7 @@ from dfs_core.natural_order import natural_key, sorted_naturally
 from dfs_core.util.format import short_id
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client, PeerStatus
+    from dfs_core.client import Client, NodeStatus
 
 
 class AutolockNode(msgspec.Struct, frozen=True):
@@ -59,7 +59,7 @@ async def autolock_status(client: Client, as_json: bool) -> None:
         why = "runs a dfs without autolock" if status.role == "full" else "is a vault"
         advice = "upgrade it, or use another node" if status.role == "full" else "use a full node"
         raise InvalidInput(f"{status.name} {why}, and does not know how nodes are protected: {advice}")
-    found = _assess(status.peers, status.secret_epoch, sheet_beside(Path(status.data_dir)))
+    found = _assess(status, sheet_beside(Path(status.data_dir)))
     if as_json:
         out_json(found)
         return
@@ -73,8 +73,9 @@ async def autolock_status(client: Client, as_json: bool) -> None:
     _answer("Does the cluster return from a power cut?", _power_cut_lines(found))
 
 
-def _assess(peers: Sequence[PeerStatus], epoch: int, sheet_file: Path | None) -> AutolockStatus:
-    members = sorted((peer for peer in peers if peer.member_state != "removed"), key=lambda p: natural_key(label_of(p)))
+def _assess(status: NodeStatus, sheet_file: Path | None) -> AutolockStatus:
+    members = [peer for peer in status.peers if peer.member_state != "removed"]
+    members.sort(key=lambda peer: natural_key(label_of(peer)))
     names = {short_id(peer.node): label_of(peer) for peer in members}
 
     def named(nodes: list[str]) -> list[str]:
@@ -89,7 +90,8 @@ def _assess(peers: Sequence[PeerStatus], epoch: int, sheet_file: Path | None) ->
         assessed.append(AssessedNode(label_of(peer), peer.role == "full", setup))
         if peer.role == "full":
             nodes.append(AutolockNode(peer.node, label_of(peer), state, setup, peer.locked))
-    exposure = msgspec.structs.replace(assessment.exposure(assessed, epoch), sheet_file=str(sheet_file or ""))
+    exposure = assessment.exposure(assessed, status.secret_epoch, is_confirmed=status.recovery_confirmed)
+    exposure = msgspec.structs.replace(exposure, sheet_file=str(sheet_file or ""))
     return AutolockStatus(nodes, exposure, assessment.power_cut(assessed))
 
 
