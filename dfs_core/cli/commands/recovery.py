@@ -196,7 +196,7 @@ def _incomplete_sheet_text(missing: Sequence[int], epochs: Sequence[SecretEpochE
     problem = f"this sheet is {state}: it lacks {epochs_text(missing)}"
     if lost := [epoch.number for epoch in epochs if epoch.lost]:
         return f"{problem}. Keep it, because no full node has {epochs_text(lost)}: {_RETURN_SECRET}"
-    return f"{problem}. Print a new one ('dfs-core recovery show'), and destroy this one once that is confirmed"
+    return f"{problem}. Print a new one ('dfs-core recovery show'), and destroy this one once your copy is valid"
 
 
 def _warn_about_gaps(sheet: RecoverySheet, advice: str = "use a sheet from another full node if you have one") -> None:
