@@ -7,6 +7,7 @@ import json
 import os
 import sys
 from contextlib import closing, suppress
+from itertools import islice
 from pathlib import Path
 
 import click
@@ -369,7 +370,8 @@ def read_invitation() -> str:
     from dfs_core.util.typed_text import decode_lines
 
     text = ""
-    for line in decode_lines(getattr(sys.stdin, "buffer", None) or map(str.encode, sys.stdin)):
+    lines = getattr(sys.stdin, "buffer", None) or map(str.encode, sys.stdin)
+    for line in decode_lines(islice(lines, 1000)):  # endless blank lines must end too
         text += line.strip()
         if not text:
             continue
