@@ -241,6 +241,18 @@ async def test_a_folder_whose_disk_is_missing_or_replaced_is_left_alone(world, f
     assert (await synchronise(world, folder, direction, delete=True)).acts == []
 
 
+async def test_a_backup_that_asks_about_a_disk_replaces_no_foreign_file(world, folder, mounts):
+    fill(folder, "disk/photo", "a", "b")
+    mounts.append(str(folder / "disk"))
+    await synchronise(world, folder, UP, delete=True)
+    delete_all(Path(mounts.pop()))
+    await put(world, "a", b"foreign")
+    write(folder / "b", "changed")
+    watcher = await synchronise(world, folder, UP, delete=True)
+    assert watcher.acts == ["store b"]
+    assert "1 file (a) waits" in watcher.notes[0]
+
+
 @pytest.mark.parametrize("name", ["", "disk"])
 async def test_an_unmounted_disk_without_files_is_waited_for(world, folder, mounts, name):
     disk, away = folder / name, folder.with_name("away")

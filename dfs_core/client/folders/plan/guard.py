@@ -18,7 +18,12 @@ from dfs_core.client.folders.plan.guard_evidence import PassChanges
 from dfs_core.client.folders.plan.guard_rules import Evidence, decide, mass_deletion
 from dfs_core.client.folders.plan.ignore_file_changes import drops_rules, excluded_in_cluster
 from dfs_core.client.folders.plan.losses import Loss, SpoiledFiles, in_history, is_tidied_up, replaces_synced_version
-from dfs_core.client.folders.plan.questions import excluded_question, foreign_removal_notice, question_about
+from dfs_core.client.folders.plan.questions import (
+    excluded_question,
+    foreign_facts,
+    foreign_removal_notice,
+    question_about,
+)
 from dfs_core.client.folders.plan.steps import (
     REMOVALS,
     HoldReason,
@@ -105,6 +110,9 @@ class _Guard:
             is_mass_removal = bool(mass_deletion(self._evidence.missing_here))
             judgement.confirms_removals = is_mass_removal or options.confirmation.has_matched
             verdict.notice = await self._foreign_notice()
+            if self._changes.has_other_question and self._foreign.replaced_files:
+                verdict.held = self._held_keys(self._foreign.all)
+                verdict.notice = ". ".join(foreign_facts(self._seen, self._foreign))
         verdict.undoing |= dict.fromkeys(self._foreign.kept_folders, SyncAction.KEEP)
         records = self._records(losses | {key: damaged[key] for key in judgement.undone})
         if records != self._changes.records:

@@ -45,6 +45,9 @@ class PassChanges:
         self.symlinks = {
             one.pair.key: one.pair.found.path for one in self.uploads if one.pair.found and is_symlink(one)
         }
+        self.has_other_question = any(
+            one.is_held_for(HoldReason.MISSING_DISK, HoldReason.WAS_EXCLUDED) for one in steps
+        )
         self._waiting = {key: _loss_of(record) for key, record in records.items() if record.held}
         unjudged = {step.pair.key for step in steps if step.hold and not step.is_held_for(*_BRIEF_HOLDS)}
         compared = set(seen.compared_keys)

@@ -30,12 +30,12 @@ async def question_about(
 ) -> Unconfirmed:
     """Build the question about the files that the guard holds. `max_delete` is the user's limit for deletions."""
     by_loss = {loss: keys for loss in Loss if (keys := sorted(key for key in losses if losses[key] is loss))}
-    foreign_facts = _foreign_facts(seen, foreign)
+    remarks = foreign_facts(seen, foreign)
     if not by_loss.keys().isdisjoint(_SPOILED):
-        return _spoiled_question(seen, by_loss, foreign_facts)
+        return _spoiled_question(seen, by_loss, remarks)
     is_empty = not await asyncio.to_thread(has_files, seen.real_folder)
     if foreign.removed_files >= losses.keys() and max_delete is None and not is_empty:
-        return _foreign_question(seen, foreign, foreign_facts)
+        return _foreign_question(seen, foreign, remarks)
     gone = {
         key: SyncAction.DELETE if losses[key] is Loss.MISSING_THERE else SyncAction.REMOVE for key in sorted(losses)
     }
@@ -58,10 +58,10 @@ async def question_about(
     option = "--yes" if max_delete is None else f"--max-delete {len(gone)}"
     if max_delete is not None and foreign.removed_files:
         option += " --yes"
-    return deletion_question(seen, seen.real_folder, ". ".join((reason, *foreign_facts)), gone, option, removed_at)
+    return deletion_question(seen, seen.real_folder, ". ".join((reason, *remarks)), gone, option, removed_at)
 
 
-def _foreign_facts(seen: Observation, foreign: ForeignSteps) -> list[str]:
+def foreign_facts(seen: Observation, foreign: ForeignSteps) -> list[str]:
     """Return the sentences that name the foreign files which wait."""
     facts = []
     if removed := sorted(foreign.removed_files):
@@ -94,10 +94,10 @@ def foreign_removal_notice(seen: Observation, keys: Collection[str]) -> str:
     )
 
 
-def _spoiled_question(seen: Observation, by_loss: Mapping[Loss, list[str]], foreign_facts: list[str]) -> Unconfirmed:
+def _spoiled_question(seen: Observation, by_loss: Mapping[Loss, list[str]], remarks: list[str]) -> Unconfirmed:
     folder, root, options = str(seen.real_folder), seen.root.key, seen.options
     facts = " and ".join(f"{_named(seen, by_loss[loss])} {text}" for loss, text in _SPOILED.items() if loss in by_loss)
-    fact = ". ".join((facts, "The cluster still has their last content", *foreign_facts))
+    fact = ". ".join((facts, "The cluster still has their last content", *remarks))
     spoiled = sum(len(by_loss.get(loss, ())) for loss in _SPOILED)
     effects = [f"store {file_count(spoiled)} as {'it is' if spoiled == 1 else 'they are'} now"]
     if missing := len(by_loss.get(Loss.MISSING_HERE, ())) + len(by_loss.get(Loss.BEHIND_SYMLINK, ())):
