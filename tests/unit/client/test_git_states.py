@@ -255,6 +255,8 @@ _CLONE = "rm -rf .git; git clone -q --template= --no-local ../origin ../new; mv 
     [
         ("aside -c idea; stage b; git stash -q", _CLONE, "refs/heads/idea, refs/stash", True),
         ("aside -c idea; git gc -q", _CLONE, "refs/heads/idea", True),
+        ("stage b; git stash -q", _CLONE.replace("--no-local", ""), "refs/stash", True),
+        ("stage b; git stash -q", "git stash pop", "refs/stash", False),
         ("commit unpushed", _CLONE, "of refs/heads/main", True),
         ("git branch pushed", f"(cd ../origin; commit later); {_CLONE}", "refs/heads/pushed", False),
         ("aside -c idea", "git branch -D idea; git gc -q", "refs/heads/idea", False),

@@ -18,6 +18,8 @@ from dfs_core.client.units.git.rules import Survivors
 from dfs_core.client.units.git.state import State
 from dfs_core.util.format import counted
 
+_HEAD_LOG = f"logs/{HEAD}"
+
 
 class Removal(NamedTuple):
     """What the losing state loses, in words. `summary` is "" if git has only tidied up."""
@@ -71,5 +73,11 @@ async def _is_lost(loser: State, winner: State, name: str, *, may_be_pruned: boo
     with contextlib.suppress(*PER_FILE_ERRORS):  # an unreadable reflog must not stop the transfer that replaces it
         if await winner.has_been_at(name, tip):
             return False
-        return may_be_pruned or (f"logs/{HEAD}" in winner.names and await loser.has_been_at(HEAD, tip))
+        if may_be_pruned or _HEAD_LOG not in winner.names:
+            return may_be_pruned
+        if await loser.has_been_at(HEAD, tip):
+            return True
+        # HEAD has never been at a stash or an annotated tag, so only a new reflog tells their loss from a deletion.
+        last_entry = (await loser.content(_HEAD_LOG)).rstrip().rpartition(b"\n")[2]
+        return name not in winner.refs and last_entry not in await winner.content(_HEAD_LOG)
     return may_be_pruned
