@@ -6,16 +6,18 @@ from unittest.mock import patch
 
 import pytest
 
+from dfs_core.client import Client
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.record.recorder import Recorder
 from dfs_core.client.folders.state import state_file
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.routine_notes import Routine
 from dfs_core.errors import Unconfirmed
+from tests.support.lost_cluster import LostCluster
 from tests.sync_model.commands import run_command
 
 from .conftest import Watcher, fill, on_disk, refusing, write
-from .test_folder_sync import in_store, put, sync_options, synchronise
+from .test_folder_sync import UP, in_store, put, sync_options, synchronise, synchronise_key
 
 OWN = [".ssh/key", *(f"{name}/{number}" for name in ("Documents", "Pictures") for number in range(8))]
 TAKEN_NS = 1_500_000_000 * 10**9
@@ -124,6 +126,38 @@ async def test_the_first_sync_of_a_directory_is_a_mirror(world, folder, night, b
     warnings = [note for note in (await night(other)).notes if not isinstance(note, Routine)]
     assert await in_store(world) == on_disk(other)
     assert ["removes 1 file (stale)" in note for note in warnings] == [True] * bool(before)
+
+
+async def test_a_restored_file_is_foreign_only_if_it_was_before(world, folder, night):
+    await put(world, "phone/1", b"photo")
+    with pytest.raises(Unconfirmed, match="did not come"):
+        await night()
+    (folder / "Documents/0").unlink()
+    await night(confirmed=2)
+    (folder / "Documents/1").unlink()
+    await night()
+    for name in ("phone/1", "Documents/1"):
+        await world.client.restore(world.key(f"k/{name}"))
+    with pytest.raises(Unconfirmed, match=r": 1 file \(phone/1\)"):
+        await night()
+
+
+async def test_a_backup_repeats_the_removals_that_a_disaster_has_undone(tmp_path, folder):
+    async def night():
+        async with Client.connect(str(cluster.full.ready_line["control"])) as client:
+            return await synchronise_key(client, folder, UP, "k", delete=True)
+
+    fill(folder, *OWN)
+    async with LostCluster(tmp_path) as cluster:
+        await night()
+        await cluster.take_snapshot()
+        write(folder / "Documents/0", "edited")
+        await night()
+        (folder / "Documents/0").unlink()
+        (folder / "Documents/1").rename(folder / "renamed")
+        await night()
+        await cluster.come_back()
+        assert (await night()).acts == ["remove Documents/0", "rename renamed"]
 
 
 async def test_the_uploads_of_a_killed_backup_are_its_own(folder, night):

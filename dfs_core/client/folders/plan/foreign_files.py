@@ -21,7 +21,8 @@ class ForeignSteps:
         """Does blocking I/O."""
         unknown = [step for step in basic_steps(steps) if _changes_unknown_version(step)] if seen.is_backup else []
         begun = seen.base.begun_uploads() if unknown else ()
-        self.all = [step for step in unknown if step.pair.key not in begun]
+        unknown = [step for step in unknown if step.pair.key not in begun]
+        self.all = [step for step in unknown if step.pair.entry and not seen.base.has_removed(step.pair.entry)]
         # In a repository that both sides have, `repository_units` has saved the work of others already.
         removals = [step for step in self.all if step.intended is SyncAction.REMOVE and not is_tidied_up(seen, step)]
         self.removed_files = {step.pair.key for step in removals if not step.is_folder}

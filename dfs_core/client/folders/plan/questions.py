@@ -79,8 +79,8 @@ def _foreign_question(seen: Observation, foreign: ForeignSteps, facts: list[str]
     if foreign.replaced_files:
         effect += f" and replace {len(foreign.replaced_files):,}"
     advice = (
-        "To keep what is stored, sync to a folder that nothing else uses, or exclude these files; on a new machine,"
-        f" restore first. To {effect}, add --yes"
+        "To keep what is stored, sync to a folder that nothing else uses, or exclude these files. Only if nobody needs"
+        f" them, add --yes to {effect}. To restore them on a new machine, {_run_download(seen)}"
     )
     return Unconfirmed(
         str(seen.real_folder), Explanation(fact, advice, ". "), len(keys), effect, fact, keys_digest(keys)
@@ -131,8 +131,7 @@ def deletion_question(
     does, instead, effect, root = [], [], [], seen.root.key
     if lost := [key for key, action in gone.items() if action is SyncAction.REMOVE]:
         does.append(f"removes {_named(seen, lost)} from {root}/ in the cluster, too")
-        words = ("sync", str(seen.real_folder), root, "--down", "--yes", *seen.options.arguments())
-        instead.append(f". To bring them back onto the disk instead, {_run(seen, *words)}")
+        instead.append(f". To bring them back onto the disk instead, {_run_download(seen)}")
         effect.append(f"remove {file_count(len(lost))} from {root}/ in the cluster, too")
     if lost := [key for key, action in gone.items() if action is SyncAction.DELETE]:
         does.append(f"deletes {_named(seen, lost)} here, too")
@@ -146,6 +145,10 @@ def deletion_question(
     error = Unconfirmed(str(path), text, len(gone), " and ".join(effect), reason, keys_digest(gone))
     error.deletes = any(action is not SyncAction.RETRIEVE for action in gone.values())
     return error
+
+
+def _run_download(seen: Observation) -> str:
+    return _run(seen, "sync", str(seen.real_folder), seen.root.key, "--down", "--yes", *seen.options.arguments())
 
 
 def _run(seen: Observation, *words: str) -> str:

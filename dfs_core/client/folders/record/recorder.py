@@ -9,7 +9,7 @@ from pathlib import Path
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.observe.directory_modes import created_directories
 from dfs_core.client.folders.observe.observation import Observation
-from dfs_core.client.folders.plan.steps import Plan, Step, SyncAction
+from dfs_core.client.folders.plan.steps import Plan, Step, SyncAction, basic_steps
 from dfs_core.client.folders.record.base_entries import downloaded_entry, read_entry
 from dfs_core.client.folders.record.excluded_records import record_excluded
 from dfs_core.client.folders.state.sync_base import SyncBase
@@ -44,8 +44,7 @@ class Recorder:
         if early := seen.recovered_uploads | plan.judgement.unconfirmed_entries:  # an upload may be repeated, and fail
             sync_base.write(early)
         if seen.is_backup:
-            uploads = (SyncAction.STORE, SyncAction.RENAME_KEY)
-            sync_base.begin_uploads(step.pair.key for step in plan.steps if step.action in uploads)
+            self._record_ownership(plan)
         for key, owner in seen.journal_owners.items():
             sync_base.write_journal_owner(key, owner)
         if plan.judgement.records is not None:
@@ -54,6 +53,14 @@ class Recorder:
             sync_base, seen.root, seen.compared_keys, seen.excluded_paths, seen.reached_folders, plan.origins
         )
         self.directories = seen.directory_modes.adopted | plan.directory_entries
+
+    def _record_ownership(self, plan: Plan) -> None:
+        """Keep a backup's files from looking foreign while they have no entry (`plan.foreign_files`)."""
+        uploads = (step for step in basic_steps(plan.steps) if step.action is SyncAction.STORE)
+        self._sync_base.begin_uploads(step.pair.key for step in uploads)
+        removals = (step for step in basic_steps(plan.steps) if step.action is SyncAction.REMOVE)
+        if own := {step.pair.key: step.base for step in removals if step.base and not step.never_shared}:
+            self._sync_base.record_removals(own)
 
     def write_now(self, entries: Mapping[str, SyncBaseEntry]) -> None:
         self._sync_base.write(entries)

@@ -32,12 +32,14 @@ from dfs_core.client.folders.state.sync_base_rows import (
 )
 from dfs_core.client.tree import SYNC_BASE_NAME
 from dfs_core.disk import presence
+from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.encoding.sync_checkpoint_messages import BASE_ID_BYTES
 from dfs_core.errors import FileUnusable
 from dfs_core.model.file_version import VersionsLost
 
 _FOLDER = "sync"
 _GONE_PATHS_MAX = 5000
+_REMOVALS_MAX = 100_000
 _UNUSED_MARK = "unused"  # a file next to a sync base that only transfers have written (see `transfer_base`)
 # Releases before 0.9.0 need `agreed` to have exactly these columns. They do not update `stored`, so a row of `stored`
 # counts only if its version is that of the row in `agreed`. Likewise, 0.9.0 needs the columns of `sent` and does
@@ -54,6 +56,7 @@ CREATE TABLE IF NOT EXISTS excluded (
     key BLOB UNIQUE, inode INTEGER, parent INTEGER, sample BLOB, size INTEGER, mtime_ns INTEGER, is_gone INTEGER
 );
 CREATE TABLE IF NOT EXISTS origins (key BLOB PRIMARY KEY, origin BLOB) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS removed (digest BLOB UNIQUE, version INTEGER, size INTEGER, mtime_ns INTEGER);
 CREATE TABLE IF NOT EXISTS identity (id BLOB);
 CREATE TABLE IF NOT EXISTS mounts (path BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS sent (key BLOB PRIMARY KEY, size INTEGER, mtime_ns INTEGER, mode INTEGER) WITHOUT ROWID;
@@ -168,6 +171,19 @@ class SyncBase:
     def begun_uploads(self) -> set[str]:
         """Return the keys that this directory may have stored since their entries were last written."""
         return {key.decode() for (key,) in self._state_file.read("SELECT key FROM sent")}
+
+    def record_removals(self, entries: Mapping[str, SyncBaseEntry]) -> None:
+        """Record the last state of files that a backup removes. Only the most recent are kept, and no names."""
+        rows = ((_digest(key), row.version, row.size, row.last_stored_mtime_ns) for key, row in entries.items())
+        self._state_file.write(
+            ("INSERT OR REPLACE INTO removed VALUES (?)", rows),
+            ("DELETE FROM removed WHERE rowid <= (SELECT max(rowid) FROM removed) - ?", [(_REMOVALS_MAX,)]),
+        )
+
+    def has_removed(self, entry: KeyEntry) -> bool:
+        """Return whether `entry` is a file of `record_removals` that a recovery or `restore` has brought back."""
+        query = "SELECT 1 FROM removed WHERE digest = ? AND (version >= ? OR size = ? AND mtime_ns = ?)"
+        return bool(list(self._state_file.read(query, _digest(entry.key), entry.version, entry.size, entry.mtime_ns)))
 
     def pending_uploads(self, key: str) -> dict[str, SyncBaseEntry]:
         """Return the uploads at or below `key` whose outcome was never recorded. Their entries have version 0."""
@@ -407,6 +423,10 @@ def delete_unused_bases(*, keep: int) -> None:
 
 def _stored_rows(entries: Mapping[str, SyncBaseEntry]) -> Iterator[tuple[object, ...]]:
     return ((key.encode(), abs(row.version), *row[6:9]) for key, row in entries.items())
+
+
+def _digest(key: str) -> bytes:
+    return blake3(key.encode()).digest(16)
 
 
 def _range(key: str) -> tuple[bytes, bytes, bytes]:
