@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client import Client, Refused, WorkerStatus
+from dfs_core.client import Refused, WorkerStatus
 from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import RepairLimitAsked
@@ -32,6 +32,7 @@ from dfs_tui.widgets.confirm_dialogs import MenuDialog
 from dfs_tui.widgets.filter import parse_size
 
 if TYPE_CHECKING:
+    from dfs_core.client import Client
     from dfs_tui.app.event_bridge import Bridge
 
 _CONFIRMED = "confirmed: the recovery sheet is in a safe place"
@@ -172,16 +173,8 @@ class RepairActions(Controller):
         self.ask(dialog, lambda _: self.run(self._confirm_sheet(self.bridge), "confirm"))
 
     async def _confirm_sheet(self, bridge: Bridge) -> None:
-        """Record that the sheet is in a safe place. With autolock, the user's copy may have to be tested first."""
-        with bridge.track_action(
-            "dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery"
-        ) as action:
-            if await bridge.source.call(_confirm_without_sheet):
-                action.outcome = _CONFIRMED
-                action.message = _CONFIRMED.capitalize()
-            else:
-                action.outcome = "the code of the new sheet is needed"
-                self._ask_for_sheet(bridge)
+        if await confirm_recovery(bridge):
+            self._ask_for_sheet(bridge)
 
     def _ask_for_sheet(self, bridge: Bridge) -> None:
         async def submit(sheet: str) -> str | None:
@@ -276,6 +269,19 @@ async def recovery_sheet(bridge: Bridge, location: str) -> Sheet | str:
         return found
     text = found.qr_text()
     return Sheet(found.text(), tuple(map(tuple, qr_matrix(text))) if len(text) <= BYTES_MAX else ())
+
+
+async def confirm_recovery(bridge: Bridge) -> bool:
+    """Record that the sheet is in a safe place. Returns True instead if the user's copy has to be tested first."""
+    with bridge.track_action(
+        "dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery"
+    ) as action:
+        if not await bridge.source.call(_confirm_without_sheet):
+            action.outcome = "the code of the new sheet is needed"
+            return True
+        action.outcome = _CONFIRMED
+        action.message = _CONFIRMED.capitalize()
+    return False
 
 
 async def _confirm_without_sheet(client: Client) -> bool:
