@@ -12,7 +12,7 @@ import apsw
 import msgspec
 import pytest
 
-from dfs_core.catalog.query import ClusterInfo, GenerationRecord, KeptSnapshot
+from dfs_core.catalog.query import ClusterInfo, GenerationRecord, KeptSnapshot, SecretEpochRecord
 from dfs_core.catalog.snapshot import check_snapshot
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import SnapshotPointer, open_root, seal_root
@@ -152,7 +152,7 @@ class Bench:
     kept: list[KeptSnapshot] = field(default_factory=list)
     log_ms: int = 0
     settings: Mapping[str, int] = field(default_factory=lambda: {"snapshot_ms": DAY_MS})
-    epochs: list[object] = field(default_factory=lambda: [object()])
+    epochs: list[object] = field(default_factory=lambda: [SecretEpochRecord(1, b"", b"", True, 0)])
     proposed: list[AnyCommand] = field(default_factory=list)
     signed: dict[tuple[int, int, int], SnapshotPointer] = field(default_factory=dict)
     newest_of: dict[NodeId, int] = field(default_factory=dict)
