@@ -175,6 +175,7 @@ class Drive:
             seconds = min(seconds * 1.5, STEP_MAX_S)
         if (reaction_s := self.app.ignore_keys_until - time.monotonic()) > 0:  # a dialog has opened by itself
             await asyncio.sleep(reaction_s)
+            self.app.ignore_keys_until = 0.0  # uvloop rounds to milliseconds, and may wake too early
 
     async def sees(self, text):
         """Wait until `text` is on screen."""
