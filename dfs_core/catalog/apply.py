@@ -24,7 +24,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from dfs_core.catalog import (
     apply_cluster,
@@ -41,6 +41,7 @@ from dfs_core.catalog import (
 from dfs_core.catalog import apply_cluster as apply_objects
 from dfs_core.catalog import apply_cluster as apply_recovery
 from dfs_core.catalog.apply_context import VOID, ApplyContext, ApplyResult, Outcomes
+from dfs_core.catalog.query import count_deleted_versions, counter
 from dfs_core.catalog.reference_changes import ReferenceJournal
 from dfs_core.catalog.schema import (
     CHECKPOINT_PAGES,
@@ -114,7 +115,7 @@ from dfs_core.model.ids import PARTITION_COUNT, is_hidden
 from dfs_core.model.layout import LEVEL_HEAD_ROWID, LEVEL_INDEXES
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry, SnapshotPlace
 
-__all__ = ["Applier", "ApplyResult"]
+__all__ = ["Applier", "ApplyResult", "LogMoment"]
 
 ELAPSED_MS_MAX = 60_000
 CONDEMNED_REASONS = ("condemned", "stale")
@@ -171,13 +172,18 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
 }
 
 
-def _may_name_purged_file(command: AnyCommand, outcome: Outcome) -> bool:
-    """Return whether a command purges versions of a file, or was refused because the file that it names is gone."""
-    if isinstance(command, Commit | CommitLocked):
-        return outcome.reason == "source"
-    if isinstance(command, Remove):
-        return (command.purge or outcome.reason == "missing") and not is_hidden(command.key)
-    return isinstance(command, PurgePlanned | EndVersion) and not is_hidden(command.key)
+class LogMoment(NamedTuple):
+    """The index and the log time of an entry. The default precedes all entries."""
+
+    entry: int = 0
+    log_ms: int = 0
+
+
+def _is_purge(command: AnyCommand, outcome: Outcome) -> bool:
+    """Return whether a command has permanently deleted versions of a file at a user's request."""
+    if isinstance(command, PurgePlanned | EndVersion) or (isinstance(command, Remove) and command.purge):
+        return not outcome.reason and not is_hidden(command.key)
+    return False
 
 
 class Applier:
@@ -192,9 +198,12 @@ class Applier:
     - `condemned_at`: the log index of the newest deletion record (a row that lets nodes delete a chunk).
     - `horizon`: the log index up to which deletion records have been dropped.
     - `chooses_copies`: whether any folder has its own number of copies.
+    - `deleted_versions`: as in `CatalogReader`.
 
-    `last_purge` is the index and log time of the newest entry, since the catalog was opened, that may name a purged
-    file. It is set before the transaction commits.
+    These are the newest entries of their kind since the catalog was opened, and are set before the transaction commits:
+
+    - `last_purge`: it has purged a file, or is the end of an installed snapshot that may have skipped a purge.
+    - `last_miss`: it was refused because the file that it names does not exist, which a purge may have caused.
     """
 
     def __init__(self, path: Path | str) -> None:
@@ -205,7 +214,8 @@ class Applier:
         self.reference_journal = ReferenceJournal()
         self._digests: dict[int, bytes] = {}
         self._wal_pages = 0
-        self.last_purge = (0, 0)
+        self.last_purge = LogMoment()
+        self.last_miss = LogMoment()
         self.keeps_wal_short = False  # set while the disk is nearly full
         self._results: list[ApplyResult] = []  # not returned yet
         self.last_compared = (0, b"")  # the newest (index, digest) at a multiple of COMPARED_EVERY
@@ -229,6 +239,7 @@ class Applier:
             self._references = References(self._rows, self.reference_journal)
             self._outcomes = Outcomes(self._rows)
             self._unindexed = content_token_index.UnindexedVersions(self._rows)
+            self.deleted_versions = count_deleted_versions(self._connection)
         self._has_migrated = False  # not checked yet
         self._cluster_exists = False  # not checked yet; once true, it stays true
         self._publish_state()
@@ -391,6 +402,8 @@ class Applier:
     def _apply_in_run(self, entries: Sequence[LogEntry], results: list[ApplyResult]) -> None:
         with self._run():
             index, term = self.applied_index, self.applied_term
+            deleted = self.deleted_versions
+            unused_numbers = self._unused_numbers()
             for entry in entries:
                 if entry.index <= index:
                     self._check_known(entry)
@@ -406,6 +419,13 @@ class Applier:
                 if self._sizes:
                     self._sizes.finish()
                 self._unindexed.index_if_batch_full()
+            if self._unused_numbers() != unused_numbers:  # spares uploads the query
+                deleted = count_deleted_versions(self._connection)
+        self.deleted_versions = deleted
+
+    def _unused_numbers(self) -> int:
+        """Return how many version numbers were skipped, or belong to deleted versions."""
+        return self._rows.counter("version") - self._rows.counter("versions")
 
     @contextmanager
     def _run(self) -> Iterator[None]:
@@ -444,8 +464,10 @@ class Applier:
                 outcome = self._execute(context, command)
                 if self._needs_outcome_row(command, outcome):
                     self._outcomes.add(command.id, outcome, log_ms)
-            if _may_name_purged_file(command, outcome):
-                self.last_purge = (entry.index, log_ms)
+            if _is_purge(command, outcome):
+                self.last_purge = LogMoment(entry.index, log_ms)
+            elif outcome.reason in ("missing", "source"):
+                self.last_miss = LogMoment(entry.index, log_ms)
             results.append(ApplyResult(entry.index, command.id, outcome, tuple(context.changes)))
         self._outcomes.delete_expired(log_ms)
 
@@ -508,12 +530,16 @@ class Applier:
         """
         with closing(open_catalog(snapshot)) as source, translate_errors(snapshot):
             (index,) = source.execute("SELECT log_index FROM applied").fetchone()
+            deleted = count_deleted_versions(source)
+            log_ms = counter(source, "log_ms")
         with self._applying:
             if index <= self.applied_index:
                 raise StoreError(
                     f"cannot install the snapshot {snapshot.name}: it ends at log entry {index}, but the catalog has"
                     f" already applied entry {self.applied_index}"
                 )
+            if deleted != self.deleted_versions:  # a snapshot does not tell why they were deleted
+                self.last_purge = LogMoment(index, log_ms)
             replace_content(self._connection, snapshot)
             self._reload()
             self.reference_journal.skip_to(self.applied_index)

@@ -618,8 +618,6 @@ def restorable(
     if not sealed.is_intact and not sealed.deleted:
         return _not_restorable(f"chunks are missing from the restore point {as_of}")
     later = f"; {_counted(sealed.newer, 'later change')} not included yet" if sealed.newer else ""
-    if sealed.deleted:
-        later += f", of which {sealed.deleted:,} deleted a version permanently"
     oldest = datetime.datetime.fromtimestamp(sealed.past_ms / 1000, datetime.UTC)
     # `past_ms` is a time of arrival, so it is later than `taken_ms` while the newest snapshot is the only one.
     has_older = sealed.past_ms and sealed.past_ms // 60_000 < sealed.taken_ms // 60_000

@@ -137,6 +137,7 @@ class FullParts:
             self.aborted_uploads.run(),
             self.gc.run(),
             self.eraser.run(),
+            self.eraser.purges.run(),
             self.replica.number_skip.run(),
             replace_lost_member_lists(self.context),
             self.apply_listener.run(),

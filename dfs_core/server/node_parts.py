@@ -191,6 +191,7 @@ async def build_node_parts(
             send_report=lambda node: later.get().heartbeat.send_report(node),
             environment=environment,
         )
+        after_mesh.push_async_callback(full.eraser.purges.save)
         stack.push_async_callback(full.writer.close)
     elif isinstance(opened, CatalogMissing):
         role = renewal = (RejoinRenewal if is_rejoining(local.state) else CatalogRenewal)(

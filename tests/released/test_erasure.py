@@ -20,8 +20,7 @@ from .program import program as released
 MARK = "TOPSECRET"
 
 
-@pytest.mark.parametrize("release", ["0.12.0"])
-@pytest.mark.parametrize("nodes", [1, 2])
+@pytest.mark.parametrize(("release", "nodes"), [("0.12.0", 1), ("0.12.0", 2), ("0.13.0", 1)])
 async def test_files_that_were_purged_before_the_upgrade_are_erased(tmp_path, release, nodes):
     source = released(RELEASES[release])
     run("dfs_core", source, "--version")
@@ -45,7 +44,8 @@ async def test_files_that_were_purged_before_the_upgrade_are_erased(tmp_path, re
             for number in range(100):
                 await client.store(f"{number} {MARK if number % 2 else 'kept'}", bytes(40 * number))
             await client.remove([f"{number} {MARK}" for number in range(1, 100, 2)], purge=True)
-            await client.free("deleted")
+            if release == "0.12.0":  # a later release would erase them itself
+                await client.free("deleted")
         if nodes == 2:
             assert b"purged files stay in the databases of n1" in await upgrade_and_free("n2")
         assert b"stay" not in await upgrade_and_free("n1")

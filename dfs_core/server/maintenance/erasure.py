@@ -29,15 +29,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-import msgspec
-
 from dfs_core.advice import START_OR_REMOVE, it, with_advice
+from dfs_core.catalog.apply import LogMoment
 from dfs_core.catalog.apply_context import ApplyResult, SettingChanged
 from dfs_core.catalog.settings import SETTINGS
 from dfs_core.db.unused_space import UnusedSpace
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.space_messages import ErasePurged, ErasureKnown
-from dfs_core.errors import DfsError, FenceBehind, Refused, StoreFull
+from dfs_core.errors import DfsError, FenceBehind, Refused
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.name_lists import some_names
@@ -49,11 +48,11 @@ from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.db_repair import LOG_NAME, quarantined_databases
 from dfs_core.server.log_replica import LogReplica
+from dfs_core.server.maintenance.purge_record import PurgeRecord
 from dfs_core.server.recovery.directory_catalogs import catalogs_in
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 
-DOCUMENT = "erasure"  # in state.sqlite
 PERIOD_MS_MIN = 10_000  # however short the grace period is
 LATE_DIVISOR = 16  # an erasure may wait longer by this part of the period, for further purges or for a quiet moment
 QUIET_S = 5.0  # without a new entry
@@ -70,15 +69,6 @@ _TOO_BUSY = (
 )
 
 _log = logging.getLogger(__name__)
-
-
-class _Record(msgspec.Struct, frozen=True):
-    """The next erasure or, if `index` is 0, the last one."""
-
-    deleted: int = 0  # the `CatalogReader.deleted_versions` that it covers
-    index: int = 0  # of the log entry with its newest purge
-    log_ms: int = 0  # of that entry
-    is_requested: bool = False
 
 
 class _DamagedDatabases(NamedTuple):
@@ -109,63 +99,33 @@ class Eraser:
         self._data_dir, self._state, self._chunks, self._reader = data_dir, state, chunks, reader
         self._info = info
         self._snapshots, self._forbidden = snapshots, forbidden
-        saved = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x80", type=_Record)
-        self._record = msgspec.structs.replace(  # the catalog may have been rolled back
-            saved, index=min(saved.index, self._applier.applied_index), log_ms=min(saved.log_ms, self._applier.log_ms)
-        )
-        self._scheduled_to = 0  # the purges up to this log index are in `_record`, or erased
-        self._unseen = (0, 0)  # as `Applier.last_purge`, for purges that this process has not applied itself
-        self._suspect_purges(is_repaired=bool(self._quarantined().unneeded))
+        self._wake = asyncio.Event()
+        is_repaired = bool(self._quarantined().unneeded)
+        self.purges = PurgeRecord(state, self._applier, on_scheduled=self._wake.set, is_repaired=is_repaired)
         self._applied_at = self._clock.now()
         self._hurry_until = -math.inf
         self._retry_s = STEP_S
         self._lacks_snapshot_since: float | None = None
         self._delay = ""  # what the erasure that is due waits for
-        self._wake, self._scheduling = asyncio.Event(), asyncio.Lock()
 
     # -- noticing purges
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
         """Schedule an erasure if these entries have purged a file, or may have changed the grace period."""
         self._applied_at = self._clock.now()
-        if not self._record.index:
-            if self._is_pending:
-                self._wake.set()
-        elif any(isinstance(change, SettingChanged) for result in results for change in result.changes):
+        self.purges.update()
+        if self._is_pending and any(
+            isinstance(change, SettingChanged) for result in results for change in result.changes
+        ):
             self._wake.set()
 
     def reload_soon(self) -> None:
-        """Schedule an erasure, because a snapshot has replaced the catalog and may have skipped purges."""
-        self._suspect_purges()
+        """Schedule an erasure if the snapshot that has replaced the catalog may have skipped purges."""
         self.applied(())
-
-    def _suspect_purges(self, *, is_repaired: bool = False) -> None:
-        """Take all versions that were deleted since the last erasure for purged. A repair may have replayed any."""
-        if self._catalog.deleted_versions() != (0 if is_repaired else self._record.deleted):
-            self._unseen = self._applier.applied_index, self._applier.log_ms
-
-    @property
-    def _last_purge(self) -> tuple[int, int]:
-        return max(self._unseen, self._applier.last_purge)
 
     @property
     def _is_pending(self) -> bool:
-        return bool(self._record.index) or self._last_purge[0] > self._scheduled_to
-
-    async def _schedule(self, *, is_requested: bool = False) -> None:
-        """Make the next erasure cover all purges so far."""
-        async with self._scheduling:
-            deleted = await asyncio.to_thread(self._catalog.deleted_versions)
-            index, log_ms = max(self._last_purge, (self._record.index, self._record.log_ms))
-            self._scheduled_to = index
-            if deleted:  # otherwise every purge so far was refused
-                await self._save(_Record(deleted, index, log_ms, is_requested or self._record.is_requested))
-
-    async def _save(self, record: _Record) -> None:
-        if record != self._record:
-            self._record = record
-            with suppress(StoreFull):  # the next start then schedules the erasure again
-                await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(record))
+        return bool(self.purges.scheduled.entry)
 
     # -- requests
 
@@ -178,14 +138,14 @@ class Eraser:
         is_current = await self._context.consensus.catch_up()
         if not request.now:
             return ErasureKnown(self._is_pending)
+        self.purges.request()
         if self._is_pending:
-            await self._schedule(is_requested=True)
             self._hurry_until = self._clock.now() + WAIT_S
             self._wake.set()
-        while self._record.is_requested and self._clock.now() < self._hurry_until and not self._absent_nodes():
+        while self.purges.is_requested and self._clock.now() < self._hurry_until and not self._absent_nodes():
             await self._clock.sleep(HURRIED_STEP_S)
         kept = await asyncio.to_thread(self._kept_databases)
-        if self._record.is_requested:
+        if self.purges.is_requested:
             return ErasureKnown(True, self._absent_nodes() or self._delay or "the work continues", kept)
         return ErasureKnown(not is_current, "" if is_current else "the log is not up to date there", kept)
 
@@ -222,17 +182,15 @@ class Eraser:
 
     async def _step(self) -> float:
         """Erase if that is due and possible. Return the seconds until the next step."""
-        if self._is_pending and not self._record.index:
-            await self._schedule()
-        if not self._record.index:
+        if not self._is_pending:
             return math.inf
-        if not self._record.is_requested and (due_s := await self._due_in_s()) > 0:
+        if not self.purges.is_requested and (due_s := await self._due_in_s()) > 0:
             return due_s
-        record = self._record
-        self._delay = await self._obstacle(record)
+        purge = self.purges.scheduled
+        self._delay = await self._obstacle(purge)
         if self._delay:
             return self._poll_s
-        await self._erase(record)
+        await self._erase(purge)
         self._retry_s = STEP_S
         return HURRIED_STEP_S
 
@@ -244,42 +202,44 @@ class Eraser:
         cluster = await asyncio.to_thread(self._catalog.cluster)
         period_ms = max(cluster.settings["grace_ms"] if cluster else SETTINGS["grace_ms"].default, PERIOD_MS_MIN)
         late_ms, quiet_s = period_ms // LATE_DIVISOR, self._clock.now() - self._applied_at
-        index, log_ms = self._last_purge
+        index, log_ms = self.purges.newest_trace
         # The log's clock advances only with an entry.
-        due_s = (self._record.log_ms + period_ms - self._applier.log_ms) / 1000 - quiet_s
+        due_s = (self.purges.scheduled.log_ms + period_ms - self._applier.log_ms) / 1000 - quiet_s
         if due_s > 0:
             return due_s
-        if index > self._record.index and log_ms - self._record.log_ms <= late_ms:  # a folder takes many entries
-            await self._schedule()
+        if (
+            index > self.purges.scheduled.entry and log_ms - self.purges.scheduled.log_ms <= late_ms
+        ):  # a folder takes many entries
+            self.purges.extend()
             return HURRIED_STEP_S
         return min(QUIET_S - quiet_s, due_s + late_ms / 1000)
 
-    async def _obstacle(self, record: _Record) -> str:
+    async def _obstacle(self, purge: LogMoment) -> str:
         """Return what the erasure has to wait for, or "" if it can begin."""
         if why := self._forbidden() or self._absent_nodes():
             return why
         if self._delay == _TOO_BUSY and self._clock.now() - self._applied_at < QUIET_S:
             return _TOO_BUSY
-        if lagging := self._nodes_before(record.index):
+        if lagging := self._nodes_before(purge.entry):
             return f"{self._named(lagging)} must first catch up with the log"
-        if not await self._are_chunks_deleted(record):
+        if not await self._are_chunks_deleted(purge):
             return "their chunks are still being deleted"
-        if await self._snapshot_index() < record.index:
+        if await self._snapshot_index() < purge.entry:
             now = self._clock.now()
             since = self._lacks_snapshot_since = self._lacks_snapshot_since or now
             if self._context.consensus.leads or now - since >= await self._leader_wait_s():
-                self._snapshots.request(record.index)
+                self._snapshots.request(purge.entry)
             return "a new catalog snapshot must be stored first; if this lasts, run 'dfs-core recovery snapshot'"
         self._lacks_snapshot_since = None
-        return "" if self._context.consensus.compactable_index >= record.index else "the log is still being written"
+        return "" if self._context.consensus.compactable_index >= purge.entry else "the log is still being written"
 
     async def _leader_wait_s(self) -> float:
         kept = await asyncio.to_thread(self._catalog.snapshots)
         return LEADER_S + (kept[-1].size / SNAPSHOT_BYTES_S if kept else 0.0)
 
-    async def _are_chunks_deleted(self, record: _Record) -> bool:
+    async def _are_chunks_deleted(self, purge: LogMoment) -> bool:
         oldest = await asyncio.to_thread(self._catalog.unreferenced, 1)
-        if any(since_ms <= record.log_ms for _, _, since_ms in oldest):
+        if any(since_ms <= purge.log_ms for _, _, since_ms in oldest):
             return False
         with suppress(FenceBehind):
             await self._chunks.fence.wait_for(self._applier.condemned_at)
@@ -302,7 +262,7 @@ class Eraser:
     def _absent_nodes(self) -> str:
         """Return which offline nodes still need the entries that the erasure deletes, or "" if none does."""
         alive = self._context.peers.alive()
-        absent = [node for node in self._nodes_before(self._record.index) if node not in alive]
+        absent = [node for node in self._nodes_before(self.purges.scheduled.entry) if node not in alive]
         if not absent:
             return ""
         problem = f"the log is kept for {self._named(absent)}, which cannot be reached"
@@ -315,15 +275,15 @@ class Eraser:
         kept = await asyncio.to_thread(self._catalog.snapshots)
         return kept[-1].taken_at if kept else 0
 
-    async def _erase(self, record: _Record) -> None:
+    async def _erase(self, purge: LogMoment) -> None:
         # Go beyond the purge if possible, since the rest of the log must be copied.
         index = min(
             await self._snapshot_index(), self._context.consensus.compactable_index, *self._applied_by().values()
         )
-        if index < record.index:  # a node has just joined
+        if index < purge.entry:  # a node has just joined
             return
         await self._replica.compact_log(index)
-        await asyncio.to_thread(self._applier.forget_refused_keys, record.index)
+        await asyncio.to_thread(self._applier.forget_refused_keys, purge.entry)
         await asyncio.to_thread(forget_purged_keys, self._state, self._reader)
         await self._rewrite_databases()
         await self._replica.delete_snapshot_files()
@@ -333,10 +293,8 @@ class Eraser:
         with suppress(TimeoutError):
             async with asyncio.timeout(PACKS_S):
                 await self._chunks.store.reclaim()
-        async with self._scheduling:
-            if self._record.index == record.index:  # otherwise a request has added later purges
-                await self._save(_Record(record.deleted))
-        _log.info("erased the files that were purged up to log index %d", record.index)
+        self.purges.erased(purge)
+        _log.info("erased the files that were purged up to log index %d", purge.entry)
 
     async def _rewrite_databases(self) -> None:
         self._info.is_rewriting = True

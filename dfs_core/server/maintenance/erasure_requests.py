@@ -37,7 +37,7 @@ class ErasureRequests:
         """Make all nodes erase purged files. Return `found` with a sentence for each reason why some are left."""
         context, named = self._context, self._context.events.name_nodes
         known = await self._ask_all(ErasePurged(now=True))
-        if not await asyncio.to_thread(context.catalog.deleted_versions):
+        if not self._eraser.purges.has_purges and not any(each and each.is_pending for each in known.values()):
             return found
         delayed: defaultdict[str, list[str]] = defaultdict(list)
         older, kept = [], []

@@ -13,13 +13,13 @@ from dfs_core.catalog.schema import open_catalog
 from dfs_core.catalog.settings import SETTINGS
 from dfs_core.encoding.commands import Remove
 from dfs_core.limits import KIB
-from dfs_core.model.ids import Address, split_addresses
+from dfs_core.model.ids import UPLOADS, Address, split_addresses
 from dfs_core.model.version_retention import Policy
 from dfs_core.replication.workers import expiry, snapshot_base
 from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker
 from dfs_core.replication.workers.expiry_search import SearchState
 from dfs_core.server import Node
-from dfs_core.server.maintenance import erasure
+from dfs_core.server.maintenance import erasure, purge_record
 from dfs_core.store.node_state import NodeState
 from tests.support.lost_cluster import LostCluster
 from tests.support.raw_search import files_with
@@ -124,6 +124,40 @@ async def test_purged_files_are_erased_after_the_grace_period_despite_a_restart(
         assert files_with(cluster.place, [MARK.encode()])
     await advance(45)  # the restart has lost the log time since the last entry
     await assert_gone(cluster, marks)
+
+
+async def test_deletions_that_are_no_purges_cause_no_erasure(cluster):
+    client = cluster.client
+    await client.change_setting("history_versions", 1)
+    await client.change_setting("history_ms", 0)
+    await client.store("notes", b"one")
+    await client.store("notes", b"two")
+    await advance_until(cluster.node.full.catalog.deleted_versions)
+    await cluster.node.store(f"{UPLOADS}part", b"x")
+    assert (await client.remove(f"{UPLOADS}part", purge=True)).removed
+    for purge in (False, True):
+        refusal = await cluster.node.full.consensus.propose(Remove(os.urandom(16), "never stored", 0, purge))
+        assert refusal.reason == "missing"
+    async with cluster.stopped():
+        pass
+    assert "traces" not in await free(cluster)
+    assert cluster.node.full.log.first_index == 1
+
+
+async def test_a_purge_is_erased_although_the_node_died_before_it_could_record_it(cluster):
+    await cluster.client.store("first", b"x")
+    await cluster.client.remove("first", purge=True)
+    await free(cluster)
+    async with cluster.stopped():
+        with closing(NodeState(cluster.place / "n1/state.sqlite")) as state:
+            before = state.get(purge_record.DOCUMENT)
+    await cluster.node.store(MARK, b"x")
+    assert (await cluster.run("rm", "--purge", MARK))[0] == 0
+    async with cluster.stopped():
+        with closing(NodeState(cluster.place / "n1/state.sqlite")) as state:
+            state.put(purge_record.DOCUMENT, before)
+    await free(cluster)
+    assert not files_with(cluster.place, [MARK.encode()])
 
 
 async def test_an_offline_node_delays_the_erasure_and_needs_no_snapshot(cluster, caplog):
