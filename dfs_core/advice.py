@@ -152,6 +152,7 @@ AWAIT_REJOIN = Advice("a node of dfs 0.9.0 or newer rejoins by itself when it re
 RESUME = Advice("'dfs-core workers resume {name}' resumes it")
 ALLOW = Advice("'dfs-core peers allow {node}' lifts the ban")
 TURN_ON_COMPRESSION = Advice("once all nodes run 0.10.0 or later, 'dfs-core settings compress on' turns it on")
+ADD_ALERTS = Advice("'dfs-core alerts add' sends alerts through ntfy, a webhook or mail")
 KEEP_SHEET = Advice("print the sheet ('dfs-core recovery show'), then run 'dfs-core recovery confirm'")
 
 # access from other machines and programs
@@ -187,6 +188,8 @@ SEE_HELD = Advice(
 HOLD = Advice('set hold = "30d" in {file}, then restart the node')
 REPAIR_STORAGE = Advice("repair its disk or bucket (a running node then returns by itself), or replace the node")
 REPLACE_DISK = Advice("if more damaged copies are found, replace the disk")
+SCRUB_AGAIN = Advice("check the disk, then run 'dfs-core scrub --now'")
+SEE_WORKERS = Advice("'dfs-core workers' shows whether it is paused or throttled")
 MOUNT_WRITABLE = Advice("Linux makes a disk read-only after errors: check it with fsck, then mount it writable")
 MOVE_NODE = Advice(
     "if the disk cannot be repaired, copy the data directory to another one, and start the node there: see 'Moving a"
@@ -237,7 +240,8 @@ class Explanation(NamedTuple):  # importing dataclasses would slow the start of 
     advice: str = ""
     separator: str = ARROW
     public_problem: str = ""
-    kind: str = ""  # if it becomes a `HealthFinding`
+    kind: str = ""  # "unreachable" if it explains a missing leader, and starting nodes would help
+    summary: str = ""  # `problem` in plain words, if it becomes a `Problem`
 
     def __str__(self) -> str:
         return self.separator.join(filter(None, (self.problem, self.advice)))
@@ -261,9 +265,11 @@ class Explanation(NamedTuple):  # importing dataclasses would slow the start of 
         return self._replace(problem=f"{before}{self.problem}{after}", public_problem=public)
 
 
-def explained(problem: str, *steps: str, public_problem: str = "", kind: str = "") -> Explanation:
+def explained(problem: str, *steps: str, public_problem: str = "", kind: str = "", summary: str = "") -> Explanation:
     """Return the explanation that reads "problem → step; step"."""
-    return Explanation(problem, "; ".join(filter(None, steps)), public_problem=public_problem, kind=kind)
+    return Explanation(
+        problem, "; ".join(filter(None, steps)), public_problem=public_problem, kind=kind, summary=summary
+    )
 
 
 def as_explanation(message: str | Explanation) -> Explanation:

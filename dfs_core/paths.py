@@ -18,7 +18,8 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -479,6 +480,22 @@ def local_cluster_of(data_dir: Path) -> Path | None:
     """Return the root directory of the local cluster that the node in `data_dir` belongs to, or None."""
     root = data_dir.parent.parent
     return root if data_dir.name == DATA_NAME and _exists(root / CLUSTER_NAME) else None
+
+
+def is_practice(data_dir: str, roles: Iterable[str], addresses: Iterable[str]) -> bool:
+    """Return whether a node belongs to a local cluster, to which neither a vault nor another machine was added.
+
+    `roles` and `addresses` are those of all nodes.
+    """
+    return _is_local_node(data_dir) and "vault" not in roles and all(each.startswith("127.") for each in addresses)
+
+
+@lru_cache(maxsize=64)  # the dashboard asks in each frame
+def _is_local_node(data_dir: str) -> bool:
+    try:
+        return local_cluster_of(Path(data_dir)) is not None
+    except ConfigError:
+        return False
 
 
 def local_add_command(data_dir: Path) -> str:

@@ -10,6 +10,7 @@ import msgspec
 from dfs_core.cli.terminal import out, printable
 from dfs_core.client import Client
 from dfs_core.model.health_finding import HealthFinding
+from dfs_core.problems.problem import SUGGESTION, Problem, condensed
 from dfs_core.util.format import short_id
 from dfs_core.util.sudo import with_sudo
 
@@ -82,6 +83,12 @@ def out_fields(fields: Iterable[tuple[str, str]]) -> None:
     width = max(len(name) for name, _ in listed)
     for name, value in listed:
         out(f"{name.ljust(width)}  {value}")
+
+
+def problem_lines(problems: Iterable[Problem]) -> list[tuple[str, str]]:
+    """Return the lines of `out_fields` for the problems that `health_lines` does not mention."""
+    others = condensed(each for each in problems if not each.in_health)
+    return [("suggestion" if each.severity == SUGGESTION else "problem", with_sudo(each.text)) for each in others]
 
 
 def health_lines(state: str, findings: Sequence[HealthFinding]) -> list[tuple[str, str]]:

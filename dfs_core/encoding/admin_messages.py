@@ -14,6 +14,7 @@ from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.model.access_rules import BucketScope, KeyPolicy
 from dfs_core.model.count_basis import CountBasis
 from dfs_core.model.health_finding import HealthFinding
+from dfs_core.problems.problem import Problem
 
 # -- folders
 
@@ -125,6 +126,7 @@ class HealthReport(msgspec.Struct, frozen=True):
     behind_s: int = 0  # the counts are this much older than the report, because partitions wait for their audit
     findings: list[HealthFinding] = []  # `reasons` as fields; `findings_of` also reads the reports of older nodes
     basis: CountBasis = CountBasis()  # all partitions have been counted since this applies
+    problems: list[Problem] = []  # `reasons` with their kinds; empty from a leader of 0.13.0 or older
 
 
 class HealthItem(msgspec.Struct, frozen=True):
@@ -192,6 +194,7 @@ class HealthFound(Message, frozen=True, tag="health_found"):
     reasons: list[str]
     age_s: float
     findings: list[HealthFinding] = []  # `reasons` as fields; `findings_of` also reads the reports of older nodes
+    problems: list[Problem] = []  # as in `NodeStatus`; empty from an older node
 
 
 class GetHealth(ClientRequest, frozen=True, tag="get_health"):

@@ -25,7 +25,7 @@ class Receiver(Message, frozen=True, tag="alert_receiver"):
 
 
 class Known(msgspec.Struct, frozen=True):
-    """A problem that receivers were alerted about: the wire form of `model.alerts.ReportedProblem`.
+    """A problem that receivers were alerted about: the wire form of `model.alerts.ReportedCondition`.
 
     `level` is the severity that was reported. The field `over` holds the text to send when the problem ends.
     """

@@ -18,6 +18,7 @@ from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.health_finding import HealthFinding
+from dfs_core.problems.problem import Problem
 from dfs_core.util.traffic_meter import ClientTraffic
 
 # -- keys and files
@@ -782,6 +783,7 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     most_copies: int = 0
     data: DataSize = DataSize()
     findings: list[HealthFinding] = []  # `reasons` as fields; `findings_of` also reads the reports of older nodes
+    problems: list[Problem] | None = None  # of the whole cluster; None from an older node, so use `problems_of`
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):

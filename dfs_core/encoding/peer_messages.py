@@ -18,6 +18,7 @@ from dfs_core.encoding.space_messages import LeftOver, Reservation
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.receipt import Receipt
+from dfs_core.problems.problem import Problem
 
 RawId = bytes  # for classes with a field called `bytes`
 PARTITION_SUM = struct.Struct(">H16sI")  # partition, digest of its addresses, number of chunks
@@ -638,6 +639,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     unlock_refusals: list[UnlockRefusal] = []  # the locked nodes that are asking it in vain
     disk_losses: int = 0  # how often it has lost a disk since it started, even if that disk is removed or back
     is_rewriting: bool = False  # it is erasing purged files, which any new log entry can interrupt
+    problems: list[Problem] = []  # those that only the sender can notice; never sent to vaults
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

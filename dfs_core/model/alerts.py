@@ -17,7 +17,7 @@ _ALMOST_DUE = 0.7  # a change that has waited this fraction of its delay joins a
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
+class Condition:
     """A current problem of the cluster that may cause an alert.
 
     `delay_s` is how long it must last before it is reported. `resolved_text` is sent when it ends. `level` is its
@@ -33,7 +33,7 @@ class Problem:
 
 
 @dataclass(frozen=True, slots=True)
-class ReportedProblem:
+class ReportedCondition:
     """A problem that receivers were alerted about: its reported severity, and the text to send when it ends."""
 
     level: int
@@ -46,7 +46,7 @@ class Notification:
 
     lines: tuple[str, ...]
     is_good: bool  # it only reports that problems are resolved
-    reported: Mapping[str, ReportedProblem]
+    reported: Mapping[str, ReportedCondition]
 
 
 class AlertEvaluator:
@@ -57,7 +57,7 @@ class AlertEvaluator:
         self._gone: dict[str, float] = {}
 
     def evaluate(
-        self, now: float, problems: Mapping[str, Problem], reported: Mapping[str, ReportedProblem]
+        self, now: float, problems: Mapping[str, Condition], reported: Mapping[str, ReportedCondition]
     ) -> Notification | None:
         """Return the notification that is due at `now`, or None if there is nothing to report yet."""
         reached = {(name, level) for name, each in problems.items() for level in range(1, each.level + 1)}
@@ -78,6 +78,8 @@ class AlertEvaluator:
             (each for name, each in new.items() if name not in mentioned), key=lambda each: -each.level
         )
         known = {name: each for name, each in reported.items() if name not in ended}
-        known |= {name: ReportedProblem(each.level, each.resolved_text) for name, each in {**new, **mentioned}.items()}
+        known |= {
+            name: ReportedCondition(each.level, each.resolved_text) for name, each in {**new, **mentioned}.items()
+        }
         lines = (*(each.text for each in worst_first), *(reported[name].resolved_text for name in ended))
-        return Notification(lines, is_good=not new, reported=known)
+        return Notification(tuple(dict.fromkeys(lines)), is_good=not new, reported=known)

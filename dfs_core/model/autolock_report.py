@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import msgspec
 
-LOCKED = "locked"  # the kind of a health finding
-
 
 class AutolockSetup(msgspec.Struct, frozen=True):
     """Whether a node has autolock, and its ways to unlock besides the recovery sheet. Keepers are short ids."""

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 import msgspec
 
 DISKS_MAX = 64  # of one node
-DISK_LOST = "disk_lost"  # the kind of a `HealthFinding`
 
 
 class DiskReport(msgspec.Struct, frozen=True):

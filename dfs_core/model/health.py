@@ -33,6 +33,7 @@ from dfs_core.advice import (
     ADD_OR_FEWER,
     ADD_OR_FEWER_IN,
     ADD_VAULT,
+    FASTER_DISK,
     FIND_DISK,
     FREE_DISK,
     FREE_SPACE,
@@ -51,15 +52,18 @@ from dfs_core.advice import (
 )
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.fullness import why_full
-from dfs_core.model.health_finding import COPIES, COUNTING, EARLIER, FEW_NODES, HealthFinding, finding
+from dfs_core.model.health_finding import as_finding
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.model.placement import holders
 from dfs_core.model.receipt import Receipt
-from dfs_core.model.single_copies import single_copy_findings
+from dfs_core.model.single_copies import single_copy_suggestions
 from dfs_core.model.storage_state import WHY_SLOW, Storage
 from dfs_core.name_lists import some_names
+from dfs_core.problems import health_kinds as kinds
+from dfs_core.problems.cluster_kinds import DISK_CROWDED, NODE_FULL, REJECTED, UNREACHABLE
+from dfs_core.problems.problem import Problem
 
 _MODULUS = 2**128
 
@@ -228,7 +232,7 @@ def cluster_health(
     add_command: str = INVITE,
     crowded: Collection[NodeId] = (),
     chunk_bytes: int = 0,
-) -> tuple[str, list[HealthFinding]]:
+) -> tuple[str, list[Problem]]:
     """Return the health state of the cluster and the reasons for it. Runs on the leader.
 
     `counting` are the nodes whose copies count, `without_space` the nodes whose disks are full, `behind` the nodes that
@@ -259,10 +263,10 @@ def cluster_health(
 
 @dataclass(frozen=True, slots=True)
 class _Verdict:
-    """The findings of one kind, and the best state that the cluster can have with them."""
+    """The problems of one kind, and the best state that the cluster can have with them."""
 
     state: str
-    reasons: Sequence[HealthFinding]
+    reasons: Sequence[Problem]
 
 
 _NOTHING_FOUND = _Verdict(HEALTHY, ())
@@ -316,7 +320,7 @@ def _wanted_copies(totals: Totals, layout: Layout) -> int:
 
 def _failed_storage(totals: Totals) -> _Verdict:
     """Name the nodes whose storage has failed. They lower the state only while they are missed (`_missed_nodes`)."""
-    return _Verdict(HEALTHY, [failure_finding(node, storage) for node, storage in totals.failed.items()])
+    return _Verdict(HEALTHY, [_storage_failure(node, storage) for node, storage in totals.failed.items()])
 
 
 def _expected_absences(nodes: Sequence[NodeId], totals: Totals) -> _Verdict:
@@ -324,7 +328,7 @@ def _expected_absences(nodes: Sequence[NodeId], totals: Totals) -> _Verdict:
         return _NOTHING_FOUND
     fact = f"intermittent nodes that are offline, as expected: {_names(nodes)}"
     steps = [START(it=it(len(nodes)))] if totals.under_chunks else []
-    return _Verdict(HEALTHY, [finding(fact, *steps, kind="unreachable", nodes=nodes)])
+    return _Verdict(HEALTHY, [kinds.OFFLINE_AS_EXPECTED(fact, *steps, nodes=nodes)])
 
 
 def _missed_nodes(missed: Sequence[Member], reachable: Collection[NodeId], rejected: Collection[NodeId]) -> _Verdict:
@@ -337,7 +341,7 @@ def _replaced_nodes(nodes: Sequence[NodeId]) -> _Verdict:
     if not nodes:
         return _NOTHING_FOUND
     fact = f"nodes that are marked out, and whose copies were replaced: {_names(nodes)}"
-    return _Verdict(HEALTHY, [finding(fact, nodes=nodes)])
+    return _Verdict(HEALTHY, [kinds.REPLACED(fact, nodes=nodes)])
 
 
 def _lagging_nodes(totals: Totals, layout: Layout, behind: Collection[NodeId]) -> _Verdict:
@@ -354,14 +358,14 @@ def _incomplete_count(
     if totals.uncounted_partitions:
         done = PARTITION_COUNT - totals.uncounted_partitions
         fact = f"copies are being counted: {done:,} of {PARTITION_COUNT:,} partitions are done"
-        return _Verdict(DEGRADED, [finding(fact, kind=COUNTING)])
+        return _Verdict(DEGRADED, [kinds.COUNTING("copies are being counted", details=fact)])
     uncounted = set(reachable).difference(counting, totals.failed)
     storing = [member for member in layout.members if member.is_node and member.stores_chunks]
     silent = [member.node for member in storing if member.node in uncounted and member.state != "out"]
     if not silent:
         return _NOTHING_FOUND
     fact = f"the leader has no list of stored chunks yet from {_names(silent)}"
-    return _Verdict(DEGRADED, [finding(fact, kind=COUNTING)])
+    return _Verdict(DEGRADED, [kinds.COUNTING(f"copies are being counted on {_names(silent)}", details=fact)])
 
 
 def _lost_snapshot_chunks(totals: Totals) -> _Verdict:
@@ -371,24 +375,29 @@ def _lost_snapshot_chunks(totals: Totals) -> _Verdict:
         f"in catalog snapshots, {_chunks(totals.lost_of_snapshots)} no copy anywhere; no file is affected, and"
         f" this ends after {SNAPSHOTS_KEPT} newer snapshots"
     )
-    return _Verdict(DEGRADED, [finding(fact)])
+    summary = "a backup of the list of files is damaged; no file is affected"
+    return _Verdict(DEGRADED, [kinds.SNAPSHOT_DAMAGED(summary, details=fact)])
 
 
 def _lost_file_chunks(totals: Totals) -> _Verdict:
     lost = totals.lost - totals.lost_of_snapshots
     if not lost:
         return _NOTHING_FOUND
-    return _Verdict(LOST, [finding(f"{_chunks(lost)} no copy anywhere", FIND_DISK(), IMPORT_CHUNKS(), kind=COPIES)])
+    fact = f"{_chunks(lost)} no copy anywhere"
+    return _Verdict(
+        LOST, [kinds.DATA_LOST("some data has no copy anywhere", FIND_DISK(), IMPORT_CHUNKS(), details=fact)]
+    )
 
 
 def _unreachable_chunks(totals: Totals) -> _Verdict:
     if not totals.absent:
         return _NOTHING_FOUND
+    lack = "no reachable copy; an offline node may have one"
     if totals.has_failed_disks or totals.failed:
-        fact = f"{_chunks(totals.absent)} no copy on working storage; failed storage is still read where possible"
-        return _Verdict(AT_RISK, [finding(fact, SAVE_CHUNKS() if totals.has_failed_disks else "", kind=COPIES)])
-    fact = f"{_chunks(totals.absent)} no reachable copy; an offline node may have one"
-    return _Verdict(AT_RISK, [finding(fact, kind=COPIES)])
+        lack = "no copy on working storage; failed storage is still read where possible"
+    advice = SAVE_CHUNKS() if totals.has_failed_disks else ""
+    problem = kinds.DATA_UNREACHABLE(f"some data has {lack}", advice, details=f"{_chunks(totals.absent)} {lack}")
+    return _Verdict(AT_RISK, [problem])
 
 
 def _under_replicated_chunks(totals: Totals) -> _Verdict:
@@ -398,12 +407,13 @@ def _under_replicated_chunks(totals: Totals) -> _Verdict:
         if copies == 0:  # reported as lost or unreachable
             continue
         state = _worse(state, AT_RISK if copies == 1 else DEGRADED)
-        reasons.append(finding(f"{_chunks(chunks)} {copies} of {target} copies", kind=COPIES))
+        few = f"{copies} of {target} copies"
+        reasons.append(kinds.FEW_COPIES(f"some data has {few}", details=f"{_chunks(chunks)} {few}", subject=few))
     return _Verdict(state, reasons)
 
 
 def _single_copies(totals: Totals, layout: Layout) -> _Verdict:
-    return _Verdict(HEALTHY, list(single_copy_findings(layout, totals.folder_copies)))
+    return _Verdict(HEALTHY, list(single_copy_suggestions(layout, totals.folder_copies)))
 
 
 def _nodes_without_space(without_space: Collection[NodeId], crowded: Collection[NodeId], chunk_bytes: int) -> _Verdict:
@@ -415,7 +425,7 @@ def _vaults_without_space(layout: Layout, without_space: Collection[NodeId]) -> 
     if not uses_vaults or not layout.vaults.issubset(without_space):
         return _NOTHING_FOUND
     fact = "new files get no copy on a vault, because every vault is full"
-    return _Verdict(HEALTHY, [finding(fact, MAKE_VAULT_SPACE())])
+    return _Verdict(HEALTHY, [kinds.VAULTS_FULL(fact, MAKE_VAULT_SPACE())])
 
 
 def _too_few_nodes(totals: Totals, layout: Layout, missed: Sequence[Member], add_command: str) -> _Verdict:
@@ -429,16 +439,18 @@ def _too_few_nodes(totals: Totals, layout: Layout, missed: Sequence[Member], add
 
 def space_reasons(
     without_space: Collection[NodeId], crowded: Collection[NodeId], chunk_bytes: int = 0
-) -> Iterator[HealthFinding]:
+) -> Iterator[Problem]:
     """Name the nodes that are full, and those whose disks other data has filled, with the advice for each cause.
 
     If `chunk_bytes`, the cluster's setting, is given, the text says how much space a chunk needs.
     """
     if crowded:
-        yield finding(f"the disk or quota of {_names(crowded)} is full of other data", *space_advice(crowded, crowded))
+        fact = f"the disk or quota of {_names(crowded)} is full of other data"
+        yield DISK_CROWDED(fact, *space_advice(crowded, crowded), nodes=crowded)
     if full := [node for node in without_space if node not in crowded]:
         why = f" ({why_full(chunk_bytes)})" if chunk_bytes else ""
-        yield finding(f"no room for another chunk on {_names(full)}{why}", FREE_SPACE())
+        fact = f"no room for another chunk on {_names(full)}{why}"
+        yield NODE_FULL(f"no room for more files on {_names(full)}", FREE_SPACE(), details=fact, nodes=full)
 
 
 def space_advice(lacking: Collection[NodeId], crowded: Collection[NodeId]) -> Iterator[str]:
@@ -449,53 +461,52 @@ def space_advice(lacking: Collection[NodeId], crowded: Collection[NodeId]) -> It
         yield FREE_SPACE()
 
 
-def _unreachable_reasons(away: Sequence[NodeId], rejected: Collection[NodeId]) -> Iterator[HealthFinding]:
+def _unreachable_reasons(away: Sequence[NodeId], rejected: Collection[NodeId]) -> Iterator[Problem]:
     if offline := [node for node in away if node not in rejected]:
         # No total: a report can be older than the list of members that is shown beside it.
         nodes = "1 node" if len(offline) == 1 else f"{len(offline)} nodes"
         text = f"{nodes} cannot be reached: {_names(offline)}"
-        yield finding(text, START(it=it(len(offline))), kind="unreachable", nodes=offline)
-    yield from (rejected_node_finding(node) for node in away if node in rejected)
+        yield UNREACHABLE(text, START(it=it(len(offline))), nodes=offline)
+    yield from (rejected_node(node) for node in away if node in rejected)
 
 
-def failure_finding(node: NodeId, storage: Storage) -> HealthFinding:
+def _storage_failure(node: NodeId, storage: Storage) -> Problem:
     """Return the description of a node whose storage has failed, with advice."""
-    return finding(
-        f"the storage of {node.short} has failed: {storage.reason}",
-        REPAIR_STORAGE(),
-        kind="storage_failed",
-        nodes=[node],
+    return kinds.STORAGE_FAILED(
+        f"the storage of {node.short} has failed: {storage.reason}", REPAIR_STORAGE(), nodes=[node]
     )
 
 
-def is_named_as_failed(node: NodeId, reasons: Sequence[HealthFinding]) -> bool:
-    """Return whether one of `reasons` is the `failure_finding` of `node`."""
-    return any(reason.kind == "storage_failed" and node.short in reason.nodes for reason in reasons)
+def is_named_as_failed(node: NodeId, reasons: Sequence[Problem]) -> bool:
+    """Return whether one of `reasons` says that the storage of `node` has failed."""
+    return any(reason.kind == kinds.STORAGE_FAILED.name and node.short in reason.nodes for reason in reasons)
 
 
 def with_storage_reasons(
-    state: str, reasons: list[HealthFinding], failed: Mapping[NodeId, Storage], slow: Collection[NodeId]
-) -> tuple[str, list[HealthFinding]]:
+    state: str, reasons: list[Problem], failed: Mapping[NodeId, Storage], slow: Collection[NodeId]
+) -> tuple[str, list[Problem]]:
     """Add the slow nodes to the leader's report, and the failed ones that it does not name.
 
     The leader may be of an older release, or its audit may hang on its own disk.
     """
     unnamed = [node for node in failed if not is_named_as_failed(node, reasons)]
-    reasons = [*reasons, *(failure_finding(node, failed[node]) for node in unnamed)]
+    reasons = [*reasons, *(_storage_failure(node, failed[node]) for node in unnamed)]
     if slow:
-        reasons.append(finding(f"the storage of {_names(slow)} is slow: {WHY_SLOW}"))
+        reasons.append(
+            kinds.STORAGE_SLOW(f"the storage of {_names(slow)} is slow: {WHY_SLOW}", FASTER_DISK(), nodes=slow)
+        )
     return _worse(state, DEGRADED) if unnamed else state, reasons
 
 
-def rejected_node_finding(node: NodeId) -> HealthFinding:
+def rejected_node(node: NodeId) -> Problem:
     """Return the description of a member that was rejected permanently, with advice."""
     fact = f"{node.short} is rejected, because it ran on an outdated copy of its data directory"
-    return finding(fact, f"unless the current data directory still exists, {REJOIN(node=node.short)}", nodes=[node])
+    return REJECTED(fact, f"unless the current data directory still exists, {REJOIN(node=node.short)}", nodes=[node])
 
 
 def _too_few_nodes_reason(
     totals: Totals, layout: Layout, wanted: int, away: Sequence[Member], add_command: str
-) -> HealthFinding:
+) -> Problem:
     """Return the reason and the advice for a cluster that has fewer storing nodes than `wanted` copies.
 
     Lowering the target is suggested only if no node is out or draining, since it could otherwise delete existing
@@ -518,41 +529,44 @@ def _too_few_nodes_reason(
         advice = ADD_OR_FEWER(copies=placed)
     else:
         advice = ADD_OR_FEWER_IN(copies=placed)
-    return finding(
-        f"{subject} should have {wanted} {'copy' if wanted == 1 else 'copies'}, but only {storing} chunks{besides}",
+    copies = "1 copy" if wanted == 1 else f"{wanted} copies"
+    kind = kinds.FEW_NODES if is_setting else kinds.FEW_NODES_FOR_FOLDER
+    return kind(
+        f"too few nodes for {copies} of {'each file' if is_setting else 'some files'}",
         advice,
         UNDO_DRAIN(node=draining[0].short) if draining else "",
-        kind=FEW_NODES if is_setting else "",
+        details=f"{subject} should have {copies}, but only {storing} chunks{besides}",
     )
 
 
-def _lagging_reasons(full: Collection[NodeId], behind: Collection[NodeId]) -> Iterator[HealthFinding]:
+def _lagging_reasons(full: Collection[NodeId], behind: Collection[NodeId]) -> Iterator[Problem]:
     if full:
-        yield finding(f"nodes that are not catching up with the cluster's log: {_names(full)}", SEE_STATUS())
+        fact = f"nodes that are not catching up with the cluster's log: {_names(full)}"
+        yield kinds.LAGGING(fact, SEE_STATUS(), nodes=full)
     if witnesses := [node for node in behind if node not in full]:
         fact = f"the witness {_names(witnesses)} lags behind: if a full node fails, nothing can be stored"
-        yield finding(fact, SEE_STATUS())
+        yield kinds.LAGGING(fact, SEE_STATUS(), nodes=witnesses)
 
 
 def displayed_health(
-    state: str, reasons: list[HealthFinding], age_s: float, *, leaderless: HealthFinding | None
-) -> tuple[str, list[HealthFinding]]:
+    state: str, reasons: list[Problem], age_s: float, *, leaderless: Problem | None
+) -> tuple[str, list[Problem]]:
     """Return the health state and reasons that a node displays, given the leader's last report of age `age_s`.
 
     `leaderless` explains why there is no leader, or is None if there is one. Without a leader nothing is repaired, so
     this reason comes first, and the advice in the report is dropped because it may no longer work. The same goes for a
     report that is outdated: it never counts as HEALTHY.
     """
-    counted = f"as last counted, {age_s:.0f} s ago: {'; '.join(reason.problem for reason in reasons)}"
-    nodes = [node for reason in reasons for node in reason.nodes]
-    known = [HealthFinding(counted, kind=EARLIER, nodes=nodes)] if reasons else []
+    counted = f"as last counted, {age_s:.0f} s ago: {'; '.join(reason.statement for reason in reasons)}"
+    nodes = [node for reason in reasons for node in as_finding(reason).nodes]
+    known = [kinds.EARLIER(counted, nodes=nodes)] if reasons else []
     if leaderless:
         return _worse(state or AT_RISK, AT_RISK), [leaderless, *known]
     if not state:
-        return DEGRADED, [finding("copies are being counted: the leader has not reported yet")]
+        return DEGRADED, [kinds.COUNTING("copies are being counted: the leader has not reported yet")]
     if age_s >= OUTDATED_S:
         unknown = f"the state of the copies is unknown: the leader last counted them all {age_s:.0f} s ago"
-        return _worse(state, DEGRADED), [finding(unknown), *known]
+        return _worse(state, DEGRADED), [kinds.COUNT_OUTDATED(unknown), *known]
     return state, reasons
 
 

@@ -1,17 +1,35 @@
-"""The reasons for the cluster's health state, as fields for programs."""
+"""The form in which releases up to 0.13.0 send the reasons for the health state, and programs still read them.
+
+dfs itself works with `Problem`, and converts only where a report is built or one of an older node is read.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 import msgspec
 
-from dfs_core.advice import Explanation, with_advice
-from dfs_core.model.ids import NodeId
+from dfs_core.advice import with_advice
+from dfs_core.problems.health_kinds import UNCLASSIFIED
+from dfs_core.problems.kinds import KINDS
+from dfs_core.problems.problem import Problem
 from dfs_core.released_texts import decode_health_reason
 
-COPIES, COUNTING, EARLIER, FEW_NODES = "copies", "counting", "earlier", "few_nodes"  # kinds of findings
+# The kinds of problem behind each kind of finding. A finding of an older node becomes the first of them.
+_PROBLEM_KINDS = {
+    "unreachable": ("unreachable", "no_majority", "offline_as_expected"),
+    "storage_failed": ("storage_failed",),
+    "disk_lost": ("disk_lost",),
+    "locked": ("locked",),
+    "copies": ("few_copies", "data_unreachable", "data_lost"),
+    "counting": ("counting",),
+    "earlier": ("earlier",),
+    "few_nodes": ("few_nodes",),
+    "single_copies": ("single_copies",),
+}
+_FINDING_KINDS = {each: kind for kind, problem_kinds in _PROBLEM_KINDS.items() for each in problem_kinds}
+_ABOUT_ABSENT_NODES = {*_PROBLEM_KINDS["unreachable"], "storage_failed", "locked", "earlier", "rejected", "replaced"}
 
 
 class _Report(Protocol):
@@ -25,10 +43,10 @@ class HealthFinding(msgspec.Struct, frozen=True):
     """One reason for the cluster's health state.
 
     `kind` is "unreachable" if the advice is to start nodes or to check the network, "storage_failed" if a node's disk
-    has failed, "disk_lost" if one of its several disks has, "copies" for a count of chunks that lack copies, "counting"
-    if those counts are incomplete, "earlier" for the reasons of an outdated report, "few_nodes" if the setting `copies`
-    needs more nodes, "single_copies" if it is 1 with several nodes, and otherwise empty. `nodes` are the short ids of
-    the absent or failed nodes that it is about.
+    has failed, "disk_lost" if one of its several disks has, "locked" if a node waits for its key, "copies" for a count
+    of chunks that lack copies, "counting" if those counts are incomplete, "earlier" for the reasons of an outdated
+    report, "few_nodes" if the setting `copies` needs more nodes, "single_copies" if it is 1 with several nodes, and
+    otherwise empty. `nodes` are the short ids of the absent or failed nodes that it is about.
     """
 
     problem: str
@@ -46,14 +64,16 @@ class HealthFinding(msgspec.Struct, frozen=True):
         return HealthFinding(change(self.problem), change(self.advice), self.kind, self.nodes)
 
 
-def finding(problem: str, *steps: str, kind: str = "", nodes: Iterable[NodeId] = ()) -> HealthFinding:
-    """Return the finding that reads "problem → step; step"."""
-    return HealthFinding(problem, "; ".join(filter(None, steps)), kind, [node.short for node in nodes])
+def as_finding(reason: Problem) -> HealthFinding:
+    """Return a reason for the health state in its released form."""
+    nodes = reason.nodes if reason.kind in _ABOUT_ABSENT_NODES else []
+    return HealthFinding(reason.statement, reason.remedy.text, _FINDING_KINDS.get(reason.kind, ""), nodes)
 
 
-def as_finding(explanation: Explanation, nodes: Iterable[NodeId] = ()) -> HealthFinding:
-    """Return `explanation` as a finding about `nodes`."""
-    return finding(explanation.problem, explanation.advice, kind=explanation.kind, nodes=nodes)
+def as_problem(finding: HealthFinding) -> Problem:
+    """Return the finding of a node that sends no problems as one."""
+    kind = KINDS[_PROBLEM_KINDS[finding.kind][0]] if finding.kind in _PROBLEM_KINDS else UNCLASSIFIED
+    return kind(finding.problem, finding.advice, nodes=finding.nodes)
 
 
 def findings_of(report: _Report) -> list[HealthFinding]:

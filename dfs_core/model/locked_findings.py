@@ -4,33 +4,38 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from msgspec.structs import replace
-
 from dfs_core.advice import UNLOCK, UNLOCK_EACH
-from dfs_core.model.autolock_report import LOCKED, UnlockRefusal
-from dfs_core.model.health_finding import HealthFinding
+from dfs_core.model.autolock_report import UnlockRefusal
+from dfs_core.model.health_finding import as_finding
 from dfs_core.name_lists import NAMES_MAX, some_names
+from dfs_core.problems.health_kinds import LOCKED
+from dfs_core.problems.problem import Problem
 
 
-def with_locked_nodes(findings: Sequence[HealthFinding], refusals: Sequence[UnlockRefusal]) -> list[HealthFinding]:
-    """Return `findings` after those about locked nodes.
+def with_locked_nodes(reasons: Sequence[Problem], refusals: Sequence[UnlockRefusal]) -> list[Problem]:
+    """Return `reasons` after those about locked nodes.
 
     Advice for absent nodes is dropped if all of them are locked: they run already, and no quorum needs to be forced.
     """
     locked = {each.node for each in refusals}
 
-    def is_answered(finding: HealthFinding) -> bool:
-        return finding.kind == "unreachable" and bool(finding.nodes) and locked.issuperset(finding.nodes)
+    def is_answered(reason: Problem) -> bool:
+        return as_finding(reason).kind == "unreachable" and bool(reason.nodes) and locked.issuperset(reason.nodes)
 
-    return [*_locked(refusals), *(replace(each, advice="") if is_answered(each) else each for each in findings)]
+    return [*_locked(refusals), *(each.without_remedy() if is_answered(each) else each for each in reasons)]
 
 
-def _locked(refusals: Sequence[UnlockRefusal]) -> list[HealthFinding]:
+def _locked(refusals: Sequence[UnlockRefusal]) -> list[Problem]:
     if len(refusals) <= NAMES_MAX:
         return [
-            HealthFinding(f"{each.node} is locked: it {each.text}", UNLOCK(node=each.node), LOCKED, [each.node])
+            LOCKED(
+                f"{each.node} is locked: it {each.text}",
+                UNLOCK(node=each.node),
+                nodes=[each.node],
+                arguments=[each.node],
+            )
             for each in refusals
         ]
     nodes, first = [each.node for each in refusals], refusals[0]
     problem = f"{len(nodes)} nodes are locked: {some_names(nodes)}; {first.node} {first.text}"
-    return [HealthFinding(problem, UNLOCK_EACH(), LOCKED, nodes)]
+    return [LOCKED(problem, UNLOCK_EACH(), nodes=nodes)]

@@ -5,44 +5,45 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from dfs_core.advice import MORE_COPIES
-from dfs_core.model.health_finding import HealthFinding, finding
 from dfs_core.model.layout import Layout
-
-SINGLE_COPIES = "single_copies"  # the kind of the finding about the cluster's setting
+from dfs_core.problems.problem import Problem
+from dfs_core.problems.suggestion_kinds import SINGLE_COPIES, SINGLE_COPY_FOLDERS
 
 _NAMES_MAX = 5
 _USUAL_COPIES = 3
 
 
-def single_copy_findings(layout: Layout, folder_copies: Mapping[str, int]) -> Iterator[HealthFinding]:
-    """Yield the findings for `health`. `folder_copies` has the folders with their own number of copies."""
+def single_copy_suggestions(layout: Layout, folder_copies: Mapping[str, int]) -> Iterator[Problem]:
+    """Yield the reasons for `health`. `folder_copies` has the folders with their own number of copies."""
     roles = _storing_roles(layout)
     if layout.copies == 1 and len(roles) > 1:
-        yield _setting_finding("is", roles, folder_copies)
+        yield _about_setting("is", roles, folder_copies)
     if names := _single_copy_folders(folder_copies):
-        yield finding(f"these folders are set to 1 copy, so a disk failure loses files: {names}")
+        risk = "are set to 1 copy, so a disk failure loses files"
+        yield SINGLE_COPY_FOLDERS(f"some folders {risk}", details=f"these folders {risk}: {names}")
 
 
-def findings_before_join(layout: Layout, folder_copies: Mapping[str, int], role: str) -> Iterator[HealthFinding]:
+def warnings_before_join(layout: Layout, folder_copies: Mapping[str, int], role: str) -> Iterator[str]:
     """Yield what the owner must know before one more node with this role stores chunks."""
     if layout.copies == 1:
-        yield _setting_finding("will be", [*_storing_roles(layout), role], folder_copies)
+        yield _about_setting("will be", [*_storing_roles(layout), role], folder_copies).text
     if names := _single_copy_folders(folder_copies):
-        yield finding(f"these folders are set to 1 copy, and will also depend on the disk of the new node: {names}")
+        yield f"these folders are set to 1 copy, and will also depend on the disk of the new node: {names}"
 
 
 def _storing_roles(layout: Layout) -> list[str]:
     return [member.role for member in layout.without_intermittent.storing()]
 
 
-def _setting_finding(verb: str, roles: Sequence[str], folder_copies: Mapping[str, int]) -> HealthFinding:
+def _about_setting(verb: str, roles: Sequence[str], folder_copies: Mapping[str, int]) -> Problem:
     unless = " (unless its folder has more)" if max(folder_copies.values(), default=1) > 1 else ""
     if "vault" in roles:  # placement gives the vaults the first copy
         place = "on a vault and not on a full node, so losing a vault"
     else:
         place = f"spread over {len(roles)} nodes, so losing any of them"
     problem = f"each file has 1 copy{unless}, which {verb} {place} loses files"
-    return finding(problem, MORE_COPIES(copies=min(len(roles), _USUAL_COPIES)), kind=SINGLE_COPIES)
+    copies = min(len(roles), _USUAL_COPIES)
+    return SINGLE_COPIES(problem, MORE_COPIES(copies=copies), arguments=[copies])
 
 
 def _single_copy_folders(folder_copies: Mapping[str, int]) -> str:

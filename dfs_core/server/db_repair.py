@@ -45,6 +45,8 @@ from dfs_core.model.raft_types import (
     SnapshotPlace,
     SnapshotWanted,
 )
+from dfs_core.problems.node_kinds import CATALOG_MISSING
+from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.snapshots import INCOMING_NAME, SnapshotTransfer, finish_incoming, install_incoming
@@ -268,12 +270,10 @@ class CatalogRenewal:
         """Return False: the node has no complete log. This object stands in for the log (`LogStore.is_whole`)."""
         return False
 
-    def alarms(self) -> list[str]:
-        """Return the alarm that this node is waiting for a catalog, with the reason for the last failure."""
-        return [
-            "this node is fetching its catalog from another full node and cannot serve requests about files: "
-            f"{self._failure}"
-        ]
+    def problems(self) -> list[Problem]:
+        """Return the problem that this node is waiting for a catalog, with the reason for the last failure."""
+        fact = "this node is fetching its catalog from another full node and cannot serve requests about files"
+        return [CATALOG_MISSING(f"{fact}: {self._failure}")]
 
     async def run(self) -> None:
         """Try to fetch the catalog until that succeeds, then raise RestartRequired."""

@@ -23,6 +23,7 @@ from dfs_core.limits import CHUNK_BYTES_DEFAULT
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
 from dfs_core.paths import local_add_command
+from dfs_core.problems.problem import Problem
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.files.compression import Compression
@@ -68,6 +69,8 @@ from dfs_core.server.members.membership import RemovalCheck, current_addresses
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.open_data_dir import LocalState
+from dfs_core.server.problems.problem_list import ProblemList
+from dfs_core.server.problems.recorded_moves import RecordedMoves
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.lost_revocations import repeat_lost_revocations
 from dfs_core.server.recovery.restore_drill import DrillWorker
@@ -80,6 +83,8 @@ class FullParts:
     """The parts of a full node. `build_full_parts` creates them."""
 
     replica: LogReplica
+    settings: _Settings
+    moves: RecordedMoves
     writer: FileWriter
     reader: FileReader
     copier: FileCopier
@@ -151,13 +156,8 @@ class FullParts:
             *self.replica.snapshot_tasks(),
         ]
 
-    def alarms(self) -> list[str]:
-        return [
-            *filter(None, [self.replica.admission.refusal()]),
-            *self.catalog_check.alarms(),
-            *self.replica.fetcher.alarm(),
-            *self.recovery.alarms(),
-        ]
+    def problems(self) -> list[Problem]:
+        return [*self.catalog_check.problems(), *self.replica.fetcher.problems()]
 
     def catalog_digests(self) -> list[CatalogDigest]:
         return own_digests(self.applier)
@@ -182,6 +182,7 @@ def build_full_parts(
     *,
     local: LocalState,
     chunk_service: ChunkService,
+    problems: ProblemList,
     compaction: PackCompaction,
     pointers: PointerRegistry,
     transfers: Transfers,
@@ -249,7 +250,7 @@ def build_full_parts(
     replica.observe(gc.worker)
     replica.observe(aborted_uploads)
 
-    drill, alerts = _build_monitors(replica, local, chunk_service, settings) if is_real else (None, None)
+    drill, alerts = _build_monitors(replica, local, chunk_service, problems, settings) if is_real else (None, None)
     returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
     replica.observe(returns)
     level_worker = FeatureLevelWorker(context, levels)
@@ -307,6 +308,8 @@ def build_full_parts(
 
     return FullParts(
         replica=replica,
+        settings=settings,
+        moves=RecordedMoves(context, info),
         writer=writer,
         reader=reader,
         copier=FileCopier(reader=reader, writer=writer, added_copies=added_copies, admit=replica.admission.admit),
@@ -384,18 +387,18 @@ def _build_file_access(
 
 
 def _build_monitors(
-    replica: LogReplica, local: LocalState, chunk_service: ChunkService, settings: _Settings
+    replica: LogReplica, local: LocalState, chunk_service: ChunkService, problems: ProblemList, settings: _Settings
 ) -> tuple[DrillWorker, Alerts]:
-    context, health = replica.context, chunk_service.health_board.current
+    context = replica.context
     drill = DrillWorker(
         context,
         data_dir=local.data_dir.path,
         keyring=replica.keyring,
         addresses=context.peers.addresses,
         state=local.state,
-        vault_cover=lambda: health().report.vaults,
+        vault_cover=chunk_service.health_board.vault_cover,
     )
-    return drill, Alerts(context, info=local.info, state=local.state, health=health, out_s=lambda: settings.out_s)
+    return drill, Alerts(context, info=local.info, state=local.state, problems=problems, out_s=lambda: settings.out_s)
 
 
 def _write_quorum(context: FullContext, copies: int) -> int:

@@ -68,6 +68,7 @@ async def build_dispatcher(
     for handler in (
         meter,
         parts.links,
+        parts.problems,
         parts.transfers.jobs,
         parts.peer_api,
         PointersApi(context, parts.pointers, arrivals=parts.hold is not None, disks=info.disks),
@@ -230,6 +231,6 @@ def _redirection(local: LocalState, renewal: CatalogRenewal | None) -> str:
 
     Returns "" if this node can serve them.
     """
-    reasons = renewal.alarms() if renewal is not None else []
+    reasons = [each.text for each in renewal.problems()] if renewal is not None else []
     text = "; ".join(filter(None, [*reasons, redirect_to_full_node(local.info, local.members, bool(reasons))]))
     return local.info.names.in_text(text)

@@ -257,11 +257,11 @@ class Node:
 
     def alarms(self) -> list[str]:
         """Return the alarms of this node, with ids instead of names. This is much cheaper than `status`."""
-        return self._parts.status.alarms()
+        return self._parts.problems.alarms()
 
     def set_gateway_alarm(self, text: str) -> None:
         """Set the alarm that says why the node's S3 gateway or drive is not running. An empty `text` ends it."""
-        self._parts.local.info.gateway_alarm = text
+        self._parts.local.info.gateway_failure = text
 
     async def expelled(self) -> str:
         """Wait until the cluster has rejected this node permanently, and return the reason.
@@ -306,7 +306,7 @@ class Node:
         """The parts that only a full node has. Raises NotAllowed if this node has no catalog."""
         parts = self._parts
         if parts.renewal is not None:
-            raise NotAllowed("; ".join(parts.renewal.alarms()))
+            raise NotAllowed("; ".join(each.text for each in parts.renewal.problems()))
         if parts.full is None:
             raise NotAllowed("a vault holds only encrypted chunks; connect to a full node to access files")
         return parts.full

@@ -14,7 +14,7 @@ failed uploads sends status reports. Neither reference is used before `Node.star
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import partial
@@ -54,6 +54,8 @@ from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.open_data_dir import LocalState
 from dfs_core.server.peer_api import PeerApi
 from dfs_core.server.peer_events import PeerEvents
+from dfs_core.server.problems.check_registration import register_checks
+from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.server.witness_role import WitnessRole
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.transport.hello import Hello
@@ -80,6 +82,7 @@ class NodeParts:
     disks: DisksApi
     compaction: PackCompaction
     hold: VaultHold | None  # None on a full node
+    problems: ProblemList
     status: StatusSource
     heartbeat: Heartbeat
     activity: ActivitySharing
@@ -177,6 +180,7 @@ async def build_node_parts(
         if not are_all_lost(info.added_disks()):  # the vault must start even then, so that it can get other disks
             await hold.record_known_roots({pointer.root: pointer.root_bytes for pointer in pointers.pointers})
 
+    problems = ProblemList(context, info, chunk_service.health_board)
     full, renewal, witness_role = None, None, None
     role: _Role
     if replica is not None:
@@ -185,6 +189,7 @@ async def build_node_parts(
             replica,
             local=local,
             chunk_service=chunk_service,
+            problems=problems,
             compaction=compaction,
             pointers=pointers,
             transfers=transfers,
@@ -193,6 +198,7 @@ async def build_node_parts(
         )
         after_mesh.push_async_callback(full.eraser.purges.save)
         stack.push_async_callback(full.writer.close)
+        stack.push_async_callback(full.moves.close)
     elif isinstance(opened, CatalogMissing):
         role = renewal = (RejoinRenewal if is_rejoining(local.state) else CatalogRenewal)(
             context, data_dir, opened, partial(_rescue_catalog, local, pointers, chunk_service)
@@ -209,8 +215,13 @@ async def build_node_parts(
         slot_renewal = SlotRenewal(replica.context, local.data_dir, replica.keyring.get, info.names, machine)
 
     links = LinksApi(context)
-    alarms = [part.alarms for part in (rollback_check, chunk_service, hold, role, links) if part is not None]
-    status = _build_status(context, local, transfers, chunk_service, rollback_check, role, alarms, keeper, slot_renewal)
+    for part in (rollback_check, chunk_service.scrub, chunk_service.worker_pool, hold, role, links):
+        if part is not None:
+            problems.check_node(part.problems)
+    register_checks(problems, context, info, chunk_service, full)
+    status = _build_status(
+        context, local, transfers, chunk_service, rollback_check, role, problems, keeper, slot_renewal
+    )
     stack.push_async_callback(status.close)
     activity = ActivitySharing(context, transfers, info.boot, status.report)
     heartbeat = Heartbeat(
@@ -266,6 +277,7 @@ async def build_node_parts(
         disks=DisksApi(context, local, hold),
         compaction=compaction,
         hold=hold,
+        problems=problems,
         status=status,
         heartbeat=heartbeat,
         activity=activity,
@@ -313,7 +325,7 @@ def _build_status(
     chunk_service: ChunkService,
     rollback_check: RollbackCheck,
     role: _Role,
-    alarms: Sequence[Callable[[], list[str]]],
+    problems: ProblemList,
     keeper: Keeper,
     slot_renewal: SlotRenewal | None,
 ) -> StatusSource:
@@ -325,14 +337,14 @@ def _build_status(
         store=local.chunk_store,
         transfers=transfers,
         agreed=chunk_service.agreed,
-        health=chunk_service.health_board.current,
+        problems=problems,
         met_voters=rollback_check.voter_incarnations,
-        alarms=alarms,
+        moves=full.moves.unfinished if full else list,
         pending=full.gc.pending if full else PendingFree,
         digests=full.catalog_digests if full else list,
         coming=full.reservations.reserved_bytes if full else int,
         reservations=full.reservations.largest if full else list,
-        refuses_files=full.replica.admission.refusal if full else bool,
+        refuses_files=full.replica.admission.problems if full else bool,
         left_over=full.aborted_uploads.left_over_bytes if full else int,
         left_over_on=full.aborted_uploads.left_over_on if full else list,
         abandoned_files=full.recovery.abandoned_files.counts_by_node if full else dict,

@@ -1,7 +1,7 @@
 """Let a vault act as a witness: a Raft voter that breaks the tie in a cluster with only two full nodes.
 
 Any vault may become a witness while it runs, and opens its Raft log at that point. If the log cannot be opened, the
-vault keeps storing chunks, never votes, and raises an alarm.
+vault keeps storing chunks, never votes, and reports a problem.
 """
 
 from __future__ import annotations
@@ -11,8 +11,9 @@ from contextlib import AsyncExitStack, suppress
 
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.model.ids import NodeId
+from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.replication.log.witness import UnusableLog, Witness, has_voted, not_voting_message
+from dfs_core.replication.log.witness import UnusableLog, Witness, has_voted, stopped_witness
 from dfs_core.server.members.rollback_check import OwnLog
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.open_data_dir import LocalState
@@ -29,7 +30,7 @@ class WitnessRole:
         self._context, self._local, self._environment, self._stack = context, local, environment, stack
         self.witness: Witness | None = None
         self._unusable: UnusableLog | None = None
-        self._problem = ""
+        self._problem: Problem | None = None
 
     async def start(self) -> None:
         """Open this vault's Raft log now if it has ever voted, because peers check the log's term when they connect."""
@@ -67,9 +68,9 @@ class WitnessRole:
         """Return the nodes that this vault must reach before it votes, because its log may lack entries."""
         return self.witness.awaited_voters() if self.witness is not None else []
 
-    def alarms(self) -> list[str]:
+    def problems(self) -> list[Problem]:
         if self.witness is not None:
-            return self.witness.alarm()
+            return self.witness.problems()
         return [self._problem] if self._problem and self._is_wanted() else []
 
     def _is_wanted(self) -> bool:
@@ -94,6 +95,6 @@ class WitnessRole:
         except StoreFull:
             raise
         except StoreError as error:
-            self._problem, self._unusable = not_voting_message(self._context.node, error), UnusableLog()
+            self._problem, self._unusable = stopped_witness(self._context.node, error), UnusableLog()
         else:
             self._stack.push_async_callback(asyncio.to_thread, self.witness.log.close)

@@ -627,6 +627,11 @@ class Mesh:
         peer = self._peers.get(node)
         return why if peer is None else peer.dial_reason.get(why, why)
 
+    def bans(self) -> dict[NodeId, float]:
+        """Map each banned member to the remaining seconds of its ban."""
+        now = self._clock.now()
+        return {node: peer.banned_s(now) for node, peer in self._peers.items() if peer.banned_until > now}
+
     def rejected(self) -> frozenset[NodeId]:
         """Return the disconnected members that this node has rejected permanently. Starting them cannot help."""
         return frozenset(node for node, peer in self._peers.items() if peer.link is None and self._rejection(node))

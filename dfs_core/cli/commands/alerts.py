@@ -24,8 +24,9 @@ ALERTS_SHOWN = 10  # number of recent alerts that `list` prints
 def alerts() -> None:
     """Configure who gets an alert when the cluster has a problem.
 
-    An alert is sent when files lose redundancy, a node stays offline or is nearly out of space, a synced folder is
-    waiting for confirmation, or the weekly restore test fails. A second message follows when the problem is resolved.
+    An alert is sent when a problem that 'dfs-core status' shows has lasted, usually for ten minutes. A second message
+    follows when it is resolved. Suggestions send none.
+
     One node sends the alerts, and another takes over if that node is offline. Short outages cause no alert.
     """
 

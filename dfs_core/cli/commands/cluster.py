@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 import msgspec
 
-from dfs_core.advice import ADD, ADD_OR_FEWER, ADD_OR_FEWER_IN, ARROW, KEEP_SHEET, with_advice
+from dfs_core.advice import ADD, ADD_OR_FEWER, ADD_OR_FEWER_IN, with_advice
 from dfs_core.cli.command_hints import retyped, with_commands
 from dfs_core.cli.commands.maintenance import format_repair
 from dfs_core.cli.key_lookup import file_entry, is_folder
@@ -37,7 +37,7 @@ from dfs_core.cli.options import (
     with_node,
     yes_option,
 )
-from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, out_table
+from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, out_table, problem_lines
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, printable, say
@@ -48,7 +48,7 @@ from dfs_core.client.texts.change_preview_text import (
     effects_of,
     effects_of_groups,
 )
-from dfs_core.client.texts.practice_cluster import is_practice_cluster, needs_recovery_sheet
+from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.client.texts.space_text import data_size_text
 from dfs_core.client.texts.unfinished_move_text import describe_move
 from dfs_core.encoding.space_messages import Room
@@ -58,6 +58,7 @@ from dfs_core.model.health_finding import findings_of
 from dfs_core.name_lists import some_names
 from dfs_core.natural_order import natural_key
 from dfs_core.paths import local_add_command
+from dfs_core.problems.problem import SUGGESTION
 from dfs_core.released_texts import decode_removal_refusal
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 from dfs_core.util.sudo import with_sudo
@@ -96,12 +97,13 @@ async def status(client: Client, as_json: bool) -> None:
 
 def _show_status(found: NodeStatus, mounts: Sequence[str]) -> None:
     nodes, chunks = counted(len(found.peers), "node"), counted(found.chunks, "chunk")
+    problems = problems_of(found)
     out_fields(
         [
             *health_lines(found.health, findings_of(found)),
+            *problem_lines(each for each in problems if each.severity != SUGGESTION),
             *_repair_fields(found),
-            *([("vault backup", found.vaults.text)] if found.vaults.text and not is_practice_cluster(found) else []),
-            *(("this node", with_sudo(alarm)) for alarm in found.alarms),
+            *([("vault backup", found.vaults.text)] if found.vaults.vaults else []),
             ("node", f"{_node_label(found)}, {found.role}, {found.state}"),
             ("listening", f"{found.listen}, for {format_duration(found.up_s)}"),
             (
@@ -115,18 +117,10 @@ def _show_status(found: NodeStatus, mounts: Sequence[str]) -> None:
             *([("reserved", _reservations_text(found))] if found.reservations else []),
             ("data directory", found.data_dir),
             *(("mount", line) for line in mounts),
+            *(("move", describe_move(move)) for move in found.unfinished_moves if move.running),
+            *problem_lines(each for each in problems if each.severity == SUGGESTION),
         ]
     )
-    for gap in found.gaps:
-        out(f"! {with_sudo(gap)}")
-    for move in found.unfinished_moves:
-        out(f"! {printable(describe_move(move))}")
-    if found.durability != "durable":
-        out("! durability is relaxed: a power cut may lose files that were just stored")
-    if found.damaged:
-        out(f"! {counted(found.damaged, 'damaged copy')} found and quarantined since this node started")
-    if needs_recovery_sheet(found):
-        out(f"! the recovery sheet is not confirmed to be in a safe place{ARROW}{with_sudo(KEEP_SHEET())}")
 
 
 def _free_space_text(found: NodeStatus) -> str:

@@ -70,11 +70,8 @@ from dfs_core.client.texts.practice_cluster import needs_recovery_sheet
 from dfs_core.disk_advice import lost_disk_advice
 from dfs_core.errors import ConfigError, DfsError, NodeLocked, NodeNotRunning, NotAdmitted, PeerError
 from dfs_core.limits import RESERVE_BYTES_MIN
-from dfs_core.model.autolock_report import LOCKED
-from dfs_core.model.disk_report import DISK_LOST
 from dfs_core.model.fullness import is_full
 from dfs_core.model.health_finding import findings_of
-from dfs_core.model.single_copies import SINGLE_COPIES
 from dfs_core.name_lists import NAMES_MAX, some_names
 from dfs_core.node_record import DEFAULT_SERVICE
 from dfs_core.paths import local_cluster_of, meant_node, operator_dir
@@ -90,6 +87,7 @@ if TYPE_CHECKING:
     from dfs_core.client.sync_service.state import FolderState
     from dfs_core.local.service import ServiceState
 
+DISK_LOST, SINGLE_COPIES, LOCKED = "disk_lost", "single_copies", "locked"
 State = Literal["ok", "note", "wrong"]
 
 _NOT_RUNNING, _LOCKED = "the node is not running", "the node is locked"

@@ -16,7 +16,7 @@ import click
 from dfs_core.advice import IMPORT_CHUNKS, RESTORE_LOST
 from dfs_core.cli.missing_key_hints import refuse_folders, with_advice
 from dfs_core.cli.options import KEY, PATH, WholeNumber, json_option, node_options, with_node, yes_option
-from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, out_table
+from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, out_table, problem_lines
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import OK, PARTIAL, USAGE, NodeSelector, exit_code_of, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
@@ -26,6 +26,7 @@ from dfs_core.limits import CHUNKS_LISTED_MAX
 from dfs_core.model.health_finding import findings_of
 from dfs_core.model.ids import to_nfc
 from dfs_core.name_lists import some_names
+from dfs_core.problems.problem import SUGGESTION
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
@@ -53,6 +54,8 @@ _HEALTH_NUMERIC_COLUMNS = frozenset((1, 2, 3, 4, 5))
 @with_node
 async def health(client: Client, items: bool, as_json: bool) -> int:
     """Show the health of all stored chunks. The leader counts them, so every node gives the same report.
+
+    Other problems of the cluster are named below the state, and do not change the exit code.
 
     --items lists the affected files, each with its number of under-replicated chunks and the fewest copies that any of
     its chunks has. This needs a full node. The exit code is 0 if the cluster is HEALTHY, and 1 otherwise.
@@ -85,6 +88,7 @@ def health_fields(found: HealthFound) -> list[tuple[str, str]]:
     misplaced = counted(report.surplus_copies, "copy"), report.surplus_wait
     fields = [
         *health_lines(found.state, findings_of(found)),
+        *problem_lines(each for each in found.problems if each.severity != SUGGESTION),
         ("counted", "not yet" if found.age_s < 0 else f"{format_duration(found.age_s)} ago"),
         ("chunks", "" if found.age_s < 0 else f"{report.chunks:,}, {format_size(report.bytes)}"),
         ("copies", spread),

@@ -4,22 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import FINISH_MOVE, with_advice
-from dfs_core.util.format import format_wall, shell_word
+from dfs_core.problems.wordings import finish_advice as finish_advice
+from dfs_core.problems.wordings import interrupted_move, move_title
 
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import UnfinishedMove
 
 
-def finish_advice(source: str, target: str) -> str:
-    """Return the advice on how to finish the move of the folder `source` to `target`, or to give it up."""
-    separator = "-- " if source.startswith("-") or target.startswith("-") else ""
-    return FINISH_MOVE(folders=f"{separator}{shell_word(source)} {shell_word(target)}")
-
-
 def describe_move(move: UnfinishedMove) -> str:
     """Return a message that says whether the move is running or was interrupted, and then how to finish it."""
-    what = f"the move of {move.source}/ to {move.target}/ (begun {format_wall(move.started_ms)} on {move.started_by})"
-    if move.running:
-        return f"{what} is running"
-    return with_advice(f"{what} was interrupted", finish_advice(move.source, move.target))
+    return f"{move_title(move)} is running" if move.running else interrupted_move(move).text

@@ -364,19 +364,24 @@ class Consensus:
                 return refused
             names, they = ", ".join(voter[:12] for voter in missing), it(len(missing))
             fact = f"no majority of the voters can be reached ({names} missing), so nothing can be stored or changed"
+            summary = f"too few nodes can be reached ({names} missing), so nothing can be stored or changed"
+            summary += STILL_READABLE
             if all(decode_refusal(self._peers.why_down(NodeId.parse(voter))).is_permanent for voter in missing):
                 force = FORCE_NOW(node=self._node.short if self._node in voters else "a remaining full node")
                 futile = f". Restarting {they} will not help; 'dfs-core peers' shows why"
-                return explained(fact + STILL_READABLE, force, public_problem=fact).within(after=futile)
+                return explained(fact + STILL_READABLE, force, public_problem=fact, summary=summary).within(
+                    after=futile
+                )
             steps = [waiting.advice] if waiting else [START(it=they), FORCE(it=they)]
-            return explained(fact + STILL_READABLE, *steps, public_problem=fact, kind="unreachable")
+            return explained(fact + STILL_READABLE, *steps, public_problem=fact, kind="unreachable", summary=summary)
         if self.leader is not None or waiting:
             return waiting
         if not majority:  # no voter is known: this node has just joined and has not received the log yet
             return Explanation()
         if self._clock.now() - self._electable_since > ELECTION_S_MAX:
             fact = "no leader is known although most voters are reachable, so nothing can be stored or changed"
-            return explained(fact, CHECK_VOTERS(), kind="unreachable")
+            summary = "no leader is known although enough nodes are reachable, so nothing can be stored or changed"
+            return explained(fact, CHECK_VOTERS(), kind="unreachable", summary=summary)
         return explained("no leader is known, so nothing can be stored or changed", AWAIT_LEADER())
 
     def majority_alive(self, *, without: NodeId | None = None) -> bool:

@@ -38,6 +38,8 @@ from dfs_core.errors import DfsError, InvalidInput, RemoteProtocolError, StoreEr
 from dfs_core.limits import MIB, SNAPSHOT_PAGE_BYTES
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import SnapshotPlace, SnapshotWanted
+from dfs_core.problems.node_kinds import CATCH_UP_FAILED
+from dfs_core.problems.problem import Problem
 from dfs_core.transport.mesh import Mesh
 from dfs_core.util.shield import shield
 
@@ -278,12 +280,12 @@ class SnapshotFetcher:
     @property
     def waits_for_space(self) -> bool:
         """Whether this node needs a snapshot that does not fit on its disk."""
-        return self._does_not_fit and bool(self.alarm())
+        return self._does_not_fit and bool(self.problems())
 
-    def alarm(self) -> list[str]:
-        """Return an alarm message if this node needs a snapshot and the last download failed, else an empty list."""
+    def problems(self) -> list[Problem]:
+        """Return a problem if this node needs a snapshot and the last download failed."""
         is_wanted = self._clock.now() - self._wanted_at < NEEDED_FOR_S
-        return [self._error] if self._error and is_wanted else []
+        return [CATCH_UP_FAILED(self._error)] if self._error and is_wanted else []
 
     def install(self, place: SnapshotPlace) -> None:
         """Replace the catalog with the accepted snapshot, and restart the log after `place`. Does blocking I/O."""

@@ -26,6 +26,8 @@ from dfs_core.model.fullness import has_room
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import Address, NodeId, is_hidden
 from dfs_core.name_lists import some_names
+from dfs_core.problems.cluster_kinds import LOG_FULL
+from dfs_core.problems.problem import Problem
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import NodeContext
 
@@ -104,13 +106,13 @@ class LogAdmission:
         proposers = sum(layout.has_role(node, "full") for node in reachable)
         return None if room == inf or room < size else int(room) // max(1, proposers)
 
-    def refusal(self) -> str:
-        """Return why nothing can be added at the moment, with advice, or "" if something can."""
+    def problems(self) -> list[Problem]:
+        """Return why nothing can be added at the moment, or nothing if something can."""
         try:
             self.check()
         except NotEnoughCopies as error:
-            return str(error)
-        return ""
+            return [LOG_FULL(error.problem, error.advice)]
+        return []
 
 
 def _refusal(lacking: Sequence[NodeId], problem: str, *advice: str) -> NotEnoughCopies:

@@ -23,7 +23,7 @@ from random import Random
 
 import msgspec
 
-from dfs_core.advice import LET_ANOTHER_VOTE, START, with_advice
+from dfs_core.advice import LET_ANOTHER_VOTE, START
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.log import LogStore
 from dfs_core.crypto.seal import open_log_entry, seal_log_entry
@@ -44,6 +44,8 @@ from dfs_core.model.raft_types import (
     SnapshotWanted,
 )
 from dfs_core.model.raft_witness import WitnessCompaction
+from dfs_core.problems.node_kinds import WITNESS_FILLING, WITNESS_STOPPED
+from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.rollback_detection import StartCounter
@@ -61,9 +63,9 @@ REQUEST_TIMEOUT_S = 3.0
 _log = logging.getLogger(__name__)
 
 
-def not_voting_message(node: NodeId, error: BaseException) -> str:
-    """Return the message that tells the user that the witness `node` stopped voting because of `error`, with advice."""
-    return with_advice(
+def stopped_witness(node: NodeId, error: BaseException) -> Problem:
+    """Return the problem that the witness `node` has stopped voting because of `error`."""
+    return WITNESS_STOPPED(
         f"this witness has stopped voting: {error}. Its chunks are not affected", LET_ANOTHER_VOTE(node=node.short)
     )
 
@@ -178,7 +180,8 @@ class Witness:
         self._node, self._members, self._peers = context.node, context.members, context.peers
         self._clock, self._state, self._random, self._log_writes = context.clock, state, random, context.storage.log
         self._settings = replace(settings, election_delay_s=ELECTION_DELAY_S * settings.election_timeout_s_max)
-        self._data_dir, self._error = data_dir, ""
+        self._data_dir = data_dir
+        self._error: Problem | None = None
         lost = StoreError("its log is lost")
         is_new = not presence.exists(data_dir / LOG_NAME)
         if is_new and has_voted(data_dir, state):  # a new log would lack the earlier votes
@@ -236,8 +239,8 @@ class Witness:
         """Return the nodes that this witness must reach before it votes, because its log may lack entries."""
         return self._consensus.awaited_voters() if self._consensus is not None else []
 
-    def alarm(self) -> list[str]:
-        """Return an alarm message if this witness is not voting or its log is filling up, else an empty list."""
+    def problems(self) -> list[Problem]:
+        """Return a problem if this witness is not voting or its log is filling up."""
         if self._error:
             return [self._error] if self._node in self._members.layout.witnesses else []
         if self._consensus is not None and self._consensus.leader is None:
@@ -247,13 +250,13 @@ class Witness:
                 f"this witness keeps {self.log.size_bytes >> 20} MiB of log for a full node that is offline. If this"
                 f" reaches {LOG_BYTES_MAX >> 20} MiB or fills the disk, nothing can be stored until that node is back"
             )
-            return [with_advice(fact, START(it="it"))]
+            return [WITNESS_FILLING(fact, START(it="it"))]
         return []
 
     async def run(self) -> None:
         """Take part in Raft until cancelled or until the log becomes unusable.
 
-        In the latter case `alarm` reports the error, and the vault keeps running without voting.
+        In the latter case `problems` reports the error, and the vault keeps running without voting.
         """
         try:
             await self._vote()
@@ -261,8 +264,8 @@ class Witness:
             error: BaseException = failed
             while isinstance(error, BaseExceptionGroup):
                 error = error.exceptions[0]
-            self._error = not_voting_message(self._node, error)
-            _log.error("%s", self._error)
+            self._error = stopped_witness(self._node, error)
+            _log.error("%s", self._error.text)
         finally:
             self._consensus = None
 

@@ -9,7 +9,7 @@ Then it lists all chunks in address order, and reads those that it has not read 
 it. Both positions are saved, so a pass resumes after a restart. At its end, it compares the number of chunks that it
 has read with the number that the node had all the time.
 
-An incomplete or overdue pass raises an alarm, even if the worker is paused. The time in which the node is off counts
+An incomplete or overdue pass is a problem, even if the worker is paused. The time in which the node is off counts
 until a pass is due, but never makes one overdue.
 
 A damaged copy is quarantined immediately and replaced, but never deleted, because it may be the last copy. A chunk that
@@ -25,15 +25,19 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate
 
 import msgspec
 
+from dfs_core.advice import SCRUB_AGAIN, SEE_WORKERS
 from dfs_core.encoding.admin_messages import ScrubStatus
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, FileDamaged, StoreError
 from dfs_core.limits import MIB
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address
+from dfs_core.problems.node_kinds import DATABASE_UNCHECKED, SCRUB_INCOMPLETE, SCRUB_OVERDUE
+from dfs_core.problems.problem import Problem
+from dfs_core.problems.wordings import damaged_copies
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.worker import WorkerStats
@@ -125,6 +129,8 @@ class Scrub:
         self._wake = asyncio.Event()
         self._checks: list[Callable[[], object]] = []
         self._database_error = ""
+        self._damaged_copies = 0
+        self._is_pass_clean = False  # no copy was found damaged since the current pass began
 
     def add_database_check(self, check: Callable[[], object]) -> None:
         """Register a database check to run in a thread at the end of each pass.
@@ -146,6 +152,7 @@ class Scrub:
             last_skipped=scrub_pass.last_skipped,
         )
         self._begin(requested)
+        self._is_pass_clean = True
         await self._save()
         self._wake.set()
         return await self.status()
@@ -171,18 +178,24 @@ class Scrub:
             last_skipped=scrub_pass.last_skipped,
         )
 
-    def alarm(self) -> list[str]:
-        """Return alarm messages for a damaged database or an incomplete or overdue scrub pass, or an empty list."""
-        alarms = [self._database_error] if self._database_error else []
+    def record_damaged_copy(self) -> None:
+        """Count a damaged copy on this node, whoever has found it. It is a problem until a whole pass finds none."""
+        self._damaged_copies += 1
+        self._is_pass_clean = False
+
+    def problems(self) -> Iterator[Problem]:
+        if self._database_error:
+            yield DATABASE_UNCHECKED(self._database_error)
+        if self._damaged_copies:
+            yield damaged_copies(self._damaged_copies)
         scrub_pass = self._pass
         if scrub_pass is not None and scrub_pass.last_skipped:
-            alarms.append(f"the last scrub could not read {scrub_pass.last_skipped:,} of this node's chunks")
+            details = f"the last scrub could not read {scrub_pass.last_skipped:,} of this node's chunks"
+            yield SCRUB_INCOMPLETE("the last scrub could not read some copies", SCRUB_AGAIN(), details=details)
         if scrub_pass is not None and self._is_late(scrub_pass):
             days = self._elapsed_s(scrub_pass) / 86400
-            alarms.append(
-                f"the scrub is overdue: {scrub_pass.checked:,} of {self._total:,} chunks checked in {days:.1f} days"
-            )
-        return alarms
+            progress = f"{scrub_pass.checked:,} of {self._total:,} chunks checked in {days:.1f} days"
+            yield SCRUB_OVERDUE("the scrub is overdue", SEE_WORKERS(), details=f"the scrub is overdue: {progress}")
 
     # -- the worker
 
@@ -197,6 +210,7 @@ class Scrub:
             return False
         if scrub_pass.began_s < 0:
             scrub_pass.began_s = self._elapsed_s(scrub_pass)
+            self._is_pass_clean = True
             await self._save()
         if not scrub_pass.after:
             self._operations_before = self._inventory.operations
@@ -360,6 +374,8 @@ class Scrub:
             last_skipped=skipped,
             last_took_s=self._elapsed_s(scrub_pass) - scrub_pass.began_s,
         )
+        if self._is_pass_clean:
+            self._damaged_copies = 0
         self._begin(ended)
         await self._save()
 

@@ -8,6 +8,7 @@ docs/reference/metrics.md lists the metrics, and a test compares it with METRICS
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -20,6 +21,7 @@ from dfs_core.encoding.control_messages import NodeStatus
 from dfs_core.errors import DfsError, StoreError
 from dfs_core.model.health import STATES
 from dfs_core.model.storage_state import FAILED, FULL, SLOW, WORKING
+from dfs_core.problems.problem import SEVERITIES
 
 REQUEST_BYTES_MAX = 8192
 
@@ -71,6 +73,15 @@ def _copies(scrape: Scrape) -> dict[str, float]:
     return {str(copies): chunks for copies, chunks in enumerate(scrape.status.copies_found)}
 
 
+def _severities(scrape: Scrape) -> dict[str, float]:
+    found = Counter(each.severity for each in scrape.status.problems or ())
+    return {severity: found[severity] for severity in SEVERITIES}
+
+
+def _kinds(scrape: Scrape) -> dict[str, float]:
+    return dict(Counter(each.kind for each in scrape.status.problems or ()))
+
+
 METRICS: dict[str, MetricDefinition] = {
     "dfs_health": MetricDefinition(
         "health of the cluster: 0 HEALTHY, 1 DEGRADED, 2 AT RISK, 3 LOST",
@@ -80,6 +91,10 @@ METRICS: dict[str, MetricDefinition] = {
         "age of the counts in the leader's last health report; -1 if there is none",
         _unlabelled(lambda now: now.health_age_s),
     ),
+    "dfs_problems": MetricDefinition(
+        "number of the cluster's problems that are errors, warnings or suggestions", _severities, label="severity"
+    ),
+    "dfs_problems_by_kind": MetricDefinition("number of the cluster's problems of each kind", _kinds, label="kind"),
     "dfs_chunks": MetricDefinition(
         "number of chunks with as many reachable copies as the label says", _copies, label="copies"
     ),

@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from dfs_core.advice import FREE_SPACE, START, explained
 from dfs_core.clock import Clock
+from dfs_core.disk_advice import lost_disk_advice
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import MakeRoom, PromiseRoom, Reservation, RoomPromised
 from dfs_core.errors import (
@@ -47,7 +48,6 @@ from dfs_core.replication.files.writer import UploadRequest
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import LogAdmission
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.lost_disks import lost_disks
 from dfs_core.server.api.reserved_source import (
     ReservedSource,
     largest_reservations,
@@ -408,7 +408,7 @@ class SpaceReservations:
         reports = self._reports()
         diskless = {each: reports[each] for each in full if each in reports and are_all_lost(reports[each].disks)}
         for_space = [
-            *(found[0].advice for found in lost_disks(diskless, self._context.members).values()),
+            *(lost_disk_advice(each.disks[0], where=f" on {node.short}") for node, each in diskless.items()),
             *space_advice([each for each in full if each not in diskless], crowded_nodes(reports)),
         ] or [FREE_SPACE()]
         steps = (START(it=_names(unreachable)) if unreachable else "", *for_space)

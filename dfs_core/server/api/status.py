@@ -7,17 +7,17 @@ handlers that disconnect and ban peers are here too.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, aclosing, suppress
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
 from dfs_core import __version__
-from dfs_core.advice import ALLOW, with_advice
-from dfs_core.catalog.query import CatalogReader, Counts, RecordedMove
-from dfs_core.encoding.admin_messages import AllowPeer, BanPeer, DisconnectPeer, HealthFound
+from dfs_core.advice import ALLOW
+from dfs_core.catalog.query import Counts
+from dfs_core.encoding.admin_messages import AllowPeer, BanPeer, DisconnectPeer
 from dfs_core.encoding.control_messages import (
     CancelTransfer,
     EventsDropped,
@@ -48,14 +48,17 @@ from dfs_core.model.disk_report import DISKS_MAX, DiskReport, are_all_lost
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
-from dfs_core.model.liveness import BrokenLink, broken_links
+from dfs_core.model.liveness import BrokenLink
 from dfs_core.model.machine_zones import ZoneChange
 from dfs_core.model.member import Member
 from dfs_core.model.storage_state import FAILED, Storage, StorageWatch
+from dfs_core.problems.node_kinds import PEER_BANNED
+from dfs_core.problems.problem import Problem
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import FullContext, NodeContext
+from dfs_core.server.api.broken_links import find_broken_links
 from dfs_core.server.api.data_size import DataSizeCache
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.file_transfers import Transfers
@@ -63,7 +66,7 @@ from dfs_core.server.api.locked_nodes import locked_nodes
 from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.api.reserved_source import reported_reservations
 from dfs_core.server.api.settings import SharedSettings
-from dfs_core.server.api.unfinished_moves import MOVES_MAX, is_running
+from dfs_core.server.api.unfinished_moves import MOVES_MAX
 from dfs_core.server.cluster_space import cluster_capacity
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.data_dir_meter import DataDirMeter
@@ -72,6 +75,9 @@ from dfs_core.store.node_disks import NodeDisks
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.last_known import LastKnown
 from dfs_core.util.traffic_meter import ClientTraffic
+
+if TYPE_CHECKING:
+    from dfs_core.server.problems.problem_list import ProblemList
 
 
 @dataclass(slots=True)
@@ -104,7 +110,7 @@ class NodeInfo:
     names: NameRegistry = field(default_factory=NameRegistry)
     gateways: list[str] = field(default_factory=list)  # addresses of the S3 gateways that are registered here
     drives: list[RunningDrive] = field(default_factory=list)  # the drives that are registered here
-    gateway_alarm: str = ""  # why the services of the settings `s3` and `drive` are not running
+    gateway_failure: str = ""  # why the services of the settings `s3` and `drive` are not running
     past_ms: int = 0  # as in NodeReport
     restore_points: int = 0  # as in NodeReport
     disk_losses: int = 0  # as in NodeReport
@@ -185,9 +191,9 @@ class StatusSource:
         store: ChunkStore,
         transfers: Transfers,
         agreed: SharedSettings,
-        health: Callable[[], HealthFound],
+        problems: ProblemList,
         met_voters: Callable[[Sequence[bytes]], list[Met]],
-        alarms: Sequence[Callable[[], list[str]]],
+        moves: Callable[[], list[UnfinishedMove]],
         pending: Callable[[], PendingFree],
         digests: Callable[[], list[CatalogDigest]],
         coming: Callable[[], int],
@@ -207,7 +213,6 @@ class StatusSource:
     ) -> None:
         """Most arguments are callbacks that each supply one piece of the status.
 
-        - `health()` returns the cluster's health.
         - `pending()` counts the chunks that await deletion, and may block.
         - `awaited` is 0, unless this node has lost its catalog. Then it is the log index that a new catalog must reach.
         - `on_space_changed()` is called when the free space of a disk has changed by more than a little.
@@ -215,7 +220,7 @@ class StatusSource:
         - `awaited_voters()` returns the nodes that this node must reach before it votes.
         - `zone_changes()` returns the zones that nodes should get because they share a machine.
         - `refuses_files()` is true while the log of a full node has no room for new files.
-        - Each function in `alarms` returns the problems of one part of the node.
+        - `moves()` returns the unfinished moves as of the last reading of `problems`.
         - `abandoned_files()` returns, by node, the number of lost files that its old catalogs list.
         - `met_voters`, `digests`, `coming`, `reservations`, `left_over`, `left_over_on`, `log_room`, `autolock` and
           `unlock_refusals` supply these fields of NodeReport.
@@ -232,8 +237,8 @@ class StatusSource:
             on_space_changed=on_space_changed,
         )
         self._space = LastKnown(self._measure_space, (Usage(0, 0, 0, 0), 0))
-        self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
-        self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
+        self._problems, self._pending, self._awaited, self._witnessed = problems, pending, awaited, witnessed
+        self._met_voters, self._moves, self._digests = met_voters, moves, digests
         self._coming, self._left_over, self._abandoned_files = coming, left_over, abandoned_files
         self._left_over_on, self._log_room = left_over_on, log_room
         self._autolock, self._unlock_refusals = autolock, unlock_refusals
@@ -251,10 +256,6 @@ class StatusSource:
         if self._consensus:
             return self._consensus.configuration.voters
         return [voter.digest for voter in self._witnessed()]
-
-    def alarms(self) -> list[str]:
-        """Return the problems of all parts of this node."""
-        return [*(text for alarm in self._alarms for text in alarm()), *filter(None, [self._info.gateway_alarm])]
 
     async def _measure_space(self) -> tuple[Usage, int]:
         """Return the usage of the chunk store, and the size of the log and the catalog."""
@@ -341,6 +342,7 @@ class StatusSource:
             failed_s=storage.failed_s,
             disks=info.added_disks(),
             wanted_capacity=info.disks.wanted_capacity if info.disks else 0,
+            problems=self._problems.own(),
             autolock=self._autolock(),
             unlock_refusals=self._unlock_refusals(),
             disk_losses=info.disk_losses,
@@ -348,20 +350,11 @@ class StatusSource:
         )
         return info.own_report
 
-    def _broken_links(self) -> list[BrokenLink]:
-        """Return the connections that are broken between reachable nodes, according to the reports of those nodes."""
-        info, alive = self._info, self._mesh.alive()
-        reports = {node: report for node, report in info.reports.items() if node in alive}
-        unreachable: dict[NodeId, set[NodeId]] = {info.node: set()}
-        for node, report in reports.items():
-            unreachable[node] = {NodeId(silence.node) for silence in report.silences}
-        return broken_links(unreachable)
-
     async def status(self) -> NodeStatus:
         """Return the current status of this node, and of the cluster as this node sees it."""
         info, consensus, layout = self._info, self._consensus, self._members.layout
         (usage, _), pending = await self._space.get(), await asyncio.to_thread(self._pending)
-        counts, moves = await asyncio.to_thread(_counts_and_moves, self._catalog) if self._catalog else (None, ())
+        counts = await asyncio.to_thread(self._catalog.counts) if self._catalog else None
         data = await self._data_size.get(counts) if self._data_size and counts else DataSize()
         reports = info.all_reports()  # read once, so that the free space and the node list are consistent
         room = await asyncio.to_thread(cluster_capacity, layout, reports)
@@ -370,7 +363,9 @@ class StatusSource:
         crowded = crowded_nodes(reports)
         proposed = {change.node: change for change in self._zone_changes() if not change.is_automatic}
         locked = locked_nodes(self._context, reports)
-        health, missing, named = self._health(), self._broken_links(), info.names.in_text
+        health = await self._problems.health()
+        missing = find_broken_links(self._context)
+        named = info.names.in_text
         return NodeStatus(
             node=str(info.node),
             cluster=str(info.cluster),
@@ -387,6 +382,7 @@ class StatusSource:
             health=health.state,
             reasons=health.reasons,
             findings=health.findings,
+            problems=health.problems,
             copies=layout.target_copies(),
             wanted_copies=layout.copies,
             durable_copies=layout.durable_copies(),
@@ -436,33 +432,19 @@ class StatusSource:
             most_copies=health.report.most_copies,
             vaults=health.report.vaults,
             health_age_s=health.age_s,
-            alarms=[named(text) for text in self.alarms()],
+            alarms=[named(text) for text in self._problems.alarms()],
             repair_bytes_s=self._agreed.repair_bytes_s,
             folders=list(info.folders),
             held=HeldHere(info.hold_s, usage.held_chunks, usage.held_bytes),
             room=room,
             data=data,
             reservations=reported_reservations(reports, self._mesh.alive() | {info.node}),
-            unfinished_moves=self._unfinished(moves),
+            unfinished_moves=self._moves(),
             abandoned_files={str(node): files for node, files in self._abandoned_files().items()},
             dead=usage.dead_bytes,
             metadata=info.own_report.metadata if info.own_report else 0,
             reserve=usage.reserve_bytes,
         )
-
-    def _unfinished(self, moves: Sequence[RecordedMove]) -> list[UnfinishedMove]:
-        info, alive, wall_ms = self._info, self._mesh.alive(), int(self._clock.wall() * 1000)
-        reported = set(info.moving).union(*(report.moving for node, report in info.reports.items() if node in alive))
-        return [
-            UnfinishedMove(
-                move.source,
-                move.target,
-                info.names.label(move.started_by),
-                move.started_ms,
-                running=is_running(move, reported, info.node, wall_ms),
-            )
-            for move in moves
-        ]
 
     def _peer(
         self,
@@ -549,10 +531,6 @@ def _with_proposal(peer: PeerStatus, change: ZoneChange | None) -> PeerStatus:
     if change is None:
         return peer
     return msgspec.structs.replace(peer, proposed_zone=change.zone, same_machine=[*map(str, change.beside)])
-
-
-def _counts_and_moves(catalog: CatalogReader) -> tuple[Counts, Sequence[RecordedMove]]:
-    return catalog.counts(), catalog.folder_moves(MOVES_MAX)
 
 
 def _file_counts(counts: Counts | None) -> dict[str, Any]:
@@ -745,18 +723,11 @@ class LinksApi:
         self._mesh.ban(node, 0.0)
         self._events.record("info", f"the ban of {node.short} on this node was lifted on request")
 
-    def alarms(self) -> list[str]:
-        """Return an alarm for each active ban, with its remaining time, for `dfs-core status`."""
-        bans = [(member.node, self._mesh.status(member.node).banned_s) for member in self._members.layout.members]
-        return [
-            with_advice(
-                f"{node.short} is banned on this node for another "
-                f"{f'{left_s // 60:.0f} min' if left_s >= 90 else f'{left_s:.0f} s'}",
-                ALLOW(node=node.short),
-            )
-            for node, left_s in bans
-            if left_s
-        ]
+    def problems(self) -> Iterator[Problem]:
+        for node, left_s in self._mesh.bans().items():
+            left = f"{left_s // 60:.0f} min" if left_s >= 90 else f"{left_s:.0f} s"
+            summary = f"{node.short} is banned on this node for another {left}"
+            yield PEER_BANNED(summary, ALLOW(node=node.short), subject=node.short, arguments=[node.short])
 
     def _peer(self, text: str) -> NodeId:
         node = NodeId.parse(text)

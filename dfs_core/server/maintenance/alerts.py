@@ -1,4 +1,4 @@
-"""Watch the cluster for problems, and send an alert about each to all configured receivers.
+"""Watch the list of problems, and send an alert about each one that lasts to all configured receivers.
 
 Every full node has an alert state (`AlertBook`), which lists the receivers and the alerts already sent, and merges it
 with those of the other full nodes. Only one node sends alerts: the leader, or the full node with the lowest id if the
@@ -21,8 +21,7 @@ from typing import NamedTuple
 import msgspec
 from blake3 import blake3
 
-from dfs_core.advice import FREE_DISK, FREE_SPACE, SEE_FOLDERS, START, with_advice
-from dfs_core.encoding.admin_messages import HealthFound
+from dfs_core.advice import ADD_ALERTS
 from dfs_core.encoding.alert_messages import (
     AddAlert,
     AlertBook,
@@ -39,30 +38,25 @@ from dfs_core.encoding.alert_messages import (
 )
 from dfs_core.encoding.control_messages import EventRecorded
 from dfs_core.errors import DfsError, InvalidInput, NotFound
-from dfs_core.limits import DOWN_AFTER_S
-from dfs_core.model.alerts import AlertEvaluator, Problem, ReportedProblem
-from dfs_core.model.disk_report import are_all_lost
-from dfs_core.model.fullness import is_full
-from dfs_core.model.health import STATES, failure_finding, rejected_node_finding
-from dfs_core.model.health_finding import findings_of
+from dfs_core.model.alerts import AlertEvaluator, ReportedCondition
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.crowded_nodes import crowded_nodes
+from dfs_core.problems.node_kinds import ALERT_UNDELIVERED
+from dfs_core.problems.problem import Problem
+from dfs_core.problems.suggestion_kinds import NO_ALERTS
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.lost_disks import lost_disks
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.maintenance.alert_delivery import TEXT_CHARS_MAX, checked_address, send, without_secrets
+from dfs_core.server.problems.alert_conditions import DAY_S, alert_conditions, full_condition_name, node_of
+from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 
 # Keys in `NodeState`. Only ALERT_STATE is shared with peers.
 ALERT_STATE, COMMANDS, PENDING = "alerts", "alert commands", "alerts owed"
-BACKUP_BEHIND_S = 86_400.0  # a vault that is filling or switched off at night needs no alert
 
 CHECK_INTERVAL_S = 2.0
 SUSPEND_GAP_S = 30.0  # a longer gap between checks means that this machine slept, and its view of the peers is stale
-AT_RISK_S = 120.0  # longer than a congested network link or a leader election lasts
-FULL_FRACTION, RESOLVED_FRACTION = 0.1, 0.15  # the free fraction at which the alert fires, and resolves
 ALERT_AGE_MAX_S = 120.0  # a node that was offline for longer does not send the old alerts that it then learns of
 RETRY_DELAYS_S = (60.0, 600.0, 3600.0)  # pauses between delivery attempts; the last one repeats
 RECEIVERS_MAX, SENT_MAX = 20, 50
@@ -109,17 +103,17 @@ class Alerts:
         *,
         info: NodeInfo,
         state: NodeState,
-        health: Callable[[], HealthFound],
+        problems: ProblemList,
         out_s: Callable[[], float],
     ) -> None:
         """Load the saved alert state. Does blocking I/O.
 
         `out_s()` returns the seconds after which an unreachable node is marked out.
         """
-        self._failed_nodes = context.failed_nodes
+        self._context = context
         self._consensus, self._members, self._peers = context.consensus, context.members, context.peers
         self._events, self._clock, self._info, self._state = context.events, context.clock, info, state
-        self._health, self._out_s = health, out_s
+        self._problems, self._out_s = problems, out_s
         kept, commands, pending = state.get(ALERT_STATE), state.get(COMMANDS), state.get(PENDING)
         self._alert_state = msgspec.msgpack.decode(kept, type=AlertBook) if kept else AlertBook()
         self._commands = msgspec.msgpack.decode(commands, type=dict[str, str]) if commands else {}
@@ -132,6 +126,7 @@ class Alerts:
         self._woke_at = context.clock.now() - ALERT_AGE_MAX_S  # when the last sleep of at least that length ended
         self._in_sync_at = context.clock.now() - ALERT_AGE_MAX_S  # when a peer last had the same alert state
         self._sending: dict[str, asyncio.Task[None]] = {}  # by the receiver's id
+        self._failures: dict[str, Problem] = {}  # likewise
         info.alerts = alert_state_digest(self._alert_state)
 
     # -- watching
@@ -150,17 +145,18 @@ class Alerts:
 
     async def send_due(self) -> None:
         """Send an alert if one is due and this node is the cluster's sender."""
+        health = await self._problems.health(with_brief=True)
         self._notice_sleep()
         now = self._clock.now()
         reported = {
-            name: ReportedProblem(each.level, each.over)
+            name: ReportedCondition(each.level, each.over)
             for name, each in self._reported_problems().items()
             if self._still_applies(name)
         }
-        problems = self._problems(reported)
-        if problems or reported:  # their delays are running
-            self._watch.check_soon()
-        notification = self._evaluator.evaluate(now, problems, reported)
+        conditions = alert_conditions(self._context, health, reported, self._out_s())
+        if reported.keys() - conditions.keys() or any(each.delay_s < DAY_S for each in conditions.values()):
+            self._watch.check_soon()  # a short delay is running
+        notification = self._evaluator.evaluate(now, conditions, reported)
         if notification is None or not self._receivers() or not self._is_sender():
             return
         number = self._alert_state.sent[-1].number + 1 if self._alert_state.sent else 1
@@ -188,64 +184,19 @@ class Alerts:
 
     def _still_applies(self, problem: str) -> bool:
         """Return whether `problem` still applies. It does not if it is about a node that is no longer a member."""
-        _, _, node = problem.partition(" ")
-        return not node or self._is_listed(NodeId.parse(node))
+        node = node_of(problem)
+        return node is None or self._is_listed(node)
 
-    def _problems(self, reported: Mapping[str, ReportedProblem]) -> dict[str, Problem]:
-        found: dict[str, Problem] = {}
-        out_s, seen, label = self._out_s(), self._health(), self._info.names.label
-        if level := STATES.index(seen.state):
-            delay_s = min(out_s, AT_RISK_S) if level > 1 else out_s
-            text = f"{seen.state}: {'; '.join(seen.reasons)}"
-            found["health"] = Problem(text, delay_s, "the cluster is HEALTHY again", level)
-        for node, silent_s in self._peers.silences().items():
-            member = self._members.member(node)
-            if member is not None and member.is_node and silent_s >= DOWN_AFTER_S:
-                name = label(node)
-                known_by = "health" if any(node.short in each.nodes for each in findings_of(seen)) else ""
-                delay_s = max(out_s, member.away_ms / 1000)
-                text = with_advice(f"{name} is offline", START(it="it"))
-                if node in self._peers.rejected():
-                    text = self._info.names.in_text(rejected_node_finding(node).text)
-                found[f"away {node}"] = Problem(text, delay_s, f"{name} is back", part_of=known_by)
-        for node, storage in self._failed_nodes().items():  # unlike an offline node, it needs its owner
-            text = self._info.names.in_text(failure_finding(node, storage).text)
-            resolved = f"the storage of {label(node)} works again"
-            found[f"storage {node}"] = Problem(text, min(out_s, AT_RISK_S), resolved, part_of="health")
-        for node, lost in lost_disks(self._info.all_reports(), self._members).items():  # also after the repair
-            text = self._info.names.in_text("; ".join(each.text for each in lost))
-            found[f"disk {node}"] = Problem(text, min(out_s, AT_RISK_S), f"all disks of {label(node)} work again")
-        reports = (*self._info.reports.values(), *filter(None, [self._info.own_report]))
-        with_report, crowded = (
-            {report.node for report in reports},
-            crowded_nodes({NodeId(each.node): each for each in reports}),
-        )
-        for report in (each for each in reports if not are_all_lost(each.disks)):
-            node = NodeId(report.node)
-            problem, threshold = f"full {node}", RESOLVED_FRACTION if f"full {node}" in reported else FULL_FRACTION
-            full = report.capacity > 0 and is_full(report.free, report.capacity, report.chunk_bytes)
-            if self._is_listed(node) and (full or report.free < threshold * report.capacity):
-                how = "full of other data" if node in crowded else "full" if full else "nearly full"
-                text = f"{label(node)} is {how}: {report.free >> 20:,} of {report.capacity >> 20:,} MiB are free"
-                advice = FREE_DISK(disk="its disk") if node in crowded else FREE_SPACE()
-                found[problem] = Problem(with_advice(text, advice), out_s, f"{label(node)} has free space again")
-        for name, known in reported.items():  # without a report, assume that the node is still full
-            if name.startswith("full ") and NodeId.parse(name[5:]).digest not in with_report:
-                found[name] = Problem("", out_s, known.resolved_text, known.level)
-        for machine in {machine for report in reports for machine in report.waiting}:
-            name = f"folders-{blake3(machine.encode()).hexdigest(8)}"
-            text = with_advice(f"a synced folder on {machine} is waiting for confirmation", SEE_FOLDERS(which="that"))
-            over = f"no synced folder on {machine} is waiting for confirmation any more, or the machine is off"
-            found[name] = Problem(text, out_s, over)
-        cover = seen.report.vaults
-        is_behind = cover.newer and self._clock.wall() - cover.until_ms / 1000 > BACKUP_BEHIND_S
-        if cover.vaults and (not cover.restorable or is_behind):
-            found["backup"] = Problem(f"vault backup: {cover.text}", BACKUP_BEHIND_S, "the vault backup is up to date")
-        drilled = cover.drilled
-        if drilled.at_ms and not drilled.ok:
-            text = f"the weekly restore test failed: {drilled.text}"
-            found["drill"] = Problem(text, 0.0, "the restore test succeeds again")
-        return found
+    def has_reported_full(self, node: NodeId) -> bool:
+        return full_condition_name(node) in self._reported_problems()
+
+    def suggestions(self) -> list[Problem]:
+        return [] if self._receivers() else [NO_ALERTS("nobody is told when a machine fails", ADD_ALERTS())]
+
+    def failed_deliveries(self) -> list[Problem]:
+        return [
+            self._failures[each.id] for each in self._receivers() if each.id in self._failures and self._sends_to(each)
+        ]
 
     def _is_listed(self, node: NodeId) -> bool:
         member = self._members.member(node)
@@ -351,11 +302,13 @@ class Alerts:
             error = "" if receiver is None else await self._send(receiver, text[-TEXT_CHARS_MAX:], is_good)
             if receiver is not None and error:
                 pause_s = next(pauses)
+                warning = f"the alert did not reach {receiver.kind} {receiver.shown}: {error}; retrying"
+                self._failures[name] = ALERT_UNDELIVERED(warning, subject=name)
                 if pause_s == RETRY_DELAYS_S[0]:
-                    warning = f"the alert did not reach {receiver.kind} {receiver.shown}: {error}; retrying"
                     self._events.record("warning", warning)
                 await self._clock.sleep(pause_s)
                 continue
+            self._failures.pop(name, None)
             left = self._pending.pop(name)
             if receiver is not None and left[-1] is not pending[-1]:  # more alerts were queued during the delivery
                 self._pending[name] = left[left.index(pending[-1]) + 1 :]

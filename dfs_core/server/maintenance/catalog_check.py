@@ -33,6 +33,9 @@ from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.name_lists import some_names
+from dfs_core.problems.node_kinds import CATALOG_DIFFERS
+from dfs_core.problems.problem import Problem
+from dfs_core.released_texts import decode_message
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
 
@@ -83,9 +86,13 @@ class CatalogComparison:
         self._checked, self._checked_at = 0, float("-inf")  # the log index and time of the last scan
         self._alarm = self._saved = msgspec.msgpack.decode(state.get(ALARM_NAME) or b"\x80", type=_Difference)
 
-    def alarms(self) -> list[str]:
-        """Return a warning if this node's catalog differs from a peer's, although no damage was found in it."""
-        return [self._alarm.text] if self._alarm.nodes else []
+    def problems(self) -> list[Problem]:
+        """Return a problem if this node's catalog differs from a peer's, although no damage was found in it."""
+        if not self._alarm.nodes:
+            return []
+        saved = decode_message(self._alarm.text)  # all releases save it as one text
+        summary = "this node's list of files differs from that of other nodes"
+        return [CATALOG_DIFFERS(summary, saved.advice, details=saved.problem)]
 
     async def run(self, *, after_power_cut: bool = False) -> None:
         """Compare digests until cancelled. Check all rows once if that is cheap, or `after_power_cut`.

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
-from dfs_core.advice import RESUME, Explanation, with_advice
+from dfs_core.advice import Explanation
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
@@ -46,8 +46,6 @@ from dfs_core.store.durable_io import DiskReserve
 from dfs_core.store.node_state import NodeState
 
 SCRUB_PACE = 2.0  # at most a third of one core or disk, even after `scrub --now`
-
-OVERDUE_SHOWN = ("scrub", "snapshot")  # no alarm when paused: `status` already shows that they are overdue
 
 DAMAGED_TRACKED_MAX = 10_000  # the most damaged copies whose replacement is reported individually
 
@@ -140,7 +138,7 @@ class ChunkService:
         )
         self.worker_pool = WorkerPool(context, state)
         self._add_workers()
-        self.handlers = (self.health_board, self._workers_api(), self._repair_api())
+        self.handlers = (self._workers_api(), self._repair_api())
         self.disk_space = (
             None
             if reserve is None
@@ -162,9 +160,6 @@ class ChunkService:
             replica.observe(self)
         context.members.listen(self._layout_changed)
 
-    def alarms(self) -> list[str]:
-        return [*self.scrub.alarm(), *self._paused_alarms(), *(self.disk_space.alarm() if self.disk_space else [])]
-
     def _why_voters_wait(self) -> Explanation:
         """Return which voters cannot vote until they reach other nodes. The result is empty if there are none.
 
@@ -184,11 +179,6 @@ class ChunkService:
     def on_hurry(self, callback: Callable[[], None]) -> None:
         """Call `callback` whenever `hurry` is called."""
         self._on_hurry.append(callback)
-
-    def _paused_alarms(self) -> list[str]:
-        """Return a warning for each paused worker, because a pause survives restarts and is easily forgotten."""
-        paused = [each.name for each in self.worker_pool.listing() if each.paused and each.name not in OVERDUE_SHOWN]
-        return [with_advice(f"the worker {name} is paused", RESUME(name=name)) for name in paused]
 
     def _repair_api(self) -> CopiesApi:
         return CopiesApi(
@@ -258,6 +248,7 @@ class ChunkService:
 
     def _damaged_here(self, address: Address, text: str) -> None:
         self._damaged(self._info.node, address, text)
+        self.scrub.record_damaged_copy()
         if len(self._replacing) < DAMAGED_TRACKED_MAX:
             self._replacing[address] = None
         self.pending_copies.add(address, self._info.node)

@@ -6,10 +6,9 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 
-from dfs_core.advice import FREE_DISK, with_advice
 from dfs_core.errors import StoreError
 from dfs_core.model.disk_report import are_all_lost
-from dfs_core.model.fullness import is_full, why_full
+from dfs_core.model.fullness import is_full
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.api.status import NodeInfo
@@ -44,7 +43,7 @@ class DiskSpaceMonitor:
         self._info, self._log_space = info, log_space
         self._events, self._context = context.events, context
         self._reserve, self._store, self._agreed, self._on_space_freed = reserve, store, agreed, on_space_freed
-        self._full = self._recorded_full = False
+        self._recorded_full = False
         self._watch = context.watch(CHECK_INTERVAL_S)
         self.check_soon = self._watch.check_soon  # call it when the free space has changed
 
@@ -53,13 +52,6 @@ class DiskSpaceMonitor:
         own = self._context.members.member(self._context.node)
         stores_chunks = own is None or own.stores_chunks
         return stores_chunks and is_full(free_bytes, usage.capacity_bytes, self._agreed.chunk_bytes)
-
-    def alarm(self) -> list[str]:
-        """Return a warning if the disk is full, otherwise an empty list."""
-        if self._info.crowded:
-            return [with_advice("the disk or quota of this node is full of other data", FREE_DISK())]
-        why = why_full(self._agreed.chunk_bytes)
-        return [f"this node has no room for another chunk ({why}); new chunks go to other nodes"] if self._full else []
 
     async def run(self) -> None:
         """Check the free space whenever it has changed, and every second while it is short, until cancelled."""
@@ -95,9 +87,8 @@ class DiskSpaceMonitor:
             if not self._info.crowded:  # the other program would take the space
                 self._log_space.release_if_short()
         has_disk = not are_all_lost(self._info.added_disks())
-        self._full = has_disk and self._is_full(usage.free_bytes, usage)
         # Hysteresis: deleting a single chunk, which repair replaces at once, is not worth two events and an audit.
-        full = self._is_full(usage.free_bytes * 2 // 3, usage) if self._recorded_full else self._full
+        full = self._is_full(usage.free_bytes * 2 // 3 if self._recorded_full else usage.free_bytes, usage)
         if not has_disk:
             self._recorded_full = True  # so that the missing chunks are fetched as soon as a disk returns
             return

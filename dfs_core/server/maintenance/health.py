@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 import msgspec
 
 from dfs_core.advice import INVITE, RESTORE, START, Explanation, explained
-from dfs_core.encoding.admin_messages import GetHealth, HealthChanged, HealthFound, HealthReport, ShareHealth
+from dfs_core.encoding.admin_messages import HealthChanged, HealthFound, HealthReport, ShareHealth
 from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover, VaultReceipt
 from dfs_core.limits import SHARE_PACKET_S
 from dfs_core.model.autolock_report import UnlockRefusal
@@ -32,16 +32,17 @@ from dfs_core.model.health import (
     restorable,
     with_storage_reasons,
 )
-from dfs_core.model.health_finding import COUNTING, HealthFinding, as_finding, finding, findings_of
+from dfs_core.model.health_finding import as_finding, as_problem, findings_of
 from dfs_core.model.ids import NodeId
 from dfs_core.model.locked_findings import with_locked_nodes
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.storage_state import SLOW
 from dfs_core.model.surplus_copies import OLDER_LEADER_TEXT
+from dfs_core.problems.health_kinds import COUNTING, NO_LEADER, NO_MAJORITY, STORAGE_FAILED
+from dfs_core.problems.kinds import without_names
+from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.audit import Audit, RepairProgress
-from dfs_core.server.api.dispatch import answers
-from dfs_core.transport.exchange import Exchange
 from dfs_core.util.format import format_duration
 
 SHARE_S = 1.0  # the minimum time between two reports
@@ -72,7 +73,7 @@ class HealthBoard:
         leaderless: Callable[[], Explanation] | None = None,
         *,
         voters_wait: Callable[[], Explanation] = Explanation,
-        lost_disks: Callable[[], Mapping[NodeId, list[HealthFinding]]] = dict,
+        lost_disks: Callable[[], list[Problem]] = list,
         voters: Callable[[], Iterable[NodeId]] | None = None,
         locked: Callable[[], Mapping[NodeId, UnlockRefusal]] = dict,
         basis: Callable[[], CountBasis] = CountBasis,
@@ -106,35 +107,57 @@ class HealthBoard:
         self._expected_until = self._clock.now() + EXPECT_S
 
     def current(self) -> HealthFound:
-        """Return the latest report, its age, and the health state to display given that age."""
+        """Return the latest report, its age, and the health state to display given that age.
+
+        Its `problems` are only the reasons for that state; `ProblemList` has all.
+        """
         has_report = bool(self._report.state)
         silent_s = self._clock.now() - self._received_at
         report, age_s = self._report, silent_s + self._report.behind_s
         state, reasons = displayed_health(
-            report.state, findings_of(report), age_s, leaderless=self._leaderless_finding(silent_s)
+            report.state, self._reasons(), age_s, leaderless=self._leaderless_reason(silent_s)
         )
         state, reasons = with_storage_reasons(state, reasons, self._context.failed_nodes(), self._slow_nodes())
         if state == HEALTHY and self._is_overtaken(report):
-            state, reasons = DEGRADED, [finding("copies are being counted again", kind=COUNTING), *reasons]
-        reasons += [each for found in self._lost_disks().values() for each in found]
+            state, reasons = DEGRADED, [COUNTING("copies are being counted again"), *reasons]
+        reasons += self._lost_disks()
         if locked := self._locked():
             reasons = with_locked_nodes(reasons, list(locked.values()))
         reasons = [reason.map(self._events.name_nodes) for reason in reasons]
-        if report.vaults.restorable and (why := self._why_vaults_are_unknown(age_s)):
-            vaults = msgspec.structs.replace(
-                report.vaults, restorable=False, text=f"not known: {why}", summary=f"not known: {why}"
-            )
-            report = msgspec.structs.replace(report, vaults=vaults)
+        report = msgspec.structs.replace(report, vaults=self.vault_cover())
         if report.surplus_copies:
             wait = self._events.name_nodes(report.surplus_wait or OLDER_LEADER_TEXT)
             report = msgspec.structs.replace(report, surplus_wait=wait)
-        if report.vaults.receipts:
-            text, summary = map(self._events.name_nodes, (report.vaults.text, report.vaults.summary))
-            cover = msgspec.structs.replace(report.vaults, text=text, summary=summary)
-            report = msgspec.structs.replace(report, vaults=cover)
         if waits_for := [*map(self._events.name_nodes, report.repair.waits_for)]:
             report = msgspec.structs.replace(report, repair=msgspec.structs.replace(report.repair, waits_for=waits_for))
-        return HealthFound(report, state, [each.text for each in reasons], age_s if has_report else -1.0, reasons)
+        texts = [each.text for each in reasons]
+        findings = [as_finding(each) for each in reasons]
+        return HealthFound(report, state, texts, age_s if has_report else -1.0, findings, reasons)
+
+    def last_counted(self) -> list[Problem]:
+        """Return the problems of an outdated report, which `current` only sums up. Their remedies may not work now."""
+        kept = [each for each in self._reasons() if each.kind not in (COUNTING.name, STORAGE_FAILED.name)]
+        return [each.without_remedy().prefixed("as last counted, ").map(self._events.name_nodes) for each in kept]
+
+    def vault_cover(self) -> VaultCover:
+        """Return what the vaults could restore, as far as the latest report still shows it."""
+        cover = self._report.vaults
+        age_s = self._clock.now() - self._received_at + self._report.behind_s
+        if cover.restorable and (why := self._why_vaults_are_unknown(age_s)):
+            return msgspec.structs.replace(
+                cover, restorable=False, text=f"not known: {why}", summary=f"not known: {why}"
+            )
+        if not cover.receipts:
+            return cover
+        named = self._events.name_nodes
+        return msgspec.structs.replace(cover, text=named(cover.text), summary=named(cover.summary))
+
+    @property
+    def has_no_files(self) -> bool:
+        return self._report.state == HEALTHY and not self._report.most_copies
+
+    def _reasons(self) -> list[Problem]:
+        return list(self._report.problems or map(as_problem, findings_of(self._report)))
 
     def _is_overtaken(self, report: HealthReport) -> bool:
         """Return whether this node knows of a change that may have cost copies, and that `report` does not include."""
@@ -149,34 +172,33 @@ class HealthBoard:
         if age_s >= OUTDATED_S:
             return f"the copies were last counted {age_s:.0f} s ago"
         failed = [node for node in self._context.failed_nodes() if self._context.members.layout.has_role(node, "vault")]
-        if any(not is_named_as_failed(node, findings_of(self._report)) for node in failed):
+        if any(not is_named_as_failed(node, self._reasons()) for node in failed):
             return "the storage of a vault has just failed"
         return ""
 
-    @answers(GetHealth)
-    async def _get_health(self, exchange: Exchange, _: GetHealth) -> None:
-        if self._is_sending() or self._clock.now() < self._expected_until:
-            await self._wait_for_count(self._basis().log_index)
-        await exchange.respond(self.current())
-
-    async def _wait_for_count(self, log_index: int) -> None:
-        """Wait a few seconds while the report is HEALTHY, but does not include the log up to `log_index`.
+    async def wait_for_count(self) -> None:
+        """Wait a few seconds while the report is HEALTHY, but does not include uploads that may lack copies.
 
         To show DEGRADED at once would be a false alarm whenever the last copies follow in time.
         """
+        if not self._is_sending() and self._clock.now() >= self._expected_until:
+            return
+        log_index = self._basis().log_index
         deadline = self._clock.now() + COUNT_WAIT_S
         while 0 < self._report.basis.log_index < log_index and self._clock.now() < deadline:
             if self.current().state != HEALTHY:
                 return
             await self._clock.sleep(COUNT_POLL_S)
 
-    def _leaderless_finding(self, silent_s: float) -> HealthFinding | None:
+    def _leaderless_reason(self, silent_s: float) -> Problem | None:
         if not (why := self._why_leaderless(silent_s)):
             return None
+        summary = why.summary or why.problem
+        details = why.problem if why.summary else ""
         if why.kind != "unreachable":
-            return as_finding(why)
+            return NO_LEADER(summary, why.advice, details=details)
         absent = set(self._voters()) - self._context.peers.alive() - {self._context.node}
-        return as_finding(why, sorted(absent))
+        return NO_MAJORITY(summary, why.advice, details=details, nodes=sorted(absent))
 
     def _why_leaderless(self, silent_s: float) -> Explanation:
         if self._leaderless is not None:
@@ -284,8 +306,10 @@ class HealthSharer:
             return self._shared_at + REPEAT_S
         self._report, self._recipients, self._shared_at = report, alive, now
         self._board.receive(report)
+        for_vaults = _with_reasons(report, [without_names(each) for each in report.problems])
         for node in sorted(alive):
-            self._peers.notify(node, ShareHealth(report), within_s=SHARE_PACKET_S if same else 0.0)
+            sent = report if self._members.layout.has_role(node, "full") else for_vaults
+            self._peers.notify(node, ShareHealth(sent), within_s=SHARE_PACKET_S if same else 0.0)
         return now + REPEAT_S
 
     def _build_report(self, audit: Audit, now: float) -> HealthReport:
@@ -305,10 +329,8 @@ class HealthSharer:
             self._crowded(),
             self._chunk_bytes(),
         )
-        return HealthReport(
+        report = HealthReport(
             state=state,
-            reasons=[each.text for each in reasons],
-            findings=reasons,
             term=self._consensus.term,
             number=self._report.number + 1,
             chunks=totals.chunks,
@@ -329,6 +351,7 @@ class HealthSharer:
             repair=Repair() if totals.uncounted_partitions else self._repair(totals, now),
             vaults=self._vault_cover(totals),
         )
+        return _with_reasons(report, reasons)
 
     def _repair(self, totals: Totals, now: float) -> Repair:
         full = [node for node in self._without_space() if node in totals.left_on]
@@ -362,6 +385,13 @@ class HealthSharer:
             {str(vault): _shown(receipt) for vault, receipt in sealed.receipts.items()},
             summary,
         )
+
+
+def _with_reasons(report: HealthReport, reasons: list[Problem]) -> HealthReport:
+    """Return `report` with its reasons in the forms of all releases."""
+    texts = [each.text for each in reasons]
+    findings = [as_finding(each) for each in reasons]
+    return msgspec.structs.replace(report, reasons=texts, findings=findings, problems=reasons)
 
 
 def _shown(receipt: Receipt) -> VaultReceipt:

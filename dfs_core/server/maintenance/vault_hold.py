@@ -1,4 +1,4 @@
-"""Run a vault's deletion hold: set its duration, release it on request, and raise the vault's own alarms.
+"""Run a vault's deletion hold: set its duration, release it on request, and find the vault's own problems.
 
 With a deletion hold, a vault keeps chunks for some time after the cluster has deleted them. This protects against an
 attacker who controls the full nodes, so no message from a full node may shorten the hold. Everything is decided on the
@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Mapping
 
-from dfs_core.advice import ADD_VAULT, FIT_CAPACITY, SEE_HELD, explained, with_advice
+from dfs_core.advice import ADD_VAULT, FIT_CAPACITY, HOLD, SEE_HELD, explained
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import FindHeld, HeldDay, HeldFound
 from dfs_core.encoding.peer_messages import Arrival, ArrivalsTold, AskArrivals
@@ -18,6 +18,9 @@ from dfs_core.errors import ConfigError, DfsError, NotAllowed, StoreError
 from dfs_core.limits import ARRIVALS_MAX
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import Address
+from dfs_core.problems import node_kinds
+from dfs_core.problems.problem import Problem
+from dfs_core.problems.suggestion_kinds import NO_HOLD
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.catalog_snapshots import BYTES_S
@@ -36,7 +39,7 @@ from dfs_core.transport.exchange import Exchange
 DAY_S = 86_400.0
 HOLD_S_DEFAULT = 30 * DAY_S  # for a new vault
 CHECK_INTERVAL_S = 60.0
-MASS_DELETION_FRACTION = 0.1  # the fraction of the vault's data whose deletion within a day raises an alarm
+MASS_DELETION_FRACTION = 0.1  # the fraction of the vault's data whose deletion within a day is a problem
 SNAPSHOTS_BYTES = int(BYTES_S * DAY_S)  # normal daily deletions: superseded catalog snapshots
 NO_SNAPSHOT_S = 2 * DAY_S
 ISOLATED_S = 3600.0
@@ -73,20 +76,23 @@ async def with_hold(store: ChunkStore, data_dir: DataDir, config: NodeConfig, cl
 
 
 class VaultHold:
-    """Free a vault's held chunks when their deletion hold expires, and raise alarms on signs of an attack."""
+    """Free a vault's held chunks when their deletion hold expires, and report signs of an attack."""
 
     def __init__(self, context: NodeContext, store: DeletionHoldStore, info: NodeInfo, reporting: ChunkStore) -> None:
         """`reporting` is the node's `ReportingStore` around `store`."""
         self.store, self._index, self._info = store, store.index, info
         self._events, self._clock, self._members = context.events, context.clock, context.members
         self._peers, self._full_node_seen_at = context.peers, context.clock.now()
-        self._alarms: dict[str, str] = {}
+        self._problems: list[Problem] = []
         self._must_search = asyncio.Event()
         self.points = RestorePoints(store, context.clock, info, reporting)
         info.hold_s = -1.0 if self._index.hold_s is None else self._index.hold_s
 
-    def alarms(self) -> list[str]:
-        return list(self._alarms.values())
+    def problems(self) -> list[Problem]:
+        if self._info.hold_s > 0:
+            return self._problems
+        summary = "no deletion hold: anyone who controls the cluster can delete this vault's data immediately"
+        return [*self._problems, NO_HOLD(summary, HOLD(file=self._info.config.data_dir / "node.toml"))]
 
     async def record_known_roots(self, roots: Mapping[Address, int]) -> None:
         """Record the arrival of known catalog snapshots on this vault, unless it is already recorded.
@@ -101,7 +107,7 @@ class VaultHold:
                 await asyncio.to_thread(self._index.add_root, root, size_bytes, *now)
 
     async def run(self) -> None:
-        """Complete restore points, free held chunks, update the alarms and search for roots, until cancelled."""
+        """Complete restore points, free held chunks, look for problems and search for roots, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.store.run(self._freed))
             group.create_task(self.points.run())
@@ -145,17 +151,17 @@ class VaultHold:
     def _freed(self, chunks: int) -> None:
         self._events.record("info", f"{chunks} chunks were freed at the end of their deletion hold")
 
-    # -- alarms
+    # -- problems
 
     async def _watch(self) -> None:
         while True:
             try:
-                await self.update_alarms()
+                await self.find_problems()
             except StoreError as error:
                 self._events.record("warning", f"this vault cannot check for suspicious deletions: {error}")
             await self._clock.sleep(CHECK_INTERVAL_S)
 
-    async def update_alarms(self) -> None:
+    async def find_problems(self) -> None:
         """Check for signs that an attacker is deleting this vault's data, filling its disk or isolating it.
 
         The cluster's health report is not enough for this, because full nodes may be compromised.
@@ -171,30 +177,31 @@ class VaultHold:
         own = self._members.member(self._info.node)
         offered, ceiling = own.capacity if own else 0, self.store.ceiling_bytes
         whole = usage.stored_bytes + usage.held_bytes
-        found = {
-            "deleted": f"{gone.size_bytes * 100 // whole}% of this vault's data was deleted by the cluster within a day"
-            if gone.size_bytes > MASS_DELETION_FRACTION * whole + SNAPSHOTS_BYTES
-            else "",
-            "snapshots": "this vault has received no new catalog snapshot for two days"
-            if up_s - index.snapshot_s > NO_SNAPSHOT_S
-            else "",
-            "full": with_advice("this vault is full, partly with deleted chunks under its deletion hold", SEE_HELD())
-            if usage.held_bytes and is_full(usage.free_bytes, usage.capacity_bytes)
-            else "",
-            "alone": "no full node has connected to this vault for an hour"
-            if now - self._full_node_seen_at > ISOLATED_S
-            else "",
-        }
-        if ceiling is not None and offered > ceiling:
-            found["capacity"] = with_advice(
-                f"the layout gives this vault a capacity of {offered >> 20:,} MiB, but the vault's own"
-                f" configuration allows only {ceiling >> 20:,} MiB",
-                FIT_CAPACITY(node=self._info.node.short, mib=ceiling >> 20),
+        found = []
+        if gone.size_bytes > MASS_DELETION_FRACTION * whole + SNAPSHOTS_BYTES:
+            summary = f"{gone.size_bytes * 100 // whole}% of this vault's data was deleted by the cluster within a day"
+            found.append(node_kinds.MASS_DELETION(summary))
+        if up_s - index.snapshot_s > NO_SNAPSHOT_S:
+            found.append(node_kinds.NO_SNAPSHOTS("this vault has received no new catalog snapshot for two days"))
+        if usage.held_bytes and is_full(usage.free_bytes, usage.capacity_bytes):
+            details = "this vault is full, partly with deleted chunks under its deletion hold"
+            found.append(
+                node_kinds.HOLD_FULL("this vault is full, partly with deleted files", SEE_HELD(), details=details)
             )
-        for kind, text in found.items():
-            if text and kind not in self._alarms:
-                self._events.record("warning", text)
-        self._alarms = {kind: text for kind, text in found.items() if text}
+        if now - self._full_node_seen_at > ISOLATED_S:
+            found.append(node_kinds.VAULT_ISOLATED("no full node has connected to this vault for an hour"))
+        if ceiling is not None and offered > ceiling:
+            summary = (
+                f"the layout gives this vault a capacity of {offered >> 20:,} MiB, but the vault's own"
+                f" configuration allows only {ceiling >> 20:,} MiB"
+            )
+            advice = FIT_CAPACITY(node=self._info.node.short, mib=ceiling >> 20)
+            found.append(node_kinds.CAPACITY_EXCEEDED(summary, advice))
+        known = {each.kind for each in self._problems}
+        for problem in found:
+            if problem.kind not in known:
+                self._events.record("warning", problem.text)
+        self._problems = found
 
 
 class HoldApi:

@@ -98,7 +98,9 @@ class Heartbeat:
 
     def _send(self, node: NodeId, report: NodeReport, within_s: float = SHARE_PACKET_S) -> None:
         if not self._members.layout.has_role(node, "full"):  # a vault must not learn keys, or pose as a neighbour
-            report = msgspec.structs.replace(report, reservations=[], kernel="", disks=[], activity=None, autolock=None)
+            report = msgspec.structs.replace(
+                report, reservations=[], kernel="", disks=[], activity=None, autolock=None, problems=[]
+            )
         if (link := self._peers.link(node)) is not None:
             self.sender.send(link, report, within_s)
 
@@ -209,6 +211,7 @@ def _relevant(report: NodeReport) -> NodeReport:
         activity=ClientActivity(watched=_is_watched(report)),
         disks=[DiskReport(disk.path, disk.state, leaving=disk.leaving) for disk in report.disks],
         silences=[],
+        problems=[each.without_texts() for each in report.problems],
     )
 
 

@@ -14,7 +14,7 @@ from dfs_core.errors import LOSES_MAJORITY, InvalidInput, NotAllowed, NotLeader,
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PERMISSIONS
 from dfs_core.model.member import Member, split_host_port
-from dfs_core.model.single_copies import findings_before_join
+from dfs_core.model.single_copies import warnings_before_join
 from dfs_core.name_lists import some_names
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_admission import WITNESS, Admission
@@ -191,7 +191,7 @@ class ClusterApi:
     def _warnings(self, role: str) -> list[str]:
         """Return the warnings about a new node that stores chunks. Does blocking I/O."""
         folders = {escaped(path): copies for path, copies in self._catalog.copies_in_use().items() if path}
-        return [each.text for each in findings_before_join(self._catalog.layout(), folders, role)]
+        return list(warnings_before_join(self._catalog.layout(), folders, role))
 
     @answers(RemoveMember)
     async def _remove_member(self, exchange: Exchange, request: RemoveMember) -> None:

@@ -36,7 +36,14 @@ def _without_drift(report: NodeReport) -> NodeReport:
     free = -1 if full else percent
     silences = [Silence(each.node, float(each.silent_s >= DOWN_AFTER_S)) for each in report.silences]
     return msgspec.structs.replace(
-        report, started_s=0.0, load=_NO_LOAD, free=free, disk_free=0, log_room=log_room, silences=silences
+        report,
+        started_s=0.0,
+        load=_NO_LOAD,
+        free=free,
+        disk_free=0,
+        log_room=log_room,
+        silences=silences,
+        problems=[each.without_texts() for each in report.problems],
     )
 
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Protocol
 
@@ -29,7 +29,18 @@ from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import KNOWN_LOSS, Incarnation, Incarnations
 from dfs_core.name_lists import some_names
-from dfs_core.released_texts import GIVEN_UP, REFUSED, STILL_MEMBER, TWICE, Refusal, decode_refusal, reworded
+from dfs_core.problems import node_kinds
+from dfs_core.problems.problem import Problem
+from dfs_core.released_texts import (
+    GIVEN_UP,
+    REFUSED,
+    STILL_MEMBER,
+    TWICE,
+    Refusal,
+    decode_message,
+    decode_refusal,
+    reworded,
+)
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.abandoned_log import LogAbandoned, is_rejoining
@@ -175,12 +186,14 @@ class RollbackCheck:
             node, met, by_vault=self._info.role != "full", needed_for_majority=needed_for_majority
         )
 
-    def alarms(self) -> list[str]:
-        """Return this node's warnings about rollbacks, clones and forced recoveries.
-
-        They say that peers refuse this node, that a clone of it is running, or that its log was split.
-        """
-        return [*self._refusals, *filter(None, (self._clone, self._split))]
+    def problems(self) -> Iterator[Problem]:
+        """Yield that peers refuse this node, that a clone of it is running, or that its log was split."""
+        for refusal in map(decode_message, self._refusals):  # a goodbye carries only text
+            yield node_kinds.REFUSED(refusal.problem, refusal.advice)
+        if self._clone:
+            yield node_kinds.CLONED(self._clone)
+        if self._split:
+            yield node_kinds.LOG_SPLIT(self._split)
 
     def voter_incarnations(self, voters: Sequence[bytes]) -> list[Met]:
         """Return the highest known count of starts (incarnation) of each voter, to report to peers."""

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.advice import RECOVER_FILES, with_advice
+from dfs_core.advice import RECOVER_FILES
 from dfs_core.catalog.given_up import files_only_in
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.disk import presence
@@ -27,6 +27,8 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import StoreError
 from dfs_core.limits import REQUEST_TIMEOUT_S
 from dfs_core.model.ids import NodeId
+from dfs_core.problems.cluster_kinds import FILES_ABANDONED
+from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.db_repair import CATALOG_NAME, RETRY_S, STATE_NAME
 from dfs_core.server.recovery.directory_catalogs import catalogs_in
@@ -110,7 +112,7 @@ class AbandonedFiles:
             with suppress(StoreError):  # the next start counts again
                 await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(self._counts))
         if self.count():
-            _log.error("%s", self._alarm(self._context.node, self.count()))
+            _log.error("%s", self._problem(self._context.node, self.count()).text)
 
     def _compare(self, path: Path) -> int | None:
         """Count the files that the old catalog at `path` lists but the current catalog lacks.
@@ -146,17 +148,17 @@ class AbandonedFiles:
         found = {**self._reported(), self._context.node: self.count()}
         return {node: files for node, files in found.items() if files}
 
-    def alarms(self) -> list[str]:
-        """Return an alarm for each node whose old catalogs list files that the cluster has lost."""
-        return [self._alarm(node, files) for node, files in self.counts_by_node().items()]
+    def problems(self) -> list[Problem]:
+        """Return a problem for each node whose old catalogs list files that the cluster has lost."""
+        return [self._problem(node, files) for node, files in self.counts_by_node().items()]
 
-    def _alarm(self, node: NodeId, files: int) -> str:
+    def _problem(self, node: NodeId, files: int) -> Problem:
         folder = shell_word(str(self._data_dir)) if node == self._context.node else "DATA_DIR"
         fact = (
             f"{node.short} knows {counted(files, 'file')} that the cluster lost in a forced recovery or a rollback,"
             " so garbage collection is paused"
         )
-        return with_advice(fact, RECOVER_FILES(node=node.short, folder=folder))
+        return FILES_ABANDONED(fact, RECOVER_FILES(node=node.short, folder=folder), nodes=[node], run_on=node)
 
     async def dismiss_here(self) -> None:
         """End the alarm about the lost files in this node's old catalogs. Raises StoreError if that cannot be saved."""

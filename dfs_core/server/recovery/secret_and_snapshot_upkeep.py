@@ -19,7 +19,7 @@ from typing import Any
 
 import msgspec
 
-from dfs_core.advice import LIFT, with_advice
+from dfs_core.advice import LIFT
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.apply_context import ApplyResult, RecoveryChanged
 from dfs_core.catalog.log import LogStore
@@ -50,6 +50,8 @@ from dfs_core.encoding.peer_messages import (
 from dfs_core.errors import DfsError, InvalidInput, NotAllowed, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import split_host_port
+from dfs_core.problems import cluster_kinds
+from dfs_core.problems.problem import Problem
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.changes import LogChanges
 from dfs_core.replication.log.feature_level import FeatureLevels
@@ -289,17 +291,17 @@ class RecoveryService:
         self.introducer = Introducer(context, keyring, info.config.bootstrap)
         self._taken_at = -OPERATORS_PAUSE_S  # when an operator last took a snapshot
         self._changed = asyncio.Event()
-        self._pause = ""  # the alarm for the GC pause that the log records; empty if there is none
+        self._pause: Problem | None = None  # the GC pause that the log records
         self._load()
 
-    def alarms(self) -> list[str]:
+    def problems(self) -> list[Problem]:
         """Return the reasons why garbage collection is paused after a forced recovery."""
-        return [*self.abandoned_files.alarms(), *filter(None, [self._pause])]
+        return [*self.abandoned_files.problems(), *filter(None, [self._pause])]
 
     @property
     def gc_pause_reason(self) -> str:
         """Why garbage collection is paused, or "" if it is not."""
-        return next(iter(self.alarms()), "")
+        return next((each.text for each in self.problems()), "")
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
         """Schedule a refresh if the applied entries changed the recovery state. Runs in the event loop."""
@@ -326,7 +328,7 @@ class RecoveryService:
 
     def _update(self, epochs: Sequence[SecretEpochRecord], log: GenerationRecord) -> None:
         paused = GC_PAUSED_AFTER_ROLLBACK if log.is_rolled_back else GC_PAUSED.format(log.number)
-        self._pause = with_advice(paused, LIFT()) if log.held else ""
+        self._pause = cluster_kinds.GC_PAUSED(paused, LIFT()) if log.held else None
         before = self.keyring.current
         self.keyring.follow(epochs)
         if self.keyring.current != before:
@@ -404,7 +406,7 @@ class RecoveryService:
         """
         await self._context.consensus.catch_up()
         log = await asyncio.to_thread(self._catalog.generation)
-        if not log.held and not self.abandoned_files.alarms():
+        if not log.held and not self.abandoned_files.problems():
             raise InvalidInput("there is nothing to lift: garbage collection and expiry are not paused")
         if log.held:
             await self._writer.propose(LiftHold(self._writer.command_id(), log.number))

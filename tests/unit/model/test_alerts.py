@@ -2,10 +2,10 @@
 
 import pytest
 
-from dfs_core.model.alerts import RESOLVE_AFTER_S, AlertEvaluator, Problem
+from dfs_core.model.alerts import RESOLVE_AFTER_S, AlertEvaluator, Condition
 
-AWAY = Problem("nas is away", 600.0, "nas is back")
-RISK = Problem("AT RISK: one copy", 120.0, "HEALTHY again", level=2)
+AWAY = Condition("nas is away", 600.0, "nas is back")
+RISK = Condition("AT RISK: one copy", 120.0, "HEALTHY again", level=2)
 
 
 class Watch:
@@ -16,7 +16,7 @@ class Watch:
         self.told = {}
         self.sent: list[tuple[str, ...]] = []
 
-    def see(self, for_s: float, **problems: Problem) -> list[tuple[str, ...]]:
+    def see(self, for_s: float, **problems: Condition) -> list[tuple[str, ...]]:
         """Return the alerts that are sent while these problems last."""
         before = len(self.sent)
         for _ in range(int(for_s / 10)):
@@ -54,7 +54,7 @@ def test_a_flapping_problem_is_reported_once(watch):
 
 
 def test_a_problem_is_reported_again_only_if_it_gets_worse(watch):
-    degraded = Problem("DEGRADED: two copies", 600.0, "HEALTHY again")
+    degraded = Condition("DEGRADED: two copies", 600.0, "HEALTHY again")
     watch.see(1000, health=degraded)
     watch.see(1000, health=RISK)
     watch.see(1000, health=degraded)
@@ -64,8 +64,8 @@ def test_a_problem_is_reported_again_only_if_it_gets_worse(watch):
 
 
 def test_problems_of_one_cause_share_a_message(watch):
-    pi = Problem("pi is away", 600.0, "pi is back")
-    named = Problem("nas is away", 600.0, "nas is back", part_of="health")
+    pi = Condition("pi is away", 600.0, "pi is back")
+    named = Condition("nas is away", 600.0, "nas is back", part_of="health")
     assert watch.see(100, pi=pi) == []
     assert watch.see(1000, pi=pi, nas=AWAY) == [("pi is away", "nas is away")]
     assert watch.see(1000, pi=pi, nas=AWAY, health=RISK) == [("AT RISK: one copy",)]

@@ -1,0 +1,56 @@
+"""Read the list of problems from a node's status, also if that node's release has no such list."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dfs_core.client.texts.practice_cluster import needs_recovery_sheet
+from dfs_core.model.health_finding import as_problem, findings_of
+from dfs_core.problems import wordings
+from dfs_core.problems.cluster_kinds import LINK_BROKEN, UNREACHABLE
+from dfs_core.problems.health_kinds import NO_MAJORITY, UNCLASSIFIED
+from dfs_core.problems.kinds import gravest_first
+from dfs_core.problems.problem import ERROR, Problem
+from dfs_core.released_texts import decode_message
+
+if TYPE_CHECKING:
+    from dfs_core.encoding.control_messages import NodeStatus
+
+
+def problems_of(status: NodeStatus) -> list[Problem]:
+    """Return the problems and suggestions of the cluster, the gravest first.
+
+    A node of dfs 0.13.0 or older knows only the reasons for the health state, and its own problems.
+    """
+    if status.problems is not None:
+        return status.problems
+    return gravest_first([*_health_reasons(status), *_other_problems(status)])
+
+
+def _health_reasons(status: NodeStatus) -> Iterator[Problem]:
+    for problem in map(as_problem, findings_of(status)):
+        if problem.kind != UNREACHABLE.name:
+            yield replace(problem, in_health=True)
+        elif status.role == "full" and not status.leader:
+            yield replace(problem, kind=NO_MAJORITY.name, in_health=True)
+        elif problem.remedy.text:  # otherwise the nodes are locked, or offline as expected
+            yield replace(problem, in_health=True)
+
+
+def _other_problems(status: NodeStatus) -> Iterator[Problem]:
+    for alarm in map(decode_message, status.alarms):
+        yield UNCLASSIFIED(alarm.problem, alarm.advice, severity=ERROR)
+    for gap in status.gaps:
+        yield LINK_BROKEN(gap)
+    for move in status.unfinished_moves:
+        if not move.running:
+            yield wordings.interrupted_move(move)
+    if status.damaged:
+        yield wordings.damaged_copies(status.damaged)
+    if status.durability != "durable":
+        yield wordings.relaxed_durability()
+    if needs_recovery_sheet(status):
+        yield wordings.unconfirmed_sheet()

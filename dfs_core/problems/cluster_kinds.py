@@ -1,0 +1,135 @@
+"""The kinds of problem that each full node derives from its links, its catalog and the reports of the others."""
+
+from dfs_core.problems.kind import Delay, Kind
+from dfs_core.problems.problem import ERROR, WARNING
+
+UNREACHABLE = Kind(
+    "unreachable",
+    ERROR,
+    "links",
+    "A node does not respond. Run `dfs-core doctor` on its machine, and check that the firewall allows TCP port"
+    " 7420. Nodes behind different routers need [an open port or a relay](../multi-site.md). If the machine is dead,"
+    " [replace it](../operating.md#replacing-a-machine).",
+)
+REJECTED = Kind(
+    "rejected",
+    ERROR,
+    "links",
+    "A node ran on an outdated copy of its data directory. [Let it rejoin](../emergencies.md#a-rejected-node).",
+)
+LOG_FULL = Kind(
+    "log_full",
+    ERROR,
+    "node",
+    "No files can be added, because the remaining disk space is reserved for deleting. [Free"
+    " space](../space.md#freeing-space).",
+)
+DISK_CROWDED = Kind(
+    "disk_crowded",
+    ERROR,
+    "room",
+    "Other data has filled a node's disk or quota. Delete some, and the node resumes by itself.",
+)
+NODE_FULL = Kind(
+    "node_full",
+    ERROR,
+    "room",
+    "A node has no room for more copies. [Free space](../space.md#freeing-space), or add a disk or a node. On a"
+    " vault, you can [release deleted files early](../vaults.md#deleting-held-chunks-early).",
+    command="free",
+)
+FILES_ABANDONED = Kind(
+    "files_abandoned",
+    ERROR,
+    "node",
+    "A node knows files that the cluster lost in a forced recovery or a rollback, so garbage collection is paused."
+    " Get them back as the message says, then run `dfs-core recovery lift`.",
+)
+GC_PAUSED = Kind(
+    "gc_paused",
+    ERROR,
+    "node",
+    "Garbage collection is paused after a forced recovery or a rollback. Resume it once you have checked that no"
+    " files are missing.",
+    command="recovery lift",
+)
+SNAPSHOT_STUCK = Kind(
+    "snapshot_stuck",
+    ERROR,
+    "snapshot",
+    "A vault has no room for the current catalog snapshot. Make space on it, or add a vault.",
+    alert=Delay.DAY,
+)
+DRILL_FAILED = Kind(
+    "drill_failed",
+    ERROR,
+    "vault backup",
+    "The weekly test has shown that the [vaults](../vaults.md) could not restore everything. Remove the cause that"
+    " it names, and repeat it.",
+    command="recovery drill",
+    alert=Delay.NONE,
+)
+SHEET_UNCONFIRMED = Kind(
+    "sheet_unconfirmed",
+    ERROR,
+    "recovery sheet",
+    "Nobody has confirmed that the recovery sheet is in a safe place. Print it with `dfs-core recovery show` first."
+    " The practice cluster needs none.",
+    command="recovery confirm",
+    alert=Delay.DAY,
+)
+AWAY_TOO_LONG = Kind(
+    "away_too_long",
+    WARNING,
+    "links",
+    "An [intermittent node](../setting-up.md#laptops) has been offline for longer than it may. Start it.",
+    alert=Delay.NONE,
+)
+LINK_BROKEN = Kind(
+    "link_broken",
+    WARNING,
+    "links",
+    "Two running nodes cannot reach each other. Check the firewalls and routes between them.",
+)
+NEARLY_FULL = Kind(
+    "nearly_full",
+    WARNING,
+    "room",
+    "Less than 10 % of a node's capacity is free. Once an alert was sent, the problem ends at 15 %.",
+    command="free",
+    alert=Delay.USUAL,
+)
+VAULTS_INCOMPLETE = Kind(
+    "vaults_incomplete",
+    WARNING,
+    "vault backup",
+    "For ten minutes, the vaults alone could not have restored everything. That is normal while they fill."
+    " Otherwise, check that they run and have space.",
+    shown_after_s=600.0,
+)
+VAULTS_OUTDATED = Kind(
+    "vaults_outdated",
+    WARNING,
+    "vault backup",
+    "For a day, the vaults' restore point has lacked changes although it is over a day old. Check that the vaults"
+    " run, and that the worker `snapshot` is not paused.",
+    shown_after_s=86_400.0,
+)
+FOLDER_WAITING = Kind(
+    "folder_waiting",
+    WARNING,
+    "folders",
+    "A synced folder [waits for your answer](../folders.md#when-a-folder-waits-for-an-answer). `dfs-core folder"
+    " list` on its machine shows what to run.",
+    alert=Delay.USUAL,
+)
+MOVE_INTERRUPTED = Kind(
+    "move_interrupted",
+    WARNING,
+    "moves",
+    "After a crash or a timeout, each file of a moved folder is in either the old or the new one. Finishing the move"
+    " never overwrites a file that was stored meanwhile, but names it and fails. To leave the files where they are,"
+    " add `--give-up`.",
+    command="mv -r -- {} {}",
+    names_files=True,
+)

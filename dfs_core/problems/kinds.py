@@ -1,0 +1,41 @@
+"""The table of all kinds of problem. A new kind needs an entry in one of its modules, and the code that detects it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from types import ModuleType
+
+from dfs_core.problems import cluster_kinds, health_kinds, node_kinds, suggestion_kinds
+from dfs_core.problems.kind import Kind
+from dfs_core.problems.problem import SEVERITIES, Problem
+
+
+def _kinds_in(module: ModuleType) -> dict[str, Kind]:
+    return {each.name: each for each in vars(module).values() if isinstance(each, Kind)}
+
+
+HEALTH_KINDS = _kinds_in(health_kinds)
+CLUSTER_KINDS = _kinds_in(cluster_kinds)
+NODE_KINDS = _kinds_in(node_kinds)
+SUGGESTION_KINDS = _kinds_in(suggestion_kinds)
+KINDS = HEALTH_KINDS | CLUSTER_KINDS | NODE_KINDS | SUGGESTION_KINDS
+
+_POSITIONS = {name: position for position, name in enumerate(KINDS)}
+
+
+def kind_of(problem: Problem) -> Kind:
+    """Return the kind of `problem`. One that a newer release has added gets cautious defaults."""
+    return KINDS.get(problem.kind) or Kind(problem.kind, problem.severity, "node", "", names_files=True)
+
+
+def gravest_first(problems: Iterable[Problem]) -> list[Problem]:
+    """Return `problems` without remarks, by severity and then in the order of the table."""
+    listed = [each for each in problems if each.severity in SEVERITIES]
+    return sorted(listed, key=lambda each: (SEVERITIES.index(each.severity), _POSITIONS.get(each.kind, len(KINDS))))
+
+
+def without_names(problem: Problem) -> Problem:
+    """Return `problem` for a receiver that must not learn the names of files."""
+    if not kind_of(problem).names_files:
+        return problem
+    return Problem(problem.kind, problem.severity, problem.summary, nodes=problem.nodes)

@@ -1,0 +1,151 @@
+"""The kinds of problem that only the affected node can notice. It sends them to the full nodes in its report."""
+
+from dfs_core.problems.kind import Kind
+from dfs_core.problems.problem import ERROR, WARNING
+
+CATALOG_DIFFERS = Kind(
+    "catalog_differs",
+    ERROR,
+    "node",
+    "The node's catalog or log contradicts those of others. Unless that ends within minutes, keep all data"
+    " directories and follow the procedure for [two histories](../emergencies.md#two-histories).",
+)
+LOG_SPLIT = Kind(
+    "log_split",
+    ERROR,
+    "node",
+    "Two forced recoveries have each continued the cluster. Choose one, and let the machines of the other join anew.",
+)
+CLONED = Kind(
+    "cloned",
+    ERROR,
+    "node",
+    "Another process runs on a copy of the node's data directory. Stop one of the two, and never start it again.",
+)
+REFUSED = Kind(
+    "refused",
+    ERROR,
+    "node",
+    "Other nodes refuse the node's connections, for the reason in the message.",
+)
+CATALOG_MISSING = Kind(
+    "catalog_missing",
+    ERROR,
+    "node",
+    "The node's catalog was damaged, and it is fetching one from another full node. Start such a node if none runs.",
+)
+CATCH_UP_FAILED = Kind(
+    "catch_up_failed",
+    ERROR,
+    "node",
+    "The node is far behind, and cannot download the catalog. The message gives the reason, which is usually a full"
+    " disk.",
+)
+DATABASE_UNCHECKED = Kind(
+    "database_unchecked",
+    ERROR,
+    "node",
+    "The scrub has found a database damaged, or could not read it. The node rebuilds a damaged one by itself. Check"
+    " the disk, and scrub again.",
+    command="scrub --now",
+)
+SCRUB_INCOMPLETE = Kind(
+    "scrub_incomplete",
+    ERROR,
+    "node",
+    "The last scrub could not read some chunks. Check the disk and the permissions of its files, and scrub again.",
+    command="scrub --now",
+)
+SCRUB_OVERDUE = Kind(
+    "scrub_overdue",
+    ERROR,
+    "node",
+    "The node has not checked all its chunks within the setting `scrub_ms`. `dfs-core workers` shows whether the"
+    " scrub is paused or throttled.",
+)
+DAMAGED_COPIES = Kind(
+    "damaged_copies",
+    ERROR,
+    "disk errors",
+    "The node has found damaged copies on its disk, which the cluster replaces. If it finds more, replace the disk."
+    " The problem ends after a scrub that finds none, or a restart.",
+    command="scrub --now",
+)
+GATEWAY_DOWN = Kind(
+    "gateway_down",
+    ERROR,
+    "node",
+    "The node's drive or S3 gateway cannot start, for example because its port is taken. The node keeps trying.",
+)
+WORKER_PAUSED = Kind(
+    "worker_paused",
+    ERROR,
+    "node",
+    "A background worker is paused, which lasts across restarts. For `scrub` and `snapshot`, this is only a warning.",
+    command="workers resume {}",
+)
+PEER_BANNED = Kind(
+    "peer_banned",
+    ERROR,
+    "node",
+    "`dfs-core peers ban` keeps the node from connecting to another.",
+    command="peers allow {}",
+)
+WITNESS_STOPPED = Kind(
+    "witness_stopped",
+    ERROR,
+    "node",
+    "The witness cannot use its log, and has stopped voting. Its chunks are not affected. Let another witness vote,"
+    " as the message says.",
+)
+WITNESS_FILLING = Kind(
+    "witness_filling",
+    ERROR,
+    "node",
+    "The witness keeps the log for a full node that is offline, and is running out of room. Start that node.",
+)
+MASS_DELETION = Kind(
+    "mass_deletion",
+    ERROR,
+    "node",
+    "The cluster has deleted more than a tenth of a vault's data within a day. If you did not order that, act before"
+    " the [deletion hold](../vaults.md) ends.",
+)
+NO_SNAPSHOTS = Kind(
+    "no_snapshots",
+    ERROR,
+    "node",
+    "A vault has received no catalog snapshot for two days. Check the full nodes.",
+)
+VAULT_ISOLATED = Kind(
+    "vault_isolated",
+    ERROR,
+    "node",
+    "No full node has connected to a vault for an hour. Only the vault itself can show this.",
+)
+HOLD_FULL = Kind(
+    "hold_full",
+    ERROR,
+    "node",
+    "A vault is full, partly with deleted chunks. Add a vault, wait, or [release them"
+    " early](../vaults.md#deleting-held-chunks-early).",
+)
+CAPACITY_EXCEEDED = Kind(
+    "capacity_exceeded",
+    ERROR,
+    "node",
+    "The layout gives a vault more capacity than its own configuration allows. Lower it with `dfs-core layout set`.",
+)
+ALERT_UNDELIVERED = Kind(
+    "alert_undelivered",
+    WARNING,
+    "alerts",
+    "An alert has not reached a receiver. The node keeps trying, at least once an hour.",
+)
+FOLDER_FAILING = Kind(
+    "folder_failing",
+    WARNING,
+    "folders",
+    "A folder that is synced through the node is not up to date. `dfs-core folder list` on its machine shows why.",
+    names_files=True,
+)

@@ -1,0 +1,117 @@
+"""The kinds of suggestion. They change no exit code and send no alert, and the practice cluster has none."""
+
+from dfs_core.problems.kind import Kind
+from dfs_core.problems.problem import SUGGESTION
+
+SINGLE_NODE = Kind(
+    "single_node",
+    SUGGESTION,
+    "links",
+    "The cluster has one node, and loses everything with its disk.",
+    command="invite --count 2",
+)
+SINGLE_COPIES = Kind(
+    "single_copies",
+    SUGGESTION,
+    "copies",
+    "Each file has one copy, which is spread over several nodes, so losing any of them loses files.",
+    command="settings copies {}",
+)
+SINGLE_COPY_FOLDERS = Kind(
+    "single_copy_folders",
+    SUGGESTION,
+    "files",
+    "Some folders are set to one copy. `dfs-core copies` lists and changes them.",
+    names_files=True,
+)
+COPIES_EXCEED_NODES = Kind(
+    "copies_exceed_nodes",
+    SUGGESTION,
+    "copies",
+    "The cluster is still empty, but has fewer nodes than the setting `copies` needs. Add a node, or keep fewer"
+    " copies.",
+)
+NO_VAULT = Kind(
+    "no_vault",
+    SUGGESTION,
+    "vault backup",
+    "There is no [vault](../vaults.md), so nothing could be restored if all full nodes were lost.",
+    command="invite --role vault",
+)
+NO_ALERTS = Kind(
+    "no_alerts",
+    SUGGESTION,
+    "alerts",
+    "Nobody receives [alerts](../operating.md#alerts).",
+)
+NO_AUTOLOCK = Kind(
+    "no_autolock",
+    SUGGESTION,
+    "autolock",
+    "Whoever takes the disk of a full node without [autolock](../autolock.md) can read all files.",
+    command="autolock on",
+)
+NO_KEEPER = Kind(
+    "no_keeper",
+    SUGGESTION,
+    "autolock",
+    "No other node keeps a key for a node with autolock, so its reboot needs the passphrase or the recovery sheet."
+    " Add a node on another machine, or start and upgrade the others.",
+)
+MIXED_RELEASES = Kind(
+    "mixed_releases",
+    SUGGESTION,
+    "versions",
+    "The nodes run different releases. [Upgrade](../upgrading.md) the older ones.",
+)
+TWO_VOTERS = Kind(
+    "two_voters",
+    SUGGESTION,
+    "votes",
+    "Two full nodes are the only voters, so nothing can be stored while either is offline. Let a vault vote, or add"
+    " a witness.",
+    command="layout set {} --witness",
+)
+SHARED_MACHINE = Kind(
+    "shared_machine",
+    SUGGESTION,
+    "zones",
+    "Nodes on one machine are in different zones, so that machine may hold several copies of a file.",
+    command="layout set {} --zone {}",
+)
+OFTEN_OFFLINE = Kind(
+    "often_offline",
+    SUGGESTION,
+    "presence",
+    "A node is often offline, and the others rebuild its copies each time. Make it"
+    " [intermittent](../setting-up.md#laptops); if that would leave two voters, add a witness first.",
+    command="layout set {} --away 3d",
+)
+NO_PLACEMENT_GROUPS = Kind(
+    "no_placement_groups",
+    SUGGESTION,
+    "placement",
+    "From twelve nodes on, health and repair are late after a failure unless the cluster uses placement groups.",
+    command="layout groups",
+)
+NO_COMPRESSION = Kind(
+    "no_compression",
+    SUGGESTION,
+    "compression",
+    "Compression is off, as in clusters from before 0.10.0.",
+    command="settings compress on",
+)
+NO_HOLD = Kind(
+    "no_hold",
+    SUGGESTION,
+    "hold",
+    "A vault has no deletion hold, so whoever controls the cluster can delete its data at once. Set `hold` in its"
+    " `node.toml`.",
+)
+RELAXED_DURABILITY = Kind(
+    "relaxed_durability",
+    SUGGESTION,
+    "durability",
+    "A node does not flush its writes, so a power cut may lose files that were just stored. Remove its setting"
+    " `durability`.",
+)

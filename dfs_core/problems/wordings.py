@@ -1,0 +1,48 @@
+"""The problems that two parts of dfs describe, such as a node and the client of a node that sends no problems."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dfs_core.advice import FINISH_MOVE, KEEP_SHEET, REPLACE_DISK, SCRUB_AGAIN
+from dfs_core.problems.cluster_kinds import MOVE_INTERRUPTED, SHEET_UNCONFIRMED
+from dfs_core.problems.node_kinds import DAMAGED_COPIES
+from dfs_core.problems.problem import Problem
+from dfs_core.problems.suggestion_kinds import RELAXED_DURABILITY
+from dfs_core.util.format import counted, format_wall, shell_word
+
+if TYPE_CHECKING:
+    from dfs_core.encoding.control_messages import UnfinishedMove
+
+
+def unconfirmed_sheet() -> Problem:
+    return SHEET_UNCONFIRMED("the recovery sheet is not confirmed to be in a safe place", KEEP_SHEET())
+
+
+def relaxed_durability() -> Problem:
+    return RELAXED_DURABILITY("durability is relaxed: a power cut may lose files that were just stored")
+
+
+def damaged_copies(count: int) -> Problem:
+    summary = f"{counted(count, 'damaged copy')} found and quarantined"
+    return DAMAGED_COPIES(summary, SCRUB_AGAIN(), REPLACE_DISK())
+
+
+def interrupted_move(move: UnfinishedMove) -> Problem:
+    return MOVE_INTERRUPTED(
+        "the move of a folder was interrupted",
+        finish_advice(move.source, move.target),
+        details=f"{move_title(move)} was interrupted",
+        subject=move.source,
+        arguments=[move.source, move.target],
+    )
+
+
+def move_title(move: UnfinishedMove) -> str:
+    return f"the move of {move.source}/ to {move.target}/ (begun {format_wall(move.started_ms)} on {move.started_by})"
+
+
+def finish_advice(source: str, target: str) -> str:
+    """Return the advice on how to finish the move of the folder `source` to `target`, or to give it up."""
+    separator = "-- " if source.startswith("-") or target.startswith("-") else ""
+    return FINISH_MOVE(folders=f"{separator}{shell_word(source)} {shell_word(target)}")

@@ -1,0 +1,87 @@
+"""Register the checks that read several parts of a node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from dfs_core.advice import INVITE, SEE_FOLDERS
+from dfs_core.catalog.settings import SETTINGS
+from dfs_core.paths import local_add_command
+from dfs_core.problems.node_kinds import FOLDER_FAILING, GATEWAY_DOWN
+from dfs_core.problems.problem import Problem
+from dfs_core.problems.wordings import relaxed_durability, unconfirmed_sheet
+from dfs_core.replication.log.node_context import NodeContext
+from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.problems.member_checks import absent_members, full_members, link_problems, waiting_folders
+from dfs_core.server.problems.problem_list import ProblemList
+from dfs_core.server.problems.suggestions import Suggestions
+from dfs_core.server.problems.vault_checks import vault_problems
+
+if TYPE_CHECKING:
+    from dfs_core.server.full_node_parts import FullParts
+    from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
+
+
+def register_checks(
+    problems: ProblemList, context: NodeContext, info: NodeInfo, chunk_service: ChunkService, full: FullParts | None
+) -> None:
+    add_command = local_add_command(info.config.data_dir) or INVITE
+    was_alerted = full.alerts.has_reported_full if full and full.alerts else lambda node: False
+
+    def members() -> Iterator[Problem]:
+        out_s = full.settings.out_s if full else SETTINGS["out_ms"].default / 1000
+        reports = info.all_reports()
+        yield from absent_members(context, reports, out_s, add_command)
+        yield from link_problems(context)
+        yield from full_members(context, reports, was_alerted)
+
+    problems.check_node(lambda: _own_problems(info))
+    problems.check_cluster(members)
+    if full is not None:
+        _register_for_full_node(problems, info, chunk_service, full)
+
+
+def _register_for_full_node(
+    problems: ProblemList, info: NodeInfo, chunk_service: ChunkService, full: FullParts
+) -> None:
+    context = full.context
+    board = chunk_service.health_board
+
+    def recovery() -> Iterator[Problem]:
+        without_space = sorted({*chunk_service.filled(), *chunk_service.crowded()})
+        yield from vault_problems(board.vault_cover(), context.clock.wall(), without_space)
+        if not info.recovery_confirmed and not problems.is_practice_cluster():
+            yield unconfirmed_sheet()
+
+    suggestions = Suggestions(
+        context,
+        info,
+        compresses=lambda: full.settings.compress,
+        is_empty=lambda: board.has_no_files,
+        is_often_offline=full.returns.is_often_offline,
+    )
+    problems.check_cluster(recovery)
+    problems.check_cluster(suggestions.problems)
+    problems.check_cluster(lambda: waiting_folders(context, info.all_reports()))
+    problems.check_cluster(full.replica.admission.problems)
+    problems.check_cluster(full.recovery.problems)
+    problems.check_cluster(full.moves.problems, full.moves.refresh)
+    if full.alerts is not None:
+        problems.check_node(full.alerts.failed_deliveries)
+        problems.check_cluster(full.alerts.suggestions)
+
+
+def _own_problems(info: NodeInfo) -> Iterator[Problem]:
+    if info.gateway_failure:
+        yield GATEWAY_DOWN(info.gateway_failure)
+    if info.config.durability != "durable":
+        yield relaxed_durability()
+    for folder in info.folders:
+        if folder.problem and not folder.waits_on:
+            yield FOLDER_FAILING(
+                "a synced folder is not up to date",
+                SEE_FOLDERS(which="its"),
+                details=f"the synced folder {folder.path} is not up to date: {folder.problem}",
+                subject=folder.path,
+            )

@@ -1,0 +1,95 @@
+"""Check the members from this node's links and their reports, which works without a leader and for older nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+
+from dfs_core.advice import FREE_SPACE, REPLACE, SEE_FOLDERS, START
+from dfs_core.encoding.peer_messages import NodeReport
+from dfs_core.limits import DOWN_AFTER_S
+from dfs_core.model.disk_report import are_all_lost
+from dfs_core.model.fullness import is_full
+from dfs_core.model.health import rejected_node, space_reasons
+from dfs_core.model.ids import NodeId
+from dfs_core.model.member import Member
+from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, FOLDER_WAITING, LINK_BROKEN, NEARLY_FULL, UNREACHABLE
+from dfs_core.problems.problem import Problem
+from dfs_core.released_texts import decode_message, decode_refusal, reworded
+from dfs_core.replication.crowded_nodes import crowded_nodes
+from dfs_core.replication.log.node_context import FullContext, NodeContext
+from dfs_core.server.api.broken_links import find_broken_links
+from dfs_core.server.api.locked_nodes import locked_nodes
+from dfs_core.util.format import escaped, format_duration
+
+NEARLY_FULL_FRACTION = 0.1  # of the capacity is free
+RESOLVED_FRACTION = 0.15  # after an alert, so that a node at the limit does not cause one after the other
+
+Reports = Mapping[NodeId, NodeReport]
+
+
+def absent_members(context: NodeContext, reports: Reports, out_s: float, add_command: str) -> Iterator[Problem]:
+    """Yield a problem for each node that should be connected but is not. The health names the locked ones."""
+    silences = context.peers.silences()
+    if not silences:
+        return
+    locked = locked_nodes(context, reports)
+    rejected = context.peers.rejected()
+    for member in context.members.layout.members:
+        node = member.node
+        if node not in silences or node in locked or not member.is_node:
+            continue
+        if node in rejected:
+            yield rejected_node(node)
+        elif not member.away_ms or decode_refusal(context.peers.why_down(node)).is_permanent:
+            yield _unreachable(context, node, add_command)
+        elif _is_overdue(member, silences[node], out_s):
+            summary = f"{node.short} has been offline for more than {format_duration(member.away_ms / 1000)}"
+            yield AWAY_TOO_LONG(summary, START(it="it"), nodes=[node])
+
+
+def _is_overdue(member: Member, silent_s: float, out_s: float) -> bool:
+    return silent_s >= max(member.away_ms / 1000, out_s) + DOWN_AFTER_S
+
+
+def _unreachable(context: NodeContext, node: NodeId, add_command: str) -> Problem:
+    error = escaped(context.peers.why_down(node))
+    steps = [START(it="it")]
+    if advice := decode_message(error).advice:
+        steps = [advice]
+    elif isinstance(context, FullContext) and context.consensus.leader:
+        steps.append(REPLACE(it="it", add=add_command))
+    details = f"{node.short} cannot be reached: {decode_message(reworded(error)).problem}"
+    return UNREACHABLE(f"{node.short} is offline", *steps, details=details, nodes=[node])
+
+
+def link_problems(context: NodeContext) -> Iterator[Problem]:
+    for link in find_broken_links(context):
+        yield LINK_BROKEN(str(link), nodes=[link.receiver, link.sender])
+
+
+def full_members(context: NodeContext, reports: Reports, was_alerted: Callable[[NodeId], bool]) -> Iterator[Problem]:
+    """Yield a problem for each node that is short of space. `was_alerted(node)` is true if an alert has said so."""
+    crowded = crowded_nodes(reports)
+    for member in context.members.layout.members:
+        node = member.node
+        report = reports.get(node)
+        if report is None or not member.is_node or are_all_lost(report.disks):
+            continue
+        fraction = RESOLVED_FRACTION if was_alerted(node) else NEARLY_FULL_FRACTION
+        if node in crowded:
+            yield from space_reasons([node], [node])
+        elif not member.stores_chunks:
+            continue
+        elif is_full(report.free, report.capacity, report.chunk_bytes):
+            yield from space_reasons([node], [], report.chunk_bytes)
+        elif report.free < fraction * report.capacity:
+            summary = f"{node.short} is nearly full: {report.free >> 20:,} of {report.capacity >> 20:,} MiB are free"
+            yield NEARLY_FULL(summary, FREE_SPACE(), nodes=[node])
+
+
+def waiting_folders(context: NodeContext, reports: Reports) -> Iterator[Problem]:
+    layout = context.members.layout
+    machines = {each for node, report in reports.items() for each in report.waiting if layout.has_role(node, "full")}
+    for machine in sorted(machines):
+        summary = f"a synced folder on {escaped(machine)} is waiting for confirmation"
+        yield FOLDER_WAITING(summary, SEE_FOLDERS(which="that"), subject=machine)

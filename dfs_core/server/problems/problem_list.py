@@ -1,0 +1,137 @@
+"""Collect the one list of problems that `status`, `doctor`, the dashboard, the metrics and the alerts all read.
+
+It has three sources: the reasons for the health state, the checks of the cluster that every node runs for itself, and
+the problems that each node reports about itself. The list is computed from the current state whenever it is read, so a
+problem ends with its cause. A check must be quick and do no I/O, because the list matters most when a disk hangs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dfs_core.encoding.admin_messages import GetHealth, HealthFound
+from dfs_core.model.health_finding import as_finding
+from dfs_core.paths import is_practice
+from dfs_core.problems import cluster_kinds, health_kinds, node_kinds
+from dfs_core.problems.kinds import CLUSTER_KINDS, gravest_first, kind_of
+from dfs_core.problems.problem import ERROR, SUGGESTION, Problem
+from dfs_core.replication.log.node_context import NodeContext
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.problems.reported_problems import attributed, for_report, reported_by_peers
+from dfs_core.transport.exchange import Exchange
+
+if TYPE_CHECKING:
+    from dfs_core.server.api.status import NodeInfo
+    from dfs_core.server.maintenance.health import HealthBoard
+
+Check = Callable[[], Iterable[Problem]]
+
+_ALARMS_OF_ALL = {cluster_kinds.LOG_FULL.name, cluster_kinds.FILES_ABANDONED.name, cluster_kinds.GC_PAUSED.name}
+_ALARMS_OF_ONE = {cluster_kinds.NODE_FULL.name, cluster_kinds.DISK_CROWDED.name}
+
+
+class ProblemList:
+    """The problems of this node and of its cluster. The parts of the node register their checks here."""
+
+    def __init__(self, context: NodeContext, info: NodeInfo, board: HealthBoard) -> None:
+        self._context = context
+        self._info = info
+        self._board = board
+        self._node_checks: list[Check] = []
+        self._cluster_checks: list[Check] = []
+        self._refreshes: list[Callable[[], Awaitable[object]]] = []
+        self._first_seen: dict[str, float] = {}  # by kind
+        self.dismissed: Callable[[], Collection[str]] = tuple  # the kinds of suggestion that the owner has dismissed
+
+    def check_node(self, check: Check) -> None:
+        """Add a check for problems that only this node can notice. It runs for each report, so once a second."""
+        self._node_checks.append(check)
+
+    def check_cluster(self, check: Check, refresh: Callable[[], Awaitable[object]] | None = None) -> None:
+        """Add a check whose result the other full nodes find by themselves.
+
+        `refresh()` reads what the check needs from the disk. It must return even if the disk hangs.
+        """
+        self._cluster_checks.append(check)
+        if refresh is not None:
+            self._refreshes.append(refresh)
+
+    def own(self) -> list[Problem]:
+        """Return the problems for this node's report."""
+        return for_report(problem for check in self._node_checks for problem in check())
+
+    def alarms(self) -> list[str]:
+        """Return the released field `NodeStatus.alarms`. Damaged copies have a field of their own."""
+        own = [each for each in self.own() if each.severity == ERROR and each.kind != node_kinds.DAMAGED_COPIES.name]
+        here = self._context.node.short
+        shared = [
+            each
+            for each in self._of_cluster()
+            if each.kind in _ALARMS_OF_ALL or (each.kind in _ALARMS_OF_ONE and here in each.nodes)
+        ]
+        return [each.text for each in (*own, *shared)]
+
+    async def health(self, *, with_brief: bool = False) -> HealthFound:
+        """Return the health state with the whole list. `with_brief` adds the problems that are too young to show."""
+        for refresh in self._refreshes:
+            await refresh()
+        found = self._board.current()
+        dismissed = self.dismissed()
+        reasons = [each for each in found.problems if each.severity != SUGGESTION or each.kind not in dismissed]
+        problems = gravest_first(self._collect(reasons))
+        is_practice_cluster = self.is_practice_cluster()
+        problems = [
+            each
+            for each in problems
+            if each.severity != SUGGESTION or not (is_practice_cluster or each.kind in dismissed)
+        ]
+        lasting = self._lasting(problems)
+        return replace(
+            found,
+            reasons=[each.text for each in reasons],
+            findings=[as_finding(each) for each in reasons],
+            problems=problems if with_brief else lasting,
+        )
+
+    @answers(GetHealth)
+    async def _get_health(self, exchange: Exchange, _: GetHealth) -> None:
+        await self._board.wait_for_count()
+        await exchange.respond(await self.health())
+
+    def is_practice_cluster(self) -> bool:
+        context = self._context
+        nodes = [each for each in context.members.layout.members if each.is_node]
+        addresses = (
+            address
+            for each in nodes
+            for address in (self._info.advertise if each.node == context.node else context.peers.addresses(each.node))
+        )
+        return is_practice(str(self._info.config.data_dir), [each.role for each in nodes], addresses)
+
+    def _collect(self, reasons: Sequence[Problem]) -> Iterator[Problem]:
+        context = self._context
+        is_outdated = any(reason.kind == health_kinds.EARLIER.name for reason in reasons)
+        earlier = self._board.last_counted() if is_outdated else []
+        for reason in (*reasons, *earlier):
+            # The leader also cites absent and full nodes. The checks know those sooner, and without a leader.
+            if reason.kind not in CLUSTER_KINDS:
+                yield replace(reason, in_health=True)
+        cited = {(reason.kind, node) for reason in reasons for node in reason.nodes}
+        for problem in self._of_cluster():
+            is_cited = any((problem.kind, node) in cited for node in problem.nodes)
+            yield replace(problem, in_health=is_cited).map(context.events.name_nodes)
+        own = [attributed(each, context.node) for each in self.own()]
+        for problem in (*own, *reported_by_peers(context)):
+            yield problem.map(context.events.name_nodes)
+
+    def _of_cluster(self) -> list[Problem]:
+        return [problem for check in self._cluster_checks for problem in check()]
+
+    def _lasting(self, problems: Sequence[Problem]) -> list[Problem]:
+        """Return `problems` without those that are still normal. The alerts read the list often enough to time them."""
+        now = self._context.clock.now()
+        self._first_seen = {each.kind: self._first_seen.get(each.kind, now) for each in problems}
+        return [each for each in problems if now - self._first_seen[each.kind] >= kind_of(each).shown_after_s]

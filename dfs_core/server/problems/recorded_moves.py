@@ -1,0 +1,57 @@
+"""Follow the folder moves in the catalog, of which the interrupted ones are problems."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from dfs_core.catalog.query import RecordedMove
+from dfs_core.encoding.control_messages import UnfinishedMove
+from dfs_core.problems.problem import Problem
+from dfs_core.problems.wordings import interrupted_move
+from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.api.unfinished_moves import MOVES_MAX, is_running
+from dfs_core.util.last_known import LastKnown
+
+
+class RecordedMoves:
+    """The unfinished moves, as of the last `refresh`."""
+
+    def __init__(self, context: FullContext, info: NodeInfo) -> None:
+        self._context = context
+        self._info = info
+        self._read_index = -1
+        self._moves: Sequence[RecordedMove] = ()
+        self._reader = LastKnown(self._read, None)
+
+    async def refresh(self) -> None:
+        if self._read_index != self._context.consensus.applied_index:
+            await self._reader.get()
+
+    async def _read(self) -> None:
+        index = self._context.consensus.applied_index
+        self._moves = await asyncio.to_thread(self._context.catalog.folder_moves, MOVES_MAX)
+        self._read_index = index
+
+    async def close(self) -> None:
+        await self._reader.close()
+
+    def unfinished(self) -> list[UnfinishedMove]:
+        info = self._info
+        alive = self._context.peers.alive()
+        wall_ms = int(self._context.clock.wall() * 1000)
+        reported = set(info.moving).union(*(report.moving for node, report in info.reports.items() if node in alive))
+        return [
+            UnfinishedMove(
+                move.source,
+                move.target,
+                info.names.label(move.started_by),
+                move.started_ms,
+                running=is_running(move, reported, info.node, wall_ms),
+            )
+            for move in self._moves
+        ]
+
+    def problems(self) -> list[Problem]:
+        return [interrupted_move(move) for move in self.unfinished() if not move.running]
