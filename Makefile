@@ -168,6 +168,7 @@ docs: $(INSTALLED_DEV)
 	$(BIN)/python -m tools.manual.python_api
 	$(BIN)/python -m tools.manual.protocol
 	$(BIN)/python -m tools.manual.permissions
+	$(BIN)/python -m tools.manual.problems
 	$(BIN)/python -m tools.manual.settings
 	$(BIN)/python -m tools.manual.blocking_client_stub
 	$(BIN)/python tests/vectors/make_messages.py

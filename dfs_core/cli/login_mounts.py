@@ -8,12 +8,13 @@ from contextlib import suppress
 from pathlib import Path
 
 from dfs_core.cli.run import MEANINGS, OK
-from dfs_core.cli.service_report import NOT_RUNNING, START_S, state_text
+from dfs_core.cli.service_report import NOT_RUNNING, START_S
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.errors import ConfigError, DfsError
 from dfs_core.local.mount_service import installed_mounts, mount_service
 from dfs_core.local.service import ServiceState, SystemdUnit
 from dfs_core.local.service_plan import MountPlan
+from dfs_core.local.service_text import state_text
 from dfs_core.mount import mount_point, safe_unmount
 from dfs_core.util.format import shell_line, shell_word, tilde
 

@@ -115,3 +115,52 @@ RELAXED_DURABILITY = Kind(
     "A node does not flush its writes, so a power cut may lose files that were just stored. Remove its setting"
     " `durability`.",
 )
+NO_SERVICE = Kind(
+    "no_service",
+    SUGGESTION,
+    "service",
+    "Only in `doctor`: this machine's node does not start at boot. Install its [service](../services.md).",
+)
+SYNC_ENDS_AT_LOGOUT = Kind(
+    "sync_ends_at_logout",
+    SUGGESTION,
+    "folders",
+    "Only in `doctor`: syncing stops when this user logs out. `sudo loginctl enable-linger` prevents that.",
+)
+PORT_CLOSED = Kind(
+    "port_closed",
+    SUGGESTION,
+    "port",
+    "Only in `doctor`: other nodes cannot open a connection to this one. That is fine behind a [home"
+    " router](../multi-site.md).",
+)
+ADDRESS_MAY_CHANGE = Kind(
+    "address_may_change",
+    SUGGESTION,
+    "port",
+    "Only in `doctor`: others reach this node only at an address that the ISP may change. Give it a dynamic DNS name.",
+)
+SLOW_FSYNC = Kind(
+    "slow_fsync",
+    SUGGESTION,
+    "syncing",
+    "Only in `doctor`: flushing a small file takes over 0.1 s, which delays every upload. An SSD is faster.",
+)
+UNENCRYPTED_SWAP = Kind(
+    "unencrypted_swap",
+    SUGGESTION,
+    "swap",
+    "Only in `doctor`: keys and names may reach the swap space despite autolock. Encrypt it, or turn it off.",
+)
+NO_PAGE_CHECKSUMS = Kind(
+    "no_page_checksums",
+    SUGGESTION,
+    "databases",
+    "Only in `doctor`: this SQLite library cannot checksum the log and the catalog, so corruption would be found late.",
+)
+NO_FUSE = Kind(
+    "no_fuse",
+    SUGGESTION,
+    "mounts",
+    "Only in `doctor`: FUSE is missing, which [mounts](../mount.md) need.",
+)

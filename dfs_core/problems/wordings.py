@@ -4,15 +4,28 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import FINISH_MOVE, KEEP_SHEET, REPLACE_DISK, SCRUB_AGAIN
-from dfs_core.problems.cluster_kinds import MOVE_INTERRUPTED, SHEET_UNCONFIRMED
+from dfs_core.advice import FINISH_MOVE, KEEP_SHEET, REPLACE, REPLACE_DISK, SCRUB_AGAIN, START
+from dfs_core.problems.cluster_kinds import MOVE_INTERRUPTED, SHEET_UNCONFIRMED, UNREACHABLE
 from dfs_core.problems.node_kinds import DAMAGED_COPIES
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import RELAXED_DURABILITY
-from dfs_core.util.format import counted, format_wall, shell_word
+from dfs_core.released_texts import decode_message, reworded
+from dfs_core.util.format import counted, escaped, format_wall, shell_word
 
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import UnfinishedMove
+
+
+def unreachable_node(node: str, error: str, add_command: str) -> Problem:
+    """Describe the node with this short id, whose link has `error`. `add_command` is empty if no node can join now."""
+    error = escaped(error)
+    steps = [START(it="it")]
+    if advice := decode_message(error).advice:
+        steps = [advice]
+    elif add_command:
+        steps.append(REPLACE(it="it", add=add_command))
+    details = f"{node} cannot be reached: {decode_message(reworded(error)).problem}"
+    return UNREACHABLE(f"{node} is offline", *steps, details=details, nodes=[node])
 
 
 def unconfirmed_sheet() -> Problem:

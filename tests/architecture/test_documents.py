@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests import ablations
-from tools.manual import cli, json_page, permissions, settings
+from tools.manual import cli, json_page, permissions, problems, settings
 
 from .source_tree import ROOT, sources_with, tracked_files
 
@@ -23,7 +23,7 @@ def text_of(name: str) -> str:
 
 
 @pytest.mark.parametrize(
-    "generator", [settings, permissions, cli, json_page], ids=lambda generator: generator.PLACE.name
+    "generator", [settings, permissions, problems, cli, json_page], ids=lambda generator: generator.PLACE.name
 )
 def test_generated_pages_are_up_to_date(generator):
     assert generator.PLACE.read_text(encoding="utf-8") == generator.document(), "run `make docs`"

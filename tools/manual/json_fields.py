@@ -6,11 +6,10 @@ import msgspec
 
 from dfs_core.cli.commands.autolock_status import AutolockNode, AutolockStatus
 from dfs_core.cli.commands.du_diff import Difference
-from dfs_core.cli.commands.queue_uploads import Job
-from dfs_core.cli.mount_report import MountStatus
 from dfs_core.client.folders.check import Mismatch
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.sync_service.state import FolderState, Question
+from dfs_core.doctor.mount_report import MountStatus
 from dfs_core.encoding.admin_messages import (
     AccessEntry,
     AccessKey,
@@ -55,6 +54,7 @@ from dfs_core.encoding.link_messages import LinkEntry
 from dfs_core.encoding.space_messages import DataSize, FolderCopies, Freeable, FreeableFound, Room
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
+from dfs_core.local.queued_jobs import Job
 from dfs_core.model.autolock_assessment import Exposure, PowerCut
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DiskReport

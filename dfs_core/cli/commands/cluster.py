@@ -86,7 +86,7 @@ _DROPPABLE_COLUMNS = (1, 9, 6, 7, 8, 4)  # columns of `peers` to drop on a narro
 @with_node
 async def status(client: Client, as_json: bool) -> None:
     """Show the state of a node, and of the cluster as this node sees it. Your mounts are listed too."""
-    from dfs_core.cli.mount_report import describe, mount_statuses
+    from dfs_core.doctor.mount_report import describe, mount_statuses
 
     found, mounts = await client.status(), await asyncio.to_thread(mount_statuses)
     if as_json:

@@ -15,7 +15,6 @@ Its state is one of:
 from __future__ import annotations
 
 import fcntl
-import json
 import os
 import subprocess
 import sys
@@ -32,114 +31,27 @@ from dfs_core.cli.options import json_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import INTERRUPTED, OK, QUEUED, QUEUED_FOR, RETRYABLE_CODES, NodeSelector
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import DfsError, NotFound
+from dfs_core.local.queued_jobs import (
+    PAUSE_S_MIN,
+    Job,
+    Source,
+    load_job,
+    load_jobs,
+    now_ms,
+    queue_dir,
+    save_job,
+    stuck_jobs,
+)
 from dfs_core.paths import home, meant_node, operator_dir
 from dfs_core.released_texts import child_error
 from dfs_core.system_node import is_administrator, system_node_in
 from dfs_core.util.child_python import python_command, python_environment
 from dfs_core.util.format import format_wall, shell_line
 
-PAUSE_S_MIN, PAUSE_S_MAX = 5.0, 60.0
+PAUSE_S_MAX = 60.0
 REFUSED = 6  # exit code: the upload did not reach its write quorum
-REFUSED_S_MAX = 3600.0  # maximum delay between attempts after that exit code
-SHOWN_MS = 86_400_000  # how long a completed job stays in the list
 _FLAG = "--queue"
-
-
-class Source(msgspec.Struct):
-    """A file or directory that a queued command uploads.
-
-    `disks` maps the mount points that held it when the command was queued to the UUIDs of their file systems.
-    """
-
-    path: str
-    key: str
-    disks: dict[str, str]
-
-
-class Job(msgspec.Struct):
-    """A queued command, as it is saved on disk.
-
-    `state` is "waits", "stored" or "failed". `text` is the command's last message, or the reason why it is waiting.
-    `refused` is the number of consecutive attempts that failed because too few nodes accepted a copy.
-    """
-
-    id: str
-    words: list[str]
-    folder: str
-    queued_ms: int
-    state: str = "waits"
-    at_ms: int = 0
-    text: str = ""
-    environment: dict[str, str] = {}
-    sources: list[Source] = []  # empty if an older release queued the job
-    refused: int = 0
-
-    @property
-    def command(self) -> str:
-        """The command line as it was typed, escaped for printing."""
-        return printable(shell_line(self.words))
-
-    @property
-    def next_ms(self) -> int:
-        """The earliest time at which a job that the cluster refused may be retried, or 0 for any other job.
-
-        The delay doubles with each refusal, up to `REFUSED_S_MAX`.
-        """
-        pause_s = min(PAUSE_S_MIN * 2.0 ** min(self.refused, 30), REFUSED_S_MAX)
-        return self.at_ms + int(pause_s * 1000) if self.refused else 0
-
-    @property
-    def problem(self) -> str:
-        """The error of a failed or refused job, with a hint on how to remove it. Empty for all other jobs."""
-        if self.state == "stored" or (self.state == "waits" and not self.refused):
-            return ""
-        again = f"; next attempt at {format_wall(self.next_ms)}" if self.refused else ""
-        return f"{self.text}{again}; 'dfs-core queue remove {self.id}' removes it from the queue"
-
-
-def _queue_dir() -> Path:
-    return home() / "client" / "queue"
-
-
-def _jobs() -> list[Job]:
-    """Return all jobs, oldest first. Jobs that completed more than a day ago are deleted instead of returned."""
-    found = []
-    for path in sorted(_queue_dir().glob("*.json")):
-        job = _read(path)
-        if job is not None and job.state == "stored" and _now_ms() - job.at_ms > SHOWN_MS:
-            with suppress(OSError):  # the disk may be read-only
-                path.unlink()
-        elif job is not None:
-            found.append(job)
-    return found
-
-
-def _read(path: Path) -> Job | None:
-    """Load a job from its file. Returns None if the file has been removed or is invalid.
-
-    Uses `json` because file names that are not UTF-8 contain lone surrogates, which msgspec's JSON decoder rejects.
-    """
-    try:
-        return msgspec.convert(json.loads(path.read_bytes()), type=Job)
-    except (FileNotFoundError, ValueError):
-        return None
-
-
-def _save(job: Job) -> None:
-    path = _queue_dir() / f"{job.id}.json"
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    temporary = path.with_suffix(".new")
-    temporary.touch(mode=0o600)
-    temporary.write_text(json.dumps(msgspec.to_builtins(job)))
-    fsync_path(temporary)
-    temporary.replace(path)
-    fsync_path(path.parent)
-
-
-def _now_ms() -> int:
-    return int(time.time() * 1000)
 
 
 def enqueue(words: Sequence[str], given: Mapping[str, Any]) -> int:
@@ -149,16 +61,16 @@ def enqueue(words: Sequence[str], given: Mapping[str, Any]) -> int:
     environment = {name: value for name, value in os.environ.items() if name.startswith("DFS_")}
     if cluster := _cluster_of(given["where"]):
         environment[QUEUED_FOR] = cluster
-    job = Job(f"{time.time_ns():x}", kept, str(Path.cwd()), _now_ms(), environment=environment, sources=_sources(given))
-    same = next((each for each in _jobs() if each.state == "waits" and _identity(each) == _identity(job)), None)
+    job = Job(f"{time.time_ns():x}", kept, str(Path.cwd()), now_ms(), environment=environment, sources=_sources(given))
+    same = next((each for each in load_jobs() if each.state == "waits" and _identity(each) == _identity(job)), None)
     if same:
         # A running attempt may have read the files before they changed, so the new `queued_ms` forces another run. The
         # backoff is reset because the user may have added a node.
         job = msgspec.structs.replace(same, queued_ms=job.queued_ms, refused=0)
-    _save(job)
-    for each in _jobs():
+    save_job(job)
+    for each in load_jobs():
         if each.state == "failed" and _identity(each) == _identity(job):  # the user has presumably fixed the cause
-            (_queue_dir() / f"{each.id}.json").unlink(missing_ok=True)
+            (queue_dir() / f"{each.id}.json").unlink(missing_ok=True)
     say(f"{'queued already' if same else 'queued'}, not stored yet; 'dfs-core queue' shows the status")
     for other in stuck_jobs():
         say(f"the queued command '{other.command}' has not stored all its files either: {printable(other.problem)}")
@@ -216,7 +128,7 @@ def _exists(path: Path | str) -> bool:
 
 def resume() -> None:
     """Start the background process that sends the queue, if a job is waiting and no such process is running."""
-    if not any(job.state == "waits" for job in _jobs()):
+    if not any(job.state == "waits" for job in load_jobs()):
         return
     with _sender_lock() as acquired:
         if not acquired:
@@ -237,8 +149,8 @@ def _sender_lock(*, wait: bool = False) -> Iterator[bool]:
 
     The lock is held until the end of the block. With `wait`, it is always acquired.
     """
-    _queue_dir().mkdir(mode=0o700, parents=True, exist_ok=True)
-    with (_queue_dir() / "lock").open("w") as lock:
+    queue_dir().mkdir(mode=0o700, parents=True, exist_ok=True)
+    with (queue_dir() / "lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -266,7 +178,7 @@ def queue(context: click.Context, as_json: bool) -> int:
     """
     if context.invoked_subcommand is not None:
         return OK
-    jobs = _jobs()
+    jobs = load_jobs()
     if as_json:
         out_json(*(msgspec.structs.replace(job, environment={}) for job in jobs))
         return OK
@@ -282,11 +194,6 @@ def queue(context: click.Context, as_json: bool) -> int:
     return OK
 
 
-def stuck_jobs() -> list[Job]:
-    """Return the jobs that need the user's attention: those that have failed or that the cluster has refused."""
-    return [job for job in _jobs() if job.problem]
-
-
 def _state(job: Job) -> str:
     return "not stored yet" if job.state == "waits" else f"{job.state} {format_wall(job.at_ms)}"
 
@@ -297,12 +204,12 @@ def send() -> int:
 
     Normally, a background process runs them automatically. If it is running, this command waits for it.
     """
-    for job in _jobs():
+    for job in load_jobs():
         if job.refused and sys.stderr.isatty():  # a user who runs this by hand may have added a node
-            _save(msgspec.structs.replace(job, refused=0))
+            save_job(msgspec.structs.replace(job, refused=0))
     with _sender_lock(wait=True):
         pause_s = 0.0
-        while waiting := [job for job in _jobs() if job.state == "waits"]:
+        while waiting := [job for job in load_jobs() if job.state == "waits"]:
             time.sleep(pause_s)
             pause_s = min(max(PAUSE_S_MIN, 2 * pause_s), PAUSE_S_MAX)
             for job in waiting:
@@ -314,17 +221,17 @@ def send() -> int:
 
 def _run(id_: str) -> bool:
     """Run the job `id_` unless it must wait, and save its new state. Return True if it has finished or was removed."""
-    path = _queue_dir() / f"{id_}.json"
-    job = _read(path)
+    path = queue_dir() / f"{id_}.json"
+    job = load_job(path)
     if job is None:  # removed while other jobs were running
         return True
-    if job.at_ms <= _now_ms() < job.next_ms:  # back off, unless the clock was set back
+    if job.at_ms <= now_ms() < job.next_ms:  # back off, unless the clock was set back
         return False
     missing = _missing_disk(job) or _blocking_job(job)
     code, message = (1, missing) if missing else _execute(job)
     if not missing:
         missing = _missing_disk(job)  # a disk that was removed during the run means that only some files were stored
-    now = _read(path)
+    now = load_job(path)
     if now is None:
         return True
     stopped = code < 0 or code == INTERRUPTED  # by a signal or by Ctrl-C
@@ -336,7 +243,7 @@ def _run(id_: str) -> bool:
         say(f"{state}: {shell_line(job.words)}")
     if not missing or missing != now.text:  # avoid writing to disk every minute while nothing changes
         refused = now.refused + 1 if code == REFUSED and not missing else 0
-        _save(msgspec.structs.replace(now, state=state, at_ms=_now_ms(), text=missing or message, refused=refused))
+        save_job(msgspec.structs.replace(now, state=state, at_ms=now_ms(), text=missing or message, refused=refused))
     return state != "waits"
 
 
@@ -366,7 +273,7 @@ def _blocking_job(job: Job) -> str:
     does not wait for a job whose disk is missing. Two memory cards can both have a `DCIM` directory with different
     photos, and one card must not hold up the other.
     """
-    for other in _jobs():
+    for other in load_jobs():
         if other.id == job.id:
             break
         same = [
@@ -408,9 +315,9 @@ def _execute(job: Job) -> tuple[int, str]:
 @click.argument("job", metavar="ID")
 def remove(job: str) -> int:
     """Remove a command from the queue."""
-    found = [each for each in _jobs() if each.id == job]
+    found = [each for each in load_jobs() if each.id == job]
     if not found:
         raise NotFound(f"no queued command has the id {job!r}; 'dfs-core queue' lists the ids")
-    (_queue_dir() / f"{found[0].id}.json").unlink(missing_ok=True)
+    (queue_dir() / f"{found[0].id}.json").unlink(missing_ok=True)
     out(f"removed {job} from the queue")
     return OK

@@ -20,12 +20,13 @@ from dfs_core.cli.commands.node_option_hint import PassesNodeOptions
 from dfs_core.cli.options import PATH, Command, json_option
 from dfs_core.cli.output import out_fields, out_json
 from dfs_core.cli.repeated_options import check_repeated_options
-from dfs_core.cli.service_report import NOT_RUNNING, state_text, wait_for_node
+from dfs_core.cli.service_report import NOT_RUNNING, wait_for_node
 from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.local.launchd_permissions import folders_warning
 from dfs_core.local.running_services import RunningService, running_services
 from dfs_core.local.service import Service, ServicePlan, SystemdUnit, runs_node_in, service
+from dfs_core.local.service_text import state_text
 from dfs_core.node_record import DEFAULT_SERVICE, is_disabled
 from dfs_core.paths import forget_service, is_prepared, missing_node, own_node
 from dfs_core.rejection_mark import why_rejected

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 
-from dfs_core.advice import FREE_SPACE, REPLACE, SEE_FOLDERS, START
+from dfs_core.advice import FREE_SPACE, SEE_FOLDERS, START
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.limits import DOWN_AFTER_S
 from dfs_core.model.disk_report import are_all_lost
@@ -12,9 +12,10 @@ from dfs_core.model.fullness import is_full
 from dfs_core.model.health import rejected_node, space_reasons
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
-from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, FOLDER_WAITING, LINK_BROKEN, NEARLY_FULL, UNREACHABLE
+from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, FOLDER_WAITING, LINK_BROKEN, NEARLY_FULL
 from dfs_core.problems.problem import Problem
-from dfs_core.released_texts import decode_message, decode_refusal, reworded
+from dfs_core.problems.wordings import unreachable_node
+from dfs_core.released_texts import decode_refusal
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.api.broken_links import find_broken_links
@@ -34,6 +35,7 @@ def absent_members(context: NodeContext, reports: Reports, out_s: float, add_com
         return
     locked = locked_nodes(context, reports)
     rejected = context.peers.rejected()
+    has_leader = isinstance(context, FullContext) and context.consensus.leader is not None
     for member in context.members.layout.members:
         node = member.node
         if node not in silences or node in locked or not member.is_node:
@@ -41,7 +43,7 @@ def absent_members(context: NodeContext, reports: Reports, out_s: float, add_com
         if node in rejected:
             yield rejected_node(node)
         elif not member.away_ms or decode_refusal(context.peers.why_down(node)).is_permanent:
-            yield _unreachable(context, node, add_command)
+            yield unreachable_node(node.short, context.peers.why_down(node), add_command if has_leader else "")
         elif _is_overdue(member, silences[node], out_s):
             summary = f"{node.short} has been offline for more than {format_duration(member.away_ms / 1000)}"
             yield AWAY_TOO_LONG(summary, START(it="it"), nodes=[node])
@@ -49,17 +51,6 @@ def absent_members(context: NodeContext, reports: Reports, out_s: float, add_com
 
 def _is_overdue(member: Member, silent_s: float, out_s: float) -> bool:
     return silent_s >= max(member.away_ms / 1000, out_s) + DOWN_AFTER_S
-
-
-def _unreachable(context: NodeContext, node: NodeId, add_command: str) -> Problem:
-    error = escaped(context.peers.why_down(node))
-    steps = [START(it="it")]
-    if advice := decode_message(error).advice:
-        steps = [advice]
-    elif isinstance(context, FullContext) and context.consensus.leader:
-        steps.append(REPLACE(it="it", add=add_command))
-    details = f"{node.short} cannot be reached: {decode_message(reworded(error)).problem}"
-    return UNREACHABLE(f"{node.short} is offline", *steps, details=details, nodes=[node])
 
 
 def link_problems(context: NodeContext) -> Iterator[Problem]:

@@ -42,7 +42,7 @@ def mount_statuses() -> list[MountStatus]:
 
 def _status_of_service(plan: MountPlan) -> MountStatus:
     """Return the status of a mount that has a service but is not mounted."""
-    from dfs_core.cli.service_report import state_text
+    from dfs_core.local.service_text import state_text
 
     status = MountStatus(str(plan.directory), f"dfs:{plan.folder}", "unmounted", at_login=True)
     with suppress(DfsError):  # systemd cannot be asked, as after `su`

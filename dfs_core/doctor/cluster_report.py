@@ -1,0 +1,79 @@
+"""Present the cluster's list of problems, and confirm what is in order. The nodes have done the checking."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from dfs_core.advice import (
+    SEE_HEALTH_ITEMS,
+)
+from dfs_core.client.texts.problem_list import problems_of
+from dfs_core.doctor.finding import Finding, Result, noted, passed
+from dfs_core.problems.kinds import kind_of
+from dfs_core.problems.problem import Problem, condensed
+from dfs_core.util.format import format_duration, format_size
+
+if TYPE_CHECKING:
+    pass
+
+
+def report_cluster(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[Result]:
+    problems = problems_of(status)
+    of_files = [each for each in problems if each.in_health and kind_of(each).check == "files"]
+    yield passed("node", f"{status.name}, {status.role}, running for {format_duration(status.up_s)}")
+    yield _files(status, of_files)
+    yield from _disks(status)
+    failed_checks = {kind_of(each).check for each in problems}
+    yield from (each for each in _confirmations(status, settings) if each.check not in failed_checks)
+    yield from condensed(each for each in problems if each not in of_files)
+
+
+def _files(status: NodeStatus, problems: list[Problem]) -> Finding:
+    """Return the one line for the health state, which scripts look for."""
+    steps = [each.remedy.text for each in problems if each.remedy.text]
+    if status.under_chunks and status.role == "full":
+        steps.append(SEE_HEALTH_ITEMS())
+    text = "; ".join((status.health, *(each.statement for each in problems)))
+    advice = "; ".join(dict.fromkeys(steps))
+    return Finding("files", "ok" if status.health == "HEALTHY" else "wrong", text, advice, problems)
+
+
+def _disks(status: NodeStatus) -> Iterator[Result]:
+    for disk in (disk for peer in status.peers if peer.liveness == "self" for disk in peer.disks):
+        if disk.is_lost:
+            continue
+        text = f"{disk.path}: {disk.shown_state}, {format_size(disk.bytes)} of {format_size(disk.capacity)}"
+        if disk.moving_bytes:
+            text += f", {format_size(disk.moving_bytes)} to move"
+        if disk.reason:
+            text += f"; {disk.reason}"
+        yield passed("disks", text) if disk.shown_state == "working" else noted("disks", text)
+
+
+def _confirmations(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[Finding]:
+    """Yield what is in order. Each line has its own condition, since a dismissed suggestion is in no list."""
+    yield passed("disk errors", "no damaged copy is reported")
+    if status.held.hold_s > 0:
+        yield passed(
+            "hold", f"chunks that the cluster deletes can be restored for {format_duration(status.held.hold_s)}"
+        )
+    if status.role == "full":
+        sheet = "the sheet is in a safe place" if status.recovery_confirmed else "a practice cluster needs none"
+        yield passed("recovery sheet", sheet)
+    cover = status.vaults
+    if cover.vaults and cover.text:
+        yield passed("vault backup", cover.text) if cover.restorable else noted("vault backup", cover.text)
+    if all(peer.version in ("", status.version) for peer in status.peers):
+        yield passed("versions", f"all nodes run {status.version}")
+    if settings.get("compress"):
+        yield passed("compression", "on, for versions that are stored while all nodes run 0.10.0 or later")
+    setups = [peer.autolock for peer in status.peers if peer.role == "full" and peer.autolock]
+    if setups and all(setup.on for setup in setups):
+        yield passed("autolock", "on for all running full nodes")
+    for peer in status.peers:
+        for drive in peer.drives if peer.liveness in ("self", "up") else ():
+            text = f"{drive.url} on {peer.name}"
+            if drive.fingerprint:
+                text += f"; its certificate authority has the SHA-256 fingerprint {drive.fingerprint}"
+            yield passed("drive", text)

@@ -1,0 +1,117 @@
+"""Choose the checks that apply to this machine: that of a running node, of a stopped one, or of an operator.
+
+Only `examine` talks to a node. The other functions do blocking I/O on this machine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from dfs_core.advice import START
+from dfs_core.client.texts.practice_cluster import is_practice_cluster
+from dfs_core.doctor.cluster_report import report_cluster
+from dfs_core.doctor.connections import check_connections
+from dfs_core.doctor.finding import Finding, Result, as_finding, passed
+from dfs_core.doctor.node_machine import check_locked_node, check_running_node, check_stopped_node
+from dfs_core.doctor.user_services import check_user_services
+from dfs_core.errors import ConfigError, DfsError, NodeLocked, NodeNotRunning, NotAdmitted, PeerError
+from dfs_core.problems import machine_kinds as kinds
+from dfs_core.problems.node_kinds import FOLDER_FAILING
+from dfs_core.problems.problem import SUGGESTION, Problem
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client, MemberExamined, NodeStatus
+
+
+class Examination(NamedTuple):
+    """The answers of a running node."""
+
+    status: NodeStatus
+    members: list[MemberExamined] | None
+    settings: dict[str, int]
+    dismissed: list[str]
+
+
+async def examine(client: Client) -> Examination:
+    status = await client.status()
+    members = None
+    settings = {}
+    dismissed: list[str] = []
+    with suppress(DfsError):  # older nodes do not support this request
+        members = await client.examine()
+    with suppress(DfsError):  # a vault does not know the settings
+        settings = {setting.name: setting.value for setting in (await client.settings()).settings}
+    return Examination(status, members, settings, dismissed)
+
+
+def diagnose(found: Examination, *, is_remote: bool) -> list[Finding]:
+    """Return the findings about a running node, its cluster and this machine."""
+    status = found.status
+    results = [*report_cluster(status, found.settings), *check_connections(status, found.members)]
+    if is_remote:
+        results = [_about_remote_node(each, status.name) for each in results]
+    else:
+        results += check_running_node(status)
+    results += check_user_services(node_is_stopped=False)
+    own_folders = {
+        each.subject for each in results if isinstance(each, Problem) and each.kind == kinds.FOLDER_NOT_SYNCED.name
+    }
+
+    def is_shown(problem: Problem) -> bool:
+        if problem.severity == SUGGESTION:
+            return problem.kind not in found.dismissed and not is_practice_cluster(status)
+        return problem.kind != FOLDER_FAILING.name or problem.subject not in own_folders
+
+    return [as_finding(each) for each in results if isinstance(each, Finding) or is_shown(each)]
+
+
+def _about_remote_node(result: Result, name: str) -> Result:
+    """Replace "this node" by the examined node's name. A problem that a node has reported names that node already."""
+    node = f"node {name}" if name else "the remote node"
+
+    def named(text: str) -> str:
+        return text.replace("this node", node)
+
+    if isinstance(result, Problem):
+        return result if result.remedy.node else result.map(named)
+    return Finding(result.check, result.state, named(result.text), named(result.advice), result.problems)
+
+
+def diagnose_stopped(error: NodeNotRunning, data_dir: Path | None) -> list[Finding]:
+    """Return the findings about a machine whose node is stopped or locked."""
+    if isinstance(error, NodeLocked):
+        return _with_user_services(check_locked_node(error), node_is_stopped=True)
+    stopped = kinds.NODE_STOPPED("the node is not running", str(error))
+    machine = check_stopped_node(data_dir) if data_dir else []
+    return _with_user_services([stopped, *machine], node_is_stopped=True)
+
+
+def diagnose_operator(directory: Path, examine_any: Callable[[list[str]], Examination]) -> list[Finding]:
+    """Check the certificate, and the first node that responds at an address that a synced folder would try."""
+    from dfs_core.client.connections.operator_connection import Operator
+    from dfs_core.client.sync_service.config import load_folders
+
+    try:
+        addresses = Operator.load(directory).addresses()
+    except ConfigError as error:
+        return _with_user_services([kinds.OPERATOR_INVALID(str(error))])
+    with suppress(ConfigError):
+        addresses[:0] = (one.reach.connect for one in load_folders() if Path(one.reach.operator_dir) == directory)
+    role = passed("operator", f"this machine is an operator, and needs no node; its certificate is in {directory}")
+    try:
+        found = examine_any(addresses)
+    except NotAdmitted as error:
+        return _with_user_services([role, kinds.NO_CONNECTION(str(error))])
+    except (PeerError, NodeNotRunning) as error:
+        return _with_user_services(
+            [role, kinds.NO_CONNECTION(f"no known node responds: {error}", START(it="the nodes"))]
+        )
+    connection = passed("connection", "the following node of the cluster accepts the certificate")
+    return [role, connection, *diagnose(found, is_remote=True)]
+
+
+def _with_user_services(results: Iterable[Result], *, node_is_stopped: bool = False) -> list[Finding]:
+    return [as_finding(each) for each in (*results, *check_user_services(node_is_stopped=node_is_stopped))]

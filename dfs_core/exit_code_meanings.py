@@ -1,0 +1,25 @@
+"""What the exit codes of `dfs-core` mean, for the manual and for the state of a service that has failed."""
+
+MEANINGS: dict[int, str] = {
+    0: "done",
+    1: "several files failed for different reasons, `check` found differences, or another error",
+    2: "the command line, a key, a range or an option is invalid",
+    3: "no such key, version or transfer",
+    4: "data is damaged or lost: no intact copy was found",
+    5: "a local file cannot be read or written, exists already, or changed while it was read",
+    6: "too few nodes accepted a copy, or have room for one; that file was not stored",
+    7: "no majority of the voters can be reached; nothing was stored",
+    8: "the connection was lost before the node responded; it is safe to store again",
+    9: "a node cannot be reached or did not respond in time",
+    10: "not allowed, or refused by the cluster",
+    11: "a node's data directory is full, locked, or incompatible with this version of dfs, or it cannot listen",
+    12: "a setting is missing, malformed or unknown",
+    13: "the selected node is not running, or did not start",
+    14: "the two programs use incompatible protocol versions",
+    15: "this node was removed, or its data directory was copied or restored: see `dfs-core recovery rejoin`",
+    16: "`sync` needs confirmation (`--yes`): it would remove nearly all or others' files, or a disk is not mounted",
+    17: "the upload was queued and is not stored yet; `dfs-core queue` shows its status",
+    18: "the node has autolock and is locked: see `dfs-core unlock`",
+    130: "interrupted by Ctrl-C, or the transfer was cancelled",
+    141: "the output pipe was closed by its reader",
+}
