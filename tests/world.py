@@ -39,8 +39,6 @@ from dfs_core.replication.workers.worker import WorkerRunner
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import InitResult, init
 from dfs_core.server.cluster_join import join
-from dfs_core.server.maintenance import chunk_worker_setup
-from dfs_core.server.maintenance.chunk_worker_setup import OVERDUE_SHOWN
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.store.base import ChunkStore, Durability
 from dfs_core.store.durable_io import DiskReserve
@@ -112,7 +110,6 @@ class World:
         self.folders: dict[NodeId, str] = {}  # names of the data directories below `place`
         self._paused = set(CHUNK_WORKERS)
         self._runners: list[WorkerRunner] = []
-        self._without_alarm = [*OVERDUE_SHOWN, *CHUNK_WORKERS]  # no owner has forgotten these pauses
 
     @classmethod
     @asynccontextmanager
@@ -123,7 +120,6 @@ class World:
             init, folder / "n1", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=CHUNK
         )
         async with world._stack as stack:
-            stack.enter_context(patch.object(chunk_worker_setup, "OVERDUE_SHOWN", world._without_alarm))
             world.node = await world._start("n1")
             world.client = await stack.enter_async_context(Client.connect(world.control))
             await advance_until(lambda: world.node.full.writer.chunk_bytes() == CHUNK)  # wait for the settings to load
@@ -146,11 +142,20 @@ class World:
         elif name not in self.on_disk:
             environment = replace(environment, open_store=opened)
         node_stack = await self._stack.enter_async_context(AsyncExitStack())
-        with patch.object(worker, "WorkerRunner", self._runner):
+        with patch.object(worker, "WorkerRunner", self._runner), self._without_own_pauses():
             node = await node_stack.enter_async_context(Node(NodeConfig.load(self.place / name), environment))
         self._node_stacks[node.node_id], self.nodes[node.node_id] = node_stack, node
         self.chunks[node.node_id], self.folders[node.node_id] = store, name
         return node
+
+    def _without_own_pauses(self):
+        """Keep the workers that this world pauses out of the problems of a node that starts in the block."""
+        problems = worker.WorkerPool.problems
+
+        def others(pool):
+            return [each for each in problems(pool) if each.kind != "worker_paused" or each.subject not in self._paused]
+
+        return patch.object(worker.WorkerPool, "problems", others)
 
     def _runner(self, *arguments: Any, **named: Any) -> WorkerRunner:
         self._runners.append(runner := WorkerRunner(*arguments, **named))
@@ -172,7 +177,6 @@ class World:
             elif runner.worker.name in self._paused - names:
                 runner.resume()
         self._paused = names
-        self._without_alarm[:] = [*OVERDUE_SHOWN, *names]
 
     @property
     def control(self) -> Path:

@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import (
-    SEE_HEALTH_ITEMS,
-)
+from dfs_core.advice import SEE_HEALTH_ITEMS
 from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.doctor.finding import Finding, Result, noted, passed
 from dfs_core.problems.kinds import kind_of
@@ -15,7 +13,7 @@ from dfs_core.problems.problem import Problem, condensed
 from dfs_core.util.format import format_duration, format_size
 
 if TYPE_CHECKING:
-    pass
+    from dfs_core.client import NodeStatus
 
 
 def report_cluster(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[Result]:

@@ -26,7 +26,7 @@ from dfs_core.released_texts import decode_refusal
 from dfs_core.util.format import counted, format_duration, short_id
 
 if TYPE_CHECKING:
-    pass
+    from dfs_core.client import MemberExamined, NodeStatus
 
 # Tolerated clock skew. S3 requests only fail beyond 15 minutes, but the timestamps of versions become confusing much
 # earlier.

@@ -45,6 +45,7 @@ from dfs_core.util.format import format_size, shell_word
 from dfs_core.util.installation import how_to_install
 
 if TYPE_CHECKING:
+    from dfs_core.client import NodeStatus
     from dfs_core.local.service import ServiceState
 
 SLOW_FSYNC_S = 0.1

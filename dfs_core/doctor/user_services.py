@@ -25,7 +25,7 @@ from dfs_core.problems.problem import WARNING
 from dfs_core.released_texts import decode_message
 
 if TYPE_CHECKING:
-    pass
+    from dfs_core.client.sync_service.state import FolderState
 
 
 def check_user_services(*, node_is_stopped: bool) -> list[Result]:

@@ -11,7 +11,7 @@ import msgspec
 
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.paths import home
-from dfs_core.util.format import escaped, format_wall, shell_line
+from dfs_core.util.format import format_wall, shell_line
 
 PAUSE_S_MIN = 5.0
 REFUSED_S_MAX = 3600.0  # maximum delay between attempts that the cluster refuses
@@ -49,8 +49,8 @@ class Job(msgspec.Struct):
 
     @property
     def command(self) -> str:
-        """The command line as it was typed, escaped for printing."""
-        return escaped(shell_line(self.words))
+        """The command line as it was typed."""
+        return shell_line(self.words)
 
     @property
     def next_ms(self) -> int:

@@ -83,9 +83,10 @@ def test_metrics_in_the_alerting_rules_exist():
 
 
 @pytest.mark.parametrize(
-    "module", ["model/health", "cli/commands/doctor", "server/maintenance/health", "server/maintenance/alerts"]
+    "module", ["model/health", "doctor/", "server/problems/", "server/maintenance/health", "server/maintenance/alerts"]
 )
 def test_health_checks_take_their_advice_from_the_advice_module(module):
-    (source,) = [each for each in sources() if each.path == f"dfs_core/{module}.py"]
-    own = [line for text in texts(source.nodes) for line in COMMAND.findall(text)]
+    found = [each for each in sources() if each.path.startswith(f"dfs_core/{module}")]
+    assert found
+    own = [line for source in found for text in texts(source.nodes) for line in COMMAND.findall(text)]
     assert [line for line in own if not line.startswith("alerts list")] == [], "move this advice to dfs_core/advice.py"

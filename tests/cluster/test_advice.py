@@ -27,18 +27,17 @@ from msgspec.structs import replace
 from dfs_core import advice
 from dfs_core.advice import Advice
 from dfs_core.catalog.log import LogStore
-from dfs_core.cli import mount_report
-from dfs_core.cli.commands import queue_uploads
 from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.client.sync_service.state import FolderState
 from dfs_core.disk import mounts
 from dfs_core.disk.io_error_classification import translate_os_errors
+from dfs_core.doctor import mount_report
 from dfs_core.encoding.admin_messages import ClusterExamined, ExamineCluster, MemberExamined
 from dfs_core.encoding.control_messages import GetStatus, NodeStatus, VaultCover
 from dfs_core.errors import NotEnoughCopies, NotLeader, StoreError, StoreFull
 from dfs_core.gateway import run
 from dfs_core.limits import GIB
-from dfs_core.local import disk_checks, process, state
+from dfs_core.local import disk_checks, process, queued_jobs, state
 from dfs_core.local.service import ServiceState
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.model import locked_findings
@@ -989,7 +988,7 @@ ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.SEE_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[FAILED]),
     advice.SET_CLOCK: lambda world, _: with_member(world, ahead_ms=60_000),
     advice.STORE_AGAIN: lambda *_: patch.object(
-        queue_uploads, "stuck_jobs", return_value=[queue_uploads.Job("7", ["rm"], "/", 0)]
+        queued_jobs, "stuck_jobs", return_value=[queued_jobs.Job("7", ["rm"], "/", 0)]
     ),
 }
 

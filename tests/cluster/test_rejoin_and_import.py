@@ -320,7 +320,7 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
     assert (await world.run("recovery", "rejoin", await world.node.invite("full", 600), "--yes", folder="n3"))[0] == 0
     clone = await world.start("n3")
     await advance_until(lambda: b"former-2" in (clone.chunk_service.state.get(DOCUMENT) or b""))
-    assert not clone.full.recovery.abandoned_files.alarms(), "an ended alarm stays ended after another rejoin"
+    assert not clone.full.recovery.abandoned_files.problems(), "an ended alarm stays ended after another rejoin"
 
 
 async def test_lost_and_remove_tell_where_the_chunks_of_a_rejoining_node_are(own_world):

@@ -9,6 +9,7 @@ from dfs_core.cli.commands.du_diff import Difference
 from dfs_core.client.folders.check import Mismatch
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.sync_service.state import FolderState, Question
+from dfs_core.doctor.finding import Finding
 from dfs_core.doctor.mount_report import MountStatus
 from dfs_core.encoding.admin_messages import (
     AccessEntry,
@@ -60,6 +61,7 @@ from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.space_account import CATEGORIES, SpaceAccount
+from dfs_core.problems.problem import Problem, Remedy
 from dfs_core.s3_import.minio_users import AccountOutcome
 
 COMMON: dict[str, str] = {  # fields that have the same meaning in several objects
@@ -79,6 +81,7 @@ COMMON: dict[str, str] = {  # fields that have the same meaning in several objec
     "data_dir": "the node's data directory",
     "up_s": "seconds since the node became ready",
     "reasons": "texts that explain the health state",
+    "problems": "the [problems](problems.md) of the cluster, the gravest first; null or empty from an older node",
     "findings": (
         "the `reasons` as objects with `problem`, `advice`, `kind` (`unreachable`, `storage_failed`, `copies`,"
         " `counting`, `earlier`, `few_nodes`, `locked` or empty) and"
@@ -519,6 +522,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "age_s": "seconds since the report was received; -1 if there is none",
     },
     HealthReport: {
+        "problems": "the `reasons` as problems; one that only explains the state has the severity `remark`",
         "state": "health at the time of the report: `HEALTHY`, `DEGRADED`, `AT RISK` or `LOST`",
         "term": "Raft term (election number) in which the leader made the report",
         "number": "the report number; within one `term`, later reports have higher numbers",
@@ -764,6 +768,28 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "beyond_vaults_bytes": (
             "total size of the files that fit in addition to `free_bytes`, but would get no copy on a vault"
         ),
+    },
+    Problem: {
+        "kind": "one of the [kinds](problems.md); later releases may add more",
+        "severity": "`error`, `warning` or `suggestion`",
+        "summary": "the problem in plain words",
+        "details": "the same with counts and causes; empty if the summary says everything",
+        "nodes": "short ids of the nodes that it is about",
+        "subject": "tells apart problems of one kind on the same nodes, such as the name of a worker",
+        "remedy": "what to do (fields in a separate table)",
+        "in_health": "true if `reasons` mentions it too",
+    },
+    Remedy: {
+        "text": "the advice; may be empty",
+        "command": "the arguments of `dfs-core`, if one command is the remedy or its first step; never from a vault",
+        "node": "short id of the node on whose machine the remedy applies; empty if any full node will do",
+    },
+    Finding: {
+        "check": "what was checked",
+        "state": "`ok`, `note` or `wrong`",
+        "text": "the result",
+        "advice": "the suggested fix; may be empty",
+        "problems": "the problems that the line states",
     },
     UnfinishedMove: {
         "source": "the folder that is being moved",

@@ -14,6 +14,7 @@ from dfs_core.cli.commands.du_diff import Difference
 from dfs_core.client.folders.check import Mismatch
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.sync_service.state import FolderState, Question
+from dfs_core.doctor.finding import Finding
 from dfs_core.doctor.mount_report import MountStatus
 from dfs_core.encoding.admin_messages import (
     AccessEntry,
@@ -65,6 +66,7 @@ from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.space_account import SpaceAccount
+from dfs_core.problems.problem import Problem, Remedy
 from dfs_core.s3_import.minio_users import AccountOutcome
 from tools.manual.json_fields import COMMON, MEANINGS_OF_FIELDS
 
@@ -144,6 +146,9 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`layout set --json`, `layout groups --json`: one object", LayoutPreviewed, {}),
     ("`health --json`: one object", HealthFound, {}),
     ("`report` of `health --json`", HealthReport, {}),
+    ("`doctor --json`: one object per line", Finding, {}),
+    ("An item of `problems` in `status --json`, `health --json` and `doctor --json`", Problem, {}),
+    ("`remedy` of a problem", Remedy, {}),
     ("`health --items --json`, `lost --json`: one object per version", HealthItem, {}),
     ("`lost KEY --from FILE --json`: one object", FileMended, {}),
     (

@@ -73,7 +73,7 @@ def enqueue(words: Sequence[str], given: Mapping[str, Any]) -> int:
             (queue_dir() / f"{each.id}.json").unlink(missing_ok=True)
     say(f"{'queued already' if same else 'queued'}, not stored yet; 'dfs-core queue' shows the status")
     for other in stuck_jobs():
-        say(f"the queued command '{other.command}' has not stored all its files either: {printable(other.problem)}")
+        say(printable(f"the queued command '{other.command}' has not stored all its files either: {other.problem}"))
     resume()
     return QUEUED
 
@@ -185,7 +185,7 @@ def queue(context: click.Context, as_json: bool) -> int:
     if not jobs:
         say("nothing is queued")
         return OK
-    rows = [(job.id, format_wall(job.queued_ms), _state(job), job.command) for job in jobs]
+    rows = [(job.id, format_wall(job.queued_ms), _state(job), printable(job.command)) for job in jobs]
     out_table(("ID", "QUEUED", "STATE", "COMMAND"), rows)
     for job in jobs:
         if job.text and job.state != "stored":

@@ -34,6 +34,8 @@ def register_checks(
         reports = info.all_reports()
         yield from absent_members(context, reports, out_s, add_command)
         yield from link_problems(context)
+        if full is None:  # a vault is not told about the disks of others
+            reports = {node: report for node, report in reports.items() if node == context.node}
         yield from full_members(context, reports, was_alerted)
 
     problems.check_node(lambda: _own_problems(info))

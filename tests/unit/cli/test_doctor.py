@@ -26,8 +26,6 @@ def nas(**facts):
         ([ATTIC, nas(no_way_back="refused")], "port", "note", "nas cannot open a connection", "firewall"),
         # if the ISP changes this address overnight, the other site has no way to learn the new one
         ([ATTIC, nas(forwarded="203.0.113.7:7420")], "port", "note", "at 203.0.113.7:7420", "dynamic DNS"),
-        ([ATTIC, nas(often_away=True)], "presence", "note", "often offline", "layout set efefefefefef --away"),
-        ([ATTIC, nas(often_away=True, away_s=3600.0)], "presence", "", "", ""),
         ([nas(asked=False)], "links", "ok", "1 other node", ""),  # an older dfs is no fault
         ([nas(asked=False)], "clock", "", "", ""),
         ([nas(asked=False)], "port", "", "", ""),
@@ -48,30 +46,12 @@ async def examined(at):
     return ended.code, {found["check"]: found for found in map(json.loads, ended.out.splitlines())}
 
 
-async def test_small_clusters_get_advice_on_copies_and_voters(at, world):
-    world.answers[ExamineCluster] = ClusterExamined([ATTIC])
-    status = await world.client.status()
-    two = [replace(status.peers[0], node=letter * 64, role="full", capacity=1) for letter in "ab"]
-    vault = replace(two[0], node="c" * 64, role="vault", name="cellar", voter=False)
-
-    async def advice(check, *peers, copies=3):
-        world.answers[GetStatus] = replace(status, health="HEALTHY", peers=list(peers), wanted_copies=copies)
-        _, found = await examined(at)
-        return str(found[check]["advice"]) if check in found else ""
-
-    assert "settings copies 2" in await advice("copies", *two)
-    assert await advice("copies", *two, copies=2) == ""
-    assert "invite --role witness" in await advice("votes", *two)
-    assert "layout set cccccccccccc --witness" in await advice("votes", *two, vault)
-    assert await advice("votes", *two, replace(vault, voter=True)) == ""
-
-
 async def test_dozens_of_unreachable_nodes_fit_on_one_screen(at, world):
-    members = [MemberExamined(f"{number:064x}", f"n{number}", error="no route") for number in range(1, 50)]
+    members = [MemberExamined(f"{number:02x}" * 32, f"n{number}", error="no route") for number in range(1, 50)]
     world.answers[ExamineCluster] = ClusterExamined(members)
-    lines = [line for line in (await at("doctor")).out.splitlines() if "cannot be reached" in line]
+    lines = [line for line in (await at("doctor")).out.splitlines() if line.startswith("WRONG  links")]
     assert len(lines) == 6
-    assert "n6, n7, n8, n9, n10 and 39 more" in lines[-1]
+    assert "and 44 more" in lines[-1]
 
 
 async def test_advice_is_printed_below_each_problem(at, world):

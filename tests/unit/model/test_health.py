@@ -21,7 +21,7 @@ from dfs_core.model.health import (
     expected_copies,
     restorable,
 )
-from dfs_core.model.health_finding import finding, findings_of
+from dfs_core.model.health_finding import as_finding, findings_of
 from dfs_core.model.ids import (
     EMPTY_SUM,
     PARTITION_COUNT,
@@ -37,6 +37,7 @@ from dfs_core.model.member import Member
 from dfs_core.model.partition_audit import audit_partition, check_releases
 from dfs_core.model.placement import holders, ranked
 from dfs_core.model.storage_state import FAILED, Storage
+from dfs_core.problems.health_kinds import DATA_LOST, NO_MAJORITY
 
 NODES = [NodeId(bytes([number]) * 32) for number in range(1, 5)]
 NAMES = [str(node)[:12] for node in NODES]
@@ -176,11 +177,16 @@ def test_long_lists_of_names_are_shortened():
 
 
 def test_without_a_leader_the_cluster_is_at_risk_and_keeps_its_last_counts():
-    assert displayed_health(HEALTHY, [], 2.0, leaderless=finding("no majority")) == (AT_RISK, [finding("no majority")])
-    state, reasons = displayed_health(LOST, [finding("2 chunks", "advice")], 7.4, leaderless=finding("no majority"))
+    assert displayed_health(HEALTHY, [], 2.0, leaderless=NO_MAJORITY("no majority")) == (
+        AT_RISK,
+        [NO_MAJORITY("no majority")],
+    )
+    state, reasons = displayed_health(
+        LOST, [DATA_LOST("2 chunks", "advice")], 7.4, leaderless=NO_MAJORITY("no majority")
+    )
     assert state == LOST
     assert [each.text for each in reasons] == ["no majority", "as last counted, 7 s ago: 2 chunks"]
-    assert displayed_health("", [], 0.0, leaderless=finding("no majority"))[0] == AT_RISK
+    assert displayed_health("", [], 0.0, leaderless=NO_MAJORITY("no majority"))[0] == AT_RISK
 
 
 def test_before_the_first_report_the_health_is_unknown():
@@ -481,4 +487,4 @@ def test_the_findings_of_a_released_node_are_those_that_a_new_node_sends():
     totals = Totals(failed={NODES[0]: Storage(FAILED, "it is gone")})
     _, found = cluster_health(totals, LAYOUT, NODES[:3], NODES[:3])
     assert [(each.kind, each.nodes) for each in found] == [("storage_failed", NAMES[:1]), ("unreachable", NAMES[3:])]
-    assert findings_of(HealthReport(reasons=[each.text for each in found])) == found
+    assert findings_of(HealthReport(reasons=[each.text for each in found])) == [as_finding(each) for each in found]

@@ -139,7 +139,7 @@ async def test_a_snapshot_that_does_not_fit_on_the_disk_is_downloaded_only_once(
     monkeypatch.setattr(Path, "replace", no_room)
     monkeypatch.setattr(snapshots.shutil, "disk_usage", lambda _: SimpleNamespace(free=free[0]))
     away.peers.cut = set()
-    await advance_until(lambda: "are free: free up space" in str(away.fetcher.alarm()))
+    await advance_until(lambda: "are free: free up space" in str(away.fetcher.problems()))
     asked = len(away.peers.pages)
     await advance(3 * snapshots.RETRY_S)
     assert len(away.peers.pages) == asked == 1, "nobody is asked before there is space"

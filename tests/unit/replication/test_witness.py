@@ -110,7 +110,7 @@ async def test_a_witness_with_a_full_log_accepts_no_entry_and_still_votes(tmp_pa
     big = [LogEntry(number, 1, COMMAND, bytes(900)) for number in (1, 2, 3)]
     async with started(tmp_path) as here:
         assert await here.answer(AppendEntries(1, 0, 0, 1, big[:2])) == AppendAnswer(1, True, 2)
-        assert "start it" in here.witness.alarm()[0]
+        assert "start it" in here.witness.problems()[0].text
         assert await here.answer(AppendEntries(1, 2, 1, 1, big[2:], 7)) == AppendAnswer(1, True, 1, round=7)
         assert here.witness.log.last_index == 2
         here.clock.advance(60)
@@ -140,11 +140,11 @@ async def test_a_witness_with_a_damaged_log_stops_voting_and_nothing_else(tmp_pa
     here.witness.log.save(HardState(1, None), [LogEntry(1, 1, CONFIGURATION, Configuration.of([FULL]).encode())])
     with closing(apsw.Connection(str(tmp_path / witness_module.LOG_NAME))) as log:
         log.execute("UPDATE entry SET data = ?", (Configuration.of([VAULT]).encode(),))
-    assert here.witness.alarm() == []
+    assert here.witness.problems() == []
     await here.witness.run()
-    assert "has stopped voting" in here.witness.alarm()[0]
+    assert "has stopped voting" in here.witness.problems()[0].text
     here.members.offer(MembersKnown(2, 3, []))
-    assert here.witness.alarm() == [], "the advice was followed: it is no witness any more"
+    assert here.witness.problems() == [], "the advice was followed: it is no witness any more"
     here.witness.receive(NodeId(FULL), ENTRIES)
     here.witness.log.close()
     here.state.close()

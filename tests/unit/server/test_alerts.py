@@ -8,7 +8,6 @@ from unittest.mock import AsyncMock
 from dfs_core.encoding.admin_messages import HealthFound, HealthReport
 from dfs_core.encoding.alert_messages import AddAlert, AlertBook, AlertSent, ListAlerts, Receiver
 from dfs_core.errors import PeerUnreachable
-from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.ids import NodeId
 from dfs_core.server.maintenance import alerts
 from dfs_core.server.maintenance.alerts import Alerts, merged
@@ -45,11 +44,6 @@ class Cluster:
     def __init__(self, count, monkeypatch):
         self.clock, self.state, self.sent = ManualClock(), "HEALTHY", []
         self.error = ""  # what each receiver answers
-        self.waiting: list[str] = []
-        self.free = 100  # of 100, on each node
-        self.crowded = False
-        self.silent: dict[NodeId, float] = {}
-        self.removed: set[NodeId] = set()
         self.disks: dict[NodeId, dict[str, bytes]] = {}
         self.up = {NodeId(bytes([number]) * 32): True for number in range(1, count + 1)}
         self.leader: NodeId | None = min(self.up)
@@ -58,7 +52,6 @@ class Cluster:
         self.turns = {node: asyncio.Event() for node in self.up}  # to look
         self.facts: dict[NodeId, Any] = {}
         self.seats: dict[NodeId, Alerts] = {}
-        self.lost_disks: list[DiskReport] = []
         self.running: dict[NodeId, asyncio.Task[None]] = {}
         for node in self.up:
             self.start(node)
@@ -100,21 +93,19 @@ class Cluster:
             context(
                 node=node,
                 consensus=self,
-                members=SimpleNamespace(
-                    member=lambda each: SimpleNamespace(is_node=each not in self.removed, away_ms=0)
-                ),
-                peers=SimpleNamespace(
-                    alive=lambda: self.alive(node), silences=lambda: self.silent, rejected=frozenset, call=self.call
-                ),
+                peers=SimpleNamespace(alive=lambda: self.alive(node), silences=dict, call=self.call),
                 events=Heard(),
                 clock=clock,
             ),
             info=facts,
             state=SimpleNamespace(get=kept.get, put=kept.__setitem__),
-            health=lambda: HealthFound(HealthReport(), self.state, ["why"], 0.0),
+            problems=self,
             out_s=lambda: 600.0,
         )
         self.running[node] = asyncio.create_task(self.seats[node].run())
+
+    async def health(self, with_brief):
+        return HealthFound(HealthReport(), self.state, ["why"], 0.0)
 
     def alive(self, node):
         return frozenset(other for other, up in self.up.items() if up and other != node)
@@ -133,18 +124,7 @@ class Cluster:
             self.clock.advance(10)
             for node in [node for node, up in self.up.items() if up]:
                 self.facts[node].reports = {
-                    other: SimpleNamespace(
-                        alerts=self.facts[other].alerts,
-                        node=other.digest,
-                        free=self.free << 30,
-                        capacity=100 << 30,
-                        chunk_bytes=0,
-                        crowded=self.crowded,
-                        reserve=0,
-                        waiting=self.waiting,
-                        disks=self.lost_disks,
-                    )
-                    for other in self.alive(node)
+                    other: SimpleNamespace(alerts=self.facts[other].alerts) for other in self.alive(node)
                 }
                 self.turns[node].set()
                 await settle()
@@ -171,15 +151,6 @@ async def test_one_node_sends_and_another_one_goes_on_where_it_stopped(monkeypat
     cluster.up[first], cluster.leader = True, first
     await cluster.let_pass(1000)
     assert cluster.sent == [], "it learns what was sent while it was away"
-
-
-async def test_a_lost_disk_is_reported_although_the_files_are_healthy(monkeypatch):
-    cluster = Cluster(2, monkeypatch)
-    await cluster.ask(min(cluster.up), AddAlert("webhook", "https://h/1"))
-    cluster.lost_disks = [DiskReport("/mnt/one", "missing", "it is not mounted")]
-    await cluster.let_pass(300)
-    ((_, text),) = cluster.sent
-    assert "the disk /mnt/one of" in text and "'dfs-core disk remove /mnt/one'" in text
 
 
 async def test_a_machine_that_wakes_up_sends_no_old_alerts(monkeypatch):
@@ -251,43 +222,3 @@ async def test_what_a_receiver_missed_comes_with_the_next_message_also_after_a_r
     assert cluster.sent == [("https://h/1", "AT RISK: why\nLOST: why")]
     await cluster.let_pass(10_000)
     assert len(cluster.sent) == 1
-
-
-async def test_a_removed_node_is_not_reported_as_back(monkeypatch):
-    cluster = Cluster(1, monkeypatch)
-    (node,), lost = cluster.up, NodeId(b"\x09" * 32)
-    await cluster.ask(node, AddAlert("webhook", "https://h/1"))
-    cluster.silent[lost] = 100.0
-    await cluster.let_pass(1000)
-    ((address, said),) = cluster.sent
-    assert address == "https://h/1" and said.startswith(f"{lost.short} is offline → start it")
-    cluster.silent.clear()
-    cluster.removed.add(lost)
-    await cluster.let_pass(1000)
-    assert len(cluster.sent) == 1
-
-
-async def test_the_nearly_full_alert_fires_and_resolves(monkeypatch):
-    cluster = Cluster(2, monkeypatch)
-    first, second = cluster.up
-    await cluster.ask(first, AddAlert("mail", "mail -s dfs me"))
-    for cluster.free, said in ((1, "is nearly full"), (100, "has free space again"), (0, "is full")):
-        await cluster.let_pass(1000)
-        assert f"{second.short} {said}" in cluster.sent.pop()[1]
-    for cluster.free, cluster.crowded in ((100, False), (0, True)):
-        await cluster.let_pass(1000)
-        said = cluster.sent.pop()[1]
-    assert "is full of other data" in said and "delete other files on its disk" in said
-    assert cluster.sent == []
-
-
-async def test_a_folder_waiting_for_confirmation_alerts_once_whichever_node_its_machine_uses(monkeypatch):
-    cluster = Cluster(3, monkeypatch)
-    await cluster.ask(min(cluster.up), AddAlert("webhook", "https://h/1"))
-    cluster.waiting = ["laptop"]
-    await cluster.let_pass(1000)
-    ((_, said),) = cluster.sent
-    assert said.startswith("a synced folder on laptop is waiting for confirmation → 'dfs-core folder list'")
-    cluster.waiting = []
-    await cluster.let_pass(1000)
-    assert len(cluster.sent) == 2

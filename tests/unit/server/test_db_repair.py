@@ -252,7 +252,7 @@ class Bench:
         for node, digest in zip((A, B, C, D), digests, strict=False):
             self.reports[node] = SimpleNamespace(digests=[CatalogDigest(index, digest)])
         await self.comparison.compare()
-        return self.comparison.alarms()
+        return [each.text for each in self.comparison.problems()]
 
 
 @pytest.fixture

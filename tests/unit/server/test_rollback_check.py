@@ -130,10 +130,10 @@ def test_reports_contain_the_known_incarnations_of_the_voters(bench):
 @pytest.mark.parametrize("met", [Met(ME.digest, 6, b"x"), Met(ME.digest, 5, b"x")])
 def test_a_node_reports_another_process_with_its_identity(bench, met):
     bench.report(OTHER, met=[Met(ME.digest, 5, NONCE), Met(ME.digest, 4, b"old")])
-    assert bench.standing.alarms() == []
+    assert [each.text for each in bench.standing.problems()] == []
     bench.report(OTHER, met=[met])
     bench.report(OTHER, met=[met])
-    (alarm,) = bench.standing.alarms()
+    (alarm,) = [each.text for each in bench.standing.problems()]
     assert "another process runs on a copy of this data directory" in alarm
 
 
@@ -144,11 +144,11 @@ def test_a_refused_node_shows_who_refuses_it_and_why(bench, caplog):
     for _ in range(3):
         bench.standing.read_reports(bench)
     both = f"{str(OTHER)[:12]}, {str(THIRD)[:12]}: this node is refused: its disk went back"
-    assert bench.standing.alarms() == [both]
+    assert [each.text for each in bench.standing.problems()] == [both]
     assert [entry.message for entry in caplog.records] == [both], "said once"
     bench.down.clear()
     bench.standing.read_reports(bench)
-    assert bench.standing.alarms() == []
+    assert [each.text for each in bench.standing.problems()] == []
 
 
 def refuse(bench, *nodes, reason=REMOVED):

@@ -104,8 +104,8 @@ async def test_the_vault_raises_alarms_for_mass_deletion_a_full_disk_isolation_a
             near.add(node)
             clock.advance(seconds)
             await store.save()
-            await hold.update_alarms()
-            return " | ".join(hold.alarms())
+            await hold.find_problems()
+            return " | ".join([each.text for each in hold.problems()])
 
         assert await told() == "" and facts.hold_s == HOLD_S_DEFAULT
         store.index.hold({Address.of(b"snapshots"): SNAPSHOTS_BYTES}, store.up_s)

@@ -207,13 +207,13 @@ async def test_a_scrub_that_is_far_too_late_raises_an_alarm_unless_the_node_was_
     bench.restart()
     await bench.scrub.status()
     bench.clock.advance(PERIOD_S * (LATE - 0.5) - 1)
-    assert bench.scrub.alarm() == []
+    assert [each.statement for each in bench.scrub.problems()] == []
     bench.clock.advance(2)  # the worker may be paused
-    (alarm,) = bench.scrub.alarm()
+    (alarm,) = [each.statement for each in bench.scrub.problems()]
     assert "overdue" in alarm
     assert (await bench.scrub.status()).late
     await bench.work()
-    assert bench.scrub.alarm() == [], "the next tour has its own time"
+    assert [each.statement for each in bench.scrub.problems()] == [], "the next tour has its own time"
 
 
 async def test_a_failing_disk_stops_the_scrub_but_a_chunk_that_only_root_may_read_is_skipped(bench, monkeypatch):
@@ -232,7 +232,9 @@ async def test_a_failing_disk_stops_the_scrub_but_a_chunk_that_only_root_may_rea
     disk_fails = False
     await bench.work()
     assert (await bench.scrub.status()).tours == 1
-    assert bench.scrub.alarm() == ["the last scrub could not read 1 of this node's chunks"]
+    assert [each.statement for each in bench.scrub.problems()] == [
+        "the last scrub could not read 1 of this node's chunks"
+    ]
     assert set(chunks) <= set(bench.read), "it went on where it was"
     assert bench.notes[0] == ("error", f"scrub: {locked}: Permission denied")
 
@@ -248,11 +250,11 @@ async def test_a_database_that_fails_its_check_raises_an_alarm_until_a_scrub_fin
     bench.scrub.add_database_check(Mock(side_effect=[error, None]))
     await bench.scrub.start_now()
     await bench.work()
-    assert bench.scrub.alarm() == [wrong]
+    assert [each.statement for each in bench.scrub.problems()] == [wrong]
     assert [level for level, text in bench.notes if wrong in text] == ["error"]
     await bench.scrub.start_now()
     await bench.work()
-    assert bench.scrub.alarm() == []
+    assert [each.statement for each in bench.scrub.problems()] == []
 
 
 @pytest.mark.parametrize("are_new", [False, True])
