@@ -84,6 +84,8 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "copies": CommandEntry("commands.copies", "copies", "Show or set the number of copies per folder."),
         "settings": CommandEntry("commands.settings", "settings", "Show the cluster's settings, or change one."),
         "alerts": CommandEntry("commands.alerts", "alerts", "Configure alerts, and list recent ones."),
+        "expect": CommandEntry("commands.expect", "expect", "Report a backup that has stopped."),
+        "dismiss": CommandEntry("commands.dismiss", "dismiss", "Hide suggestions, or list them."),
         "access": CommandEntry("commands.access", "access", "Create, import, list and revoke S3 access keys."),
         "free": CommandEntry("commands.free_space", "free", "Reclaim disk space now, after a preview."),
         "collect": CommandEntry("commands.maintenance", "collect", "Run garbage collection now."),

@@ -88,6 +88,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         AlertsListed as AlertsListed,
         Receiver as Receiver,
     )
+    from dfs_core.encoding.choice_messages import ExpectedBackup as ExpectedBackup
     from dfs_core.encoding.control_messages import (
         ChunkDamaged as ChunkDamaged,
         ChunkHolders as ChunkHolders,
@@ -207,6 +208,7 @@ _EXPORTS = {  # module → the public names that it defines
         "SnapshotsListed WorkerReported WorkerStatus"
     ),
     "dfs_core.encoding.alert_messages": "AlertTried AlertsListed Receiver",
+    "dfs_core.encoding.choice_messages": "ExpectedBackup",
     "dfs_core.encoding.control_messages": (
         "ChunkDamaged ChunkHolders CollectReported EventRecorded EventsDropped FileStored FileVersion Invited "
         "KeyChanged KeyDetail KeyEntry KeyPage KeysRemoved LevelPage Load NodeStatus OperatorStatus PeerConnected "

@@ -640,6 +640,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     disk_losses: int = 0  # how often it has lost a disk since it started, even if that disk is removed or back
     is_rewriting: bool = False  # it is erasing purged files, which any new log entry can interrupt
     problems: list[Problem] = []  # those that only the sender can notice; never sent to vaults
+    choices: str = ""  # checksum of its `Choice` records; empty if it has none; never sent to vaults
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

@@ -23,6 +23,16 @@ def parse_duration(text: str) -> float:
     return float(total)
 
 
+def exact_duration(seconds: int) -> str:
+    """Format a positive duration without rounding, as `parse_duration` reads it: "3d" or "1d12h"."""
+    text = ""
+    for unit, unit_s in (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)):
+        count, seconds = divmod(seconds, unit_s)
+        if count:
+            text += f"{count}{unit}"
+    return text
+
+
 def parse_size(text: str) -> int:
     """Parse a size such as "500G", "1.5TiB", "750GB" or "4096" into bytes. Raises InvalidInput if it is invalid.
 

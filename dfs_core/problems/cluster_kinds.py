@@ -69,6 +69,13 @@ DRILL_FAILED = Kind(
     command="recovery drill",
     alert=Delay.NONE,
 )
+BACKUP_OVERDUE = Kind(
+    "backup_overdue",
+    ERROR,
+    "backups",
+    "A key that the cluster [expects](../home-backup.md#did-it-work) has not got a new version in time. Check the"
+    " machine that makes this backup. The problem ends with the next version. Its alert names the key.",
+)
 SHEET_UNCONFIRMED = Kind(
     "sheet_unconfirmed",
     ERROR,

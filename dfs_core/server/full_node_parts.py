@@ -69,6 +69,9 @@ from dfs_core.server.members.membership import RemovalCheck, current_addresses
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.open_data_dir import LocalState
+from dfs_core.server.problems.choice_store import ChoiceStore
+from dfs_core.server.problems.dismissals import Dismissals
+from dfs_core.server.problems.expected_backups import ExpectedBackups
 from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.server.problems.recorded_moves import RecordedMoves
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
@@ -85,6 +88,9 @@ class FullParts:
     replica: LogReplica
     settings: _Settings
     moves: RecordedMoves
+    choices: ChoiceStore
+    dismissals: Dismissals
+    expected_backups: ExpectedBackups
     writer: FileWriter
     reader: FileReader
     copier: FileCopier
@@ -150,6 +156,7 @@ class FullParts:
             self.assign_zones(),
             self.follow_disks(),
             self.leader_transfer.run(),
+            self.choices.run(),
             *([self.alerts.run()] if self.alerts else []),
             *self.recovery.tasks(),
             self.repeat_lost_revocations(),
@@ -305,11 +312,15 @@ def build_full_parts(
     for worker in (*workers, recovery.snapshot_worker, *([drill] if drill else [])):
         chunk_service.worker_pool.add(worker)
     chunk_service.on_hurry(audit.audit.recheck_all)
+    choices = ChoiceStore(context, info, local.state)
 
     return FullParts(
         replica=replica,
         settings=settings,
         moves=RecordedMoves(context, info),
+        choices=choices,
+        dismissals=Dismissals(choices),
+        expected_backups=ExpectedBackups(context, choices),
         writer=writer,
         reader=reader,
         copier=FileCopier(reader=reader, writer=writer, added_copies=added_copies, admit=replica.admission.admit),

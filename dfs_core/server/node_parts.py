@@ -199,6 +199,7 @@ async def build_node_parts(
         after_mesh.push_async_callback(full.eraser.purges.save)
         stack.push_async_callback(full.writer.close)
         stack.push_async_callback(full.moves.close)
+        stack.push_async_callback(full.expected_backups.close)
     elif isinstance(opened, CatalogMissing):
         role = renewal = (RejoinRenewal if is_rejoining(local.state) else CatalogRenewal)(
             context, data_dir, opened, partial(_rescue_catalog, local, pointers, chunk_service)

@@ -73,7 +73,7 @@ def saved_incarnation(data_dir: Path) -> int:
 
 
 def _needs_backup(document: str) -> bool:
-    names = ("members", "name", "recovery", "fence", "witness", "rejoin")
+    names = ("members", "name", "recovery", "fence", "witness", "rejoin", "choices")
     return document in names or document.startswith("worker ")
 
 

@@ -1,5 +1,6 @@
 """Run the cron line of docs/home-backup.md as cron does, and the commands that look after that backup."""
 
+import json
 import os
 import socket
 import subprocess
@@ -62,13 +63,20 @@ def account(cluster, tmp_path: Path) -> Iterator[Account]:
         yield account
 
 
-def test_cron_mails_only_problems_and_the_last_complete_backup_can_be_seen(account):
+def test_cron_mails_only_problems_and_the_last_complete_backup_can_be_seen(account, cluster):
     (account.home / ".dfsignore").write_text(blocks(GUIDE, ".dfsignore"))
     account.run("mkdir Downloads; echo 1 > Downloads/big.iso; echo 2 > letter.txt")
     with chdir(account.home), socket.socket(socket.AF_UNIX) as control:
         control.bind("control")
     assert account.night() == (0, "")
     assert account.run("dfs-core cat backups/laptop/letter.txt") == "2\n"
+
+    expect = documented(GUIDE, "run to expect the backup")
+    code, refusal = account.attempt(expect)
+    assert code != 0 and "run it on a node's machine" in refusal
+    account.run(f"DFS_DATA_DIR={cluster.root}/n1/data {expect}")
+    expected = json.loads(account.run("dfs-core expect --json"))
+    assert expected["stored_ms"] and not expected["overdue"]
 
     # Nothing changes, but the date of the last backup does.
     last_backup = documented(GUIDE, "run to see the last backup")
@@ -77,6 +85,7 @@ def test_cron_mails_only_problems_and_the_last_complete_backup_can_be_seen(accou
     assert account.night() == (0, "")
     second = account.run(last_backup)
     assert second != first
+    assert json.loads(account.run("dfs-core expect --json"))["due_ms"] > expected["due_ms"]
 
     account.run("echo '~/Downloads' >> .dfsignore; sleep 1")
     code, mail = account.night()

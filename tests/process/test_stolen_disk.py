@@ -38,7 +38,7 @@ HARMLESS = re.compile(
     r"|(quarantine/)?\w+\.sqlite-(wal|shm)(\.\w+)?"  # as encrypted as their database
 )
 DATABASE = re.compile(r"(quarantine/)?\w+\.sqlite(\.\w+)?")
-READABLE = ("early-name", "drive-name", "access-name", "alert-token", "mail-command", "event-token")
+READABLE = ("early-name", "drive-name", "access-name", "alert-token", "mail-command", "event-token", "backup-name")
 SEALED = ("small-content", "large-content", "access-secret", "purged-name")  # or erased, also without autolock
 
 
@@ -127,6 +127,7 @@ class Victim:
             )
             await client.add_alert("webhook", f"{hook}/{marked('alert-token')}")
             await client.add_alert("mail", f"true {marked('mail-command')}")
+            await client.expect_backup(marked("backup-name"), 86_400)
             await client.try_alerts()
             assert marked("alert-token") in self.hooks_called
             await self.use_gateway()

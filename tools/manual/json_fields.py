@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from dfs_core.cli.commands.autolock_status import AutolockNode, AutolockStatus
+from dfs_core.cli.commands.dismiss import SuggestionEntry
 from dfs_core.cli.commands.du_diff import Difference
 from dfs_core.client.folders.check import Mismatch
 from dfs_core.client.folders.sync_reports import SyncOutcome
@@ -32,6 +33,7 @@ from dfs_core.encoding.admin_messages import (
     WorkerStatus,
 )
 from dfs_core.encoding.alert_messages import AlertSent, AlertsListed, AlertTried, Receiver
+from dfs_core.encoding.choice_messages import ExpectedBackup
 from dfs_core.encoding.control_messages import (
     ChunkHolders,
     CollectReported,
@@ -624,6 +626,18 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "number of consecutive attempts in which too few nodes accepted the files; retries then become less"
             " frequent"
         ),
+    },
+    ExpectedBackup: {
+        "key": "the key that must get new versions",
+        "every_ms": "the longest allowed time between two versions",
+        "stored_ms": "when the current version was stored; 0 if the key does not exist",
+        "due_ms": "when the next version is due",
+        "overdue": "true if that time has passed",
+    },
+    SuggestionEntry: {
+        "kind": "the kind of suggestion",
+        "dismissed": "true if suggestions of this kind are hidden",
+        "summary": "the text of a current suggestion in the list; otherwise empty",
     },
     AlertTried: {
         "id": "id of the receiver",

@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.cli.commands.autolock_status import AutolockNode, AutolockStatus
+from dfs_core.cli.commands.dismiss import SuggestionEntry
 from dfs_core.cli.commands.du_diff import Difference
 from dfs_core.client.folders.check import Mismatch
 from dfs_core.client.folders.sync_reports import SyncOutcome
@@ -37,6 +38,7 @@ from dfs_core.encoding.admin_messages import (
     WorkerStatus,
 )
 from dfs_core.encoding.alert_messages import AlertSent, AlertsListed, AlertTried, Receiver
+from dfs_core.encoding.choice_messages import ExpectedBackup
 from dfs_core.encoding.control_messages import (
     ChunkHolders,
     CollectReported,
@@ -174,6 +176,8 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`alerts list --json`: one object", AlertsListed, {}),
     ("An item of `sent` in `alerts list --json`", AlertSent, {}),
     ("`alerts test --json`: one object per receiver", AlertTried, {}),
+    ("`expect --json`: one object per key; none with `--remove`", ExpectedBackup, {}),
+    ("`dismiss --json`: one object per suggestion", SuggestionEntry, {}),
     ("`scrub --json`: one object", ScrubStatus, {}),
     ("`repair --json`: one object", RepairStarted, {}),
     ("`verify --json`: one object per key", KeyVerified, {}),

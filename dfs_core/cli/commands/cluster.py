@@ -48,7 +48,7 @@ from dfs_core.client.texts.change_preview_text import (
     effects_of,
     effects_of_groups,
 )
-from dfs_core.client.texts.problem_list import problems_of
+from dfs_core.client.texts.problem_list import dismissal_hint, problems_of
 from dfs_core.client.texts.space_text import data_size_text
 from dfs_core.client.texts.unfinished_move_text import describe_move
 from dfs_core.encoding.space_messages import Room
@@ -98,6 +98,7 @@ async def status(client: Client, as_json: bool) -> None:
 def _show_status(found: NodeStatus, mounts: Sequence[str]) -> None:
     nodes, chunks = counted(len(found.peers), "node"), counted(found.chunks, "chunk")
     problems = problems_of(found)
+    hint = dismissal_hint(found, problems)
     out_fields(
         [
             *health_lines(found.health, findings_of(found)),
@@ -119,6 +120,7 @@ def _show_status(found: NodeStatus, mounts: Sequence[str]) -> None:
             *(("mount", line) for line in mounts),
             *(("move", describe_move(move)) for move in found.unfinished_moves if move.running),
             *problem_lines(each for each in problems if each.severity == SUGGESTION),
+            *([("", hint)] if hint else []),
         ]
     )
 

@@ -13,7 +13,7 @@ from dfs_core.client.connections.connection import Calls, label_link_errors
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.local_files.upload_sources import open_file
 from dfs_core.encoding import admin_messages as messages
-from dfs_core.encoding import alert_messages, autolock_messages, disk_messages, link_messages
+from dfs_core.encoding import alert_messages, autolock_messages, choice_messages, disk_messages, link_messages
 from dfs_core.encoding.control_messages import (
     ConfirmRecovery,
     Drilled,
@@ -41,6 +41,7 @@ from dfs_core.errors import PeerTooOld, Refused
 from dfs_core.limits import BAN_S_DEFAULT, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S
 from dfs_core.model.access_key_names import key_to_revoke
 from dfs_core.model.access_rules import BucketScope, KeyPolicy, KeyStatement, parse_bucket
+from dfs_core.model.expected_backups import check_expectation
 from dfs_core.model.ids import as_list
 
 if TYPE_CHECKING:
@@ -67,6 +68,7 @@ if TYPE_CHECKING:
         WorkerStatus,
     )
     from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
+    from dfs_core.encoding.choice_messages import ExpectedBackup
     from dfs_core.encoding.disk_messages import DiskChanged
     from dfs_core.encoding.link_messages import LinkEntry, LinkFound
     from dfs_core.model.disk_report import DiskReport
@@ -386,6 +388,39 @@ class AdministrationCalls(Calls):
         """
         tried = await self._call(alert_messages.TryAlerts(receiver), alert_messages.AlertsTried)
         return tried.tried
+
+    # -- suggestions and expected backups
+
+    async def dismiss_suggestion(self, kind: str, *more: str, undo: bool = False) -> None:
+        """Hide one or more kinds of suggestion on all full nodes, or with `undo` show them again.
+
+        Raises InvalidInput, and changes nothing, if one of them is not a kind of suggestion.
+        """
+        await self._call(choice_messages.DismissSuggestions([kind, *more], undo), Done)
+
+    async def dismissed_suggestions(self) -> list[str]:
+        """Return the dismissed kinds of suggestion."""
+        listed = await self._call(choice_messages.ListDismissed(), choice_messages.DismissedListed)
+        return listed.kinds
+
+    async def expect_backup(self, key: str, every_s: float) -> ExpectedBackup:
+        """Have the cluster report the problem `backup_overdue` whenever `key` gets no new version for `every_s`.
+
+        A key that does not exist yet is due `every_s` seconds after it was first expected. Raises InvalidInput if `key`
+        is a folder, if `every_s` is below a second or above ten years, or if 100 other keys are expected.
+        """
+        check_expectation(key, every_s)
+        request = choice_messages.ExpectBackup(key, round(every_s * 1000))
+        return await self._call(request, choice_messages.ExpectedBackup)
+
+    async def expected_backups(self) -> list[ExpectedBackup]:
+        """Return the expected backups, sorted by key."""
+        listed = await self._call(choice_messages.ListExpectedBackups(), choice_messages.ExpectedBackupsListed)
+        return listed.backups
+
+    async def remove_expected_backup(self, key: str) -> None:
+        """Stop expecting new versions of `key`. Raises NotFound if none are expected."""
+        await self._call(choice_messages.RemoveExpectedBackup(key), Done)
 
     # -- locking and permanently deleting versions
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -13,7 +13,7 @@ from dfs_core.problems import wordings
 from dfs_core.problems.cluster_kinds import LINK_BROKEN, UNREACHABLE
 from dfs_core.problems.health_kinds import NO_MAJORITY, UNCLASSIFIED
 from dfs_core.problems.kinds import gravest_first
-from dfs_core.problems.problem import ERROR, Problem
+from dfs_core.problems.problem import ERROR, SUGGESTION, Problem
 from dfs_core.released_texts import decode_message
 
 if TYPE_CHECKING:
@@ -28,6 +28,16 @@ def problems_of(status: NodeStatus) -> list[Problem]:
     if status.problems is not None:
         return status.problems
     return gravest_first([*_health_reasons(status), *_other_problems(status)])
+
+
+def dismissal_hint(status: NodeStatus, problems: Iterable[Problem]) -> str:
+    """Return how to dismiss the suggestions among `problems`. Returns "" if there are none, or the node is too old."""
+    kinds = list(dict.fromkeys(each.kind for each in problems if each.severity == SUGGESTION))
+    if not kinds or status.problems is None:
+        return ""
+    if len(kinds) == 1:
+        return f"to hide this suggestion: 'dfs-core dismiss {kinds[0]}'"
+    return f"to hide a suggestion: 'dfs-core dismiss KIND', with {', '.join(kinds[:-1])} or {kinds[-1]}"
 
 
 def _health_reasons(status: NodeStatus) -> Iterator[Problem]:

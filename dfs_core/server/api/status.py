@@ -116,6 +116,7 @@ class NodeInfo:
     disk_losses: int = 0  # as in NodeReport
     is_rewriting: bool = False  # as in NodeReport
     alerts: str = ""  # as in NodeReport
+    choices: str = ""  # as in NodeReport
     operators: dict[NodeId, float] = field(default_factory=dict)  # wall-clock time of each one's last request
     folders: list[WatchedFolder] = field(default_factory=list)  # folders that clients are currently syncing
     moving: list[str] = field(default_factory=list)  # as in NodeReport
@@ -312,6 +313,7 @@ class StatusSource:
             past_ms=info.past_ms,
             restore_points=info.restore_points,
             alerts=info.alerts,
+            choices=info.choices,
             detours=[node.digest for node in self._mesh.relayed_peers()],
             load=info.load,
             disk=usage.disk,

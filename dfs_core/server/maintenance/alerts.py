@@ -47,7 +47,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.maintenance.alert_delivery import TEXT_CHARS_MAX, checked_address, send, without_secrets
-from dfs_core.server.problems.alert_conditions import DAY_S, alert_conditions, full_condition_name, node_of
+from dfs_core.server.problems.alert_conditions import DAY_S, alert_conditions, full_condition_name, names_a_key, node_of
 from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
@@ -163,7 +163,10 @@ class Alerts:
         known = {name: Known(each.level, each.resolved_text) for name, each in notification.reported.items()}
         text, wall_ms = "\n".join(notification.lines)[:TEXT_CHARS_MAX], int(self._clock.wall() * 1000)
         message = AlertSent(number, self._info.node.digest, wall_ms, text, notification.is_good, known)
-        _log.info("%s", message.line)
+        if any(map(names_a_key, known.keys() ^ reported.keys())):  # autolock does not encrypt the node's log
+            _log.info("alert sent: 'dfs-core alerts list' shows its text, which names a backup")
+        else:
+            _log.info("%s", message.line)
         await self._try_update_alert_state(AlertBook([], [message]))
 
     def _notice_sleep(self) -> None:

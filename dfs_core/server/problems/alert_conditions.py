@@ -17,6 +17,7 @@ from dfs_core.limits import DOWN_AFTER_S
 from dfs_core.model.alerts import Condition, ReportedCondition
 from dfs_core.model.health import STATES
 from dfs_core.model.ids import NodeId
+from dfs_core.problems.cluster_kinds import BACKUP_OVERDUE
 from dfs_core.problems.kind import Delay
 from dfs_core.problems.kinds import NODE_KINDS, kind_of, without_names
 from dfs_core.problems.problem import Problem
@@ -59,6 +60,11 @@ def node_of(name: str) -> NodeId | None:
     """Return the node that the condition with this name is about, if there is one."""
     _, _, node = name.partition(" ")
     return NodeId.parse(node) if node else None
+
+
+def names_a_key(name: str) -> bool:
+    """Return whether the texts of the condition with this name contain a key, which the owner has asked for."""
+    return name.startswith(BACKUP_OVERDUE.name)
 
 
 def alert_conditions(

@@ -1,0 +1,107 @@
+"""Messages about the owner's choices for the list of problems: dismissed suggestions and expected backups."""
+
+from __future__ import annotations
+
+import msgspec
+
+from dfs_core.encoding.message_base import FULL, ClientRequest, Done, Message
+
+
+class Choice(msgspec.Struct, frozen=True, order=True):
+    """A dismissed suggestion or an expected backup. Of two records with one `id`, the greater one wins.
+
+    The record of a withdrawn choice has only `id` and `changed`, so it keeps no name.
+    """
+
+    id: bytes  # a hash of `topic` and `name`
+    changed: int  # milliseconds of wall time, or more if an earlier change has that number
+    topic: str = ""  # dismissed | expected
+    name: str = ""  # a kind of suggestion, or a key
+    every_ms: int = 0
+    since_ms: int = 0  # the wall time from which `every_ms` counts while the key does not exist
+
+
+class ChoicesMerged(Message, frozen=True, tag="choices_merged"):
+    """The response to MergeChoices: all records of the responding node."""
+
+    choices: list[Choice]
+    protocol = 17
+
+
+class MergeChoices(Message, frozen=True, tag="merge_choices"):
+    """A request to merge the sender's records into those of the receiving full node."""
+
+    choices: list[Choice]
+    reply = ChoicesMerged
+    senders = FULL
+    protocol = 17
+
+
+class DismissSuggestions(ClientRequest, frozen=True, tag="dismiss_suggestions"):
+    """A request to hide these kinds of suggestion on all nodes, or with `undo` to show them again."""
+
+    kinds: list[str]
+    undo: bool = False
+    reply = Done
+    protocol = 17
+
+
+class DismissedListed(Message, frozen=True, tag="dismissed_listed"):
+    """The dismissed kinds of suggestion, sorted."""
+
+    kinds: list[str]
+    protocol = 17
+
+
+class ListDismissed(ClientRequest, frozen=True, tag="list_dismissed"):
+    """A request for the dismissed kinds of suggestion."""
+
+    reply = DismissedListed
+    right = "read"
+    protocol = 17
+
+
+class ExpectedBackup(Message, frozen=True, tag="expected_backup"):
+    """A key that must get a new version at least every `every_ms`, and next by the Unix time `due_ms`.
+
+    `stored_ms` is when its current version was stored, or 0 if the key does not exist.
+    """
+
+    key: str
+    every_ms: int
+    stored_ms: int
+    due_ms: int
+    overdue: bool
+    protocol = 17
+
+
+class ExpectBackup(ClientRequest, frozen=True, tag="expect_backup"):
+    """A request to report a problem whenever `key` has had no new version for `every_ms`."""
+
+    key: str
+    every_ms: int
+    reply = ExpectedBackup
+    protocol = 17
+
+
+class RemoveExpectedBackup(ClientRequest, frozen=True, tag="remove_expected_backup"):
+    """A request to stop expecting new versions of `key`."""
+
+    key: str
+    reply = Done
+    protocol = 17
+
+
+class ExpectedBackupsListed(Message, frozen=True, tag="expected_backups_listed"):
+    """The expected backups, sorted by key."""
+
+    backups: list[ExpectedBackup]
+    protocol = 17
+
+
+class ListExpectedBackups(ClientRequest, frozen=True, tag="list_expected_backups"):
+    """A request for the expected backups."""
+
+    reply = ExpectedBackupsListed
+    right = "read"
+    protocol = 17
