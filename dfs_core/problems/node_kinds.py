@@ -14,7 +14,7 @@ LOG_SPLIT = Kind(
     "log_split",
     ERROR,
     "node",
-    "Two forced recoveries have each continued the cluster. Choose one, and let the machines of the other join anew.",
+    "Two forced recoveries have each continued the cluster. Choose one, and let the machines of the other join again.",
 )
 CLONED = Kind(
     "cloned",

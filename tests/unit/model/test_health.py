@@ -135,7 +135,7 @@ def test_a_node_without_an_inventory_or_behind_the_log_is_named():
     assert f"no list of stored chunks yet from {NAMES[3]}" in reasons
     state, (reason,) = cluster_health(WELL, LAYOUT, NODES, NODES, behind=NODES[3:])
     assert state == DEGRADED
-    assert f"not catching up with the cluster's log: {NAMES[3]}" in reason.problem
+    assert f"not catching up with the cluster's log: {NAMES[3]}" in reason.summary
 
 
 @pytest.mark.parametrize(("state", "is_there"), [("joined", False), ("out", False), ("draining", True), ("out", True)])
@@ -167,7 +167,7 @@ def test_the_advice_to_add_a_node_names_the_command_of_a_local_cluster():
     layout, totals = replace(LAYOUT, members=(member(0), member(1, "out"))), Totals(stored=True)
     for reachable in (NODES[:1], NODES[:2]):
         _, reasons = cluster_health(totals, layout, reachable, reachable, add_command="dfs-core local add")
-        assert reasons[-1].advice.endswith("node: 'dfs-core local add'")
+        assert reasons[-1].remedy.text.endswith("node: 'dfs-core local add'")
 
 
 def test_long_lists_of_names_are_shortened():

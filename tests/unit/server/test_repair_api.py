@@ -256,8 +256,8 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
     await client.store("film", os.urandom(2 * MIB))
     store.set_capacity(0)
     await recorded(watcher, "no space left for chunks")
-    full = "this node has no room for another chunk (a chunk needs up to 2 MiB); new chunks go to other nodes"
-    assert await after_a_look() == [full]
+    (full,) = await after_a_look()
+    assert full.startswith("no room for another chunk on ")
     await advance_until(client.status, lambda status: "(a chunk needs up to 2 MiB)" in " ".join(status.reasons))
     store.set_capacity(3 * MIB)
     assert await after_a_look() == [full], "some space is left, but less than a chunk"
@@ -268,7 +268,7 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
     assert await after_a_look() == []
     reserve[0] = False
     await client.store("note", b"the write that hits a quota")
-    assert "the disk or quota of this node is full of other data" in str(await after_a_look())
+    assert "is full of other data" in str(await after_a_look())
 
 
 async def test_every_node_says_that_other_data_has_filled_the_disk_of_one(own_world, monkeypatch):

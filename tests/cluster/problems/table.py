@@ -1,0 +1,32 @@
+"""The table of `test_every_kind.py`: for each kind of problem, how to cause it and how to remove the cause."""
+
+from contextlib import asynccontextmanager
+from typing import NamedTuple
+
+from dfs_core.server import Node
+
+ROWS = {}
+
+
+class Caused(NamedTuple):
+    """What a row yields once it has caused its problem."""
+
+    about: Node | None = None  # the node that the problem must name
+    seen_on: Node | None = None  # by default the first node, which should not be the one with the problem
+    given: str = ""  # the standard input of the remedy's command
+    before_remedy: object = None  # a coroutine function for what the owner does first, such as repairing a disk
+    after_remedy: object = None  # one for the next step; it gets the output of the command, such as an invitation
+
+
+def row(kind):
+    """Register an async generator that takes a `World` and `monkeypatch`, causes a problem, and yields `Caused`.
+
+    If the problem has a command, that must end it. Otherwise the code after the `yield` removes the cause.
+    """
+
+    def register(cause):
+        assert kind not in ROWS
+        ROWS[kind] = asynccontextmanager(cause)
+        return cause
+
+    return register

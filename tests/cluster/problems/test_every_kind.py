@@ -1,0 +1,72 @@
+"""Cause each kind of problem on real nodes, see it from another node, remove the cause, and see it go."""
+
+import json
+import pkgutil
+from importlib import import_module
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from dfs_core.problems.kinds import HEALTH_KINDS, KINDS, MACHINE_KINDS, NODE_KINDS
+from dfs_core.problems.problem import ERROR, REMARK, Problem
+from dfs_core.server.api.metrics import Scrape, render_metrics
+from tests.cluster.problems.table import ROWS
+from tests.support.virtual_time import advance_until
+
+for module in pkgutil.iter_modules([str(Path(__file__).parent)]):
+    if module.name.endswith("_rows"):
+        import_module(f"tests.cluster.problems.{module.name}")
+
+
+def test_every_kind_has_a_row():
+    assert sorted(ROWS) == sorted(name for name, kind in KINDS.items() if kind.severity != REMARK)
+
+
+@pytest.mark.parametrize("kind", ROWS)
+async def test_a_problem_is_shown_until_its_cause_is_gone(own_world, monkeypatch, kind):
+    world = own_world
+    is_local = kind in MACHINE_KINDS or KINDS[kind].help.startswith("Only in `doctor`")
+
+    def observer():
+        node = caused.seen_on or world.node
+        return world.nodes.get(node.node_id, node)  # it may have restarted
+
+    async def in_doctor():
+        _, output = await world.run("doctor", "--json", node=observer())
+        lines = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
+        found = [(line, each) for line in lines for each in line["problems"] if each["kind"] == kind]
+        assert all(
+            kind in HEALTH_KINDS or (line["state"] == "wrong") == (each["severity"] == ERROR) for line, each in found
+        )
+        return [msgspec.convert(each, Problem) for _, each in found]
+
+    async def shown():
+        if is_local:
+            return await in_doctor()
+        return [each for each in (await observer().status()).problems if each.kind == kind]
+
+    async with ROWS[kind](world, monkeypatch) as caused:
+        problem, *_ = await advance_until(shown)
+        assert caused.about is None or caused.about.node_id.short in problem.nodes
+        if kind in NODE_KINDS and kind != "vault_isolated":
+            assert observer().node_id.short not in problem.nodes, "the row must look from another node"
+        if not is_local:
+            assert f'kind="{kind}"' in render_metrics(Scrape(await observer().status(), [])).decode()
+            assert await in_doctor()
+        assert bool(problem.remedy.command) == bool(KINDS[kind].command)
+        if problem.remedy.command:
+            await follow(world, problem, caused, observer())
+            await advance_until(shown, lambda found: not found)
+            return
+    await advance_until(shown, lambda found: not found)
+
+
+async def follow(world, problem, caused, observer):
+    if caused.before_remedy:
+        await caused.before_remedy()
+    there = [node for node in world.nodes.values() if node.node_id.short == problem.remedy.node]
+    code, output = await world.run(*problem.remedy.command, node=there[0] if there else observer, given=caused.given)
+    assert code == 0, output
+    if caused.after_remedy:
+        await caused.after_remedy(output)
