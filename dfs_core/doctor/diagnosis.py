@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.advice import START
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
+from dfs_core.client.texts.problem_list import dismissal_hint
 from dfs_core.doctor.cluster_report import report_cluster
 from dfs_core.doctor.connections import check_connections
-from dfs_core.doctor.finding import Finding, Result, as_finding, passed
+from dfs_core.doctor.finding import Finding, Result, as_finding, noted, passed
 from dfs_core.doctor.node_machine import check_locked_node, check_running_node, check_stopped_node
 from dfs_core.doctor.user_services import check_user_services
 from dfs_core.errors import ConfigError, DfsError, NodeLocked, NodeNotRunning, NotAdmitted, PeerError
@@ -44,6 +45,8 @@ async def examine(client: Client) -> Examination:
         members = await client.examine()
     with suppress(DfsError):  # a vault does not know the settings
         settings = {setting.name: setting.value for setting in (await client.settings()).settings}
+    with suppress(DfsError):  # neither a vault nor an older node has any
+        dismissed = await client.dismissed_suggestions()
     return Examination(status, members, settings, dismissed)
 
 
@@ -65,7 +68,10 @@ def diagnose(found: Examination, *, is_remote: bool) -> list[Finding]:
             return problem.kind not in found.dismissed and not is_practice_cluster(status)
         return problem.kind != FOLDER_FAILING.name or problem.subject not in own_folders
 
-    return [as_finding(each) for each in results if isinstance(each, Finding) or is_shown(each)]
+    findings = [as_finding(each) for each in results if isinstance(each, Finding) or is_shown(each)]
+    if hint := dismissal_hint(status, (problem for each in findings for problem in each.problems)):
+        findings.append(noted("suggestions", hint))
+    return findings
 
 
 def _about_remote_node(result: Result, name: str) -> Result:

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 RESOLVE_AFTER_S = 60.0  # how long a problem must be gone before it is reported as resolved
+_LINE_CHARS_MIN = 40  # a shorter line would say nothing
 _ALMOST_DUE = 0.7  # a change that has waited this fraction of its delay joins a notification that is due
 
 
@@ -47,6 +48,20 @@ class Notification:
     lines: tuple[str, ...]
     is_good: bool  # it only reports that problems are resolved
     reported: Mapping[str, ReportedCondition]
+
+    def text(self, chars_max: int) -> str:
+        """Return the lines as one text. If that is too long, the longest lines are cut, so that none hides another."""
+        left = chars_max
+        shortest_first = sorted(self.lines, key=len)
+        for position, line in enumerate(shortest_first):
+            share = left // (len(shortest_first) - position) - 1
+            if len(line) > share:
+                width = max(share, _LINE_CHARS_MIN)
+                return "\n".join(each if len(each) <= width else f"{each[: width - 1]}…" for each in self.lines)[
+                    :chars_max
+                ]
+            left -= len(line) + 1
+        return "\n".join(self.lines)
 
 
 class AlertEvaluator:

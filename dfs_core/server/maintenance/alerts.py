@@ -161,7 +161,7 @@ class Alerts:
             return
         number = self._alert_state.sent[-1].number + 1 if self._alert_state.sent else 1
         known = {name: Known(each.level, each.resolved_text) for name, each in notification.reported.items()}
-        text, wall_ms = "\n".join(notification.lines)[:TEXT_CHARS_MAX], int(self._clock.wall() * 1000)
+        text, wall_ms = notification.text(TEXT_CHARS_MAX), int(self._clock.wall() * 1000)
         message = AlertSent(number, self._info.node.digest, wall_ms, text, notification.is_good, known)
         if any(map(names_a_key, known.keys() ^ reported.keys())):  # autolock does not encrypt the node's log
             _log.info("alert sent: 'dfs-core alerts list' shows its text, which names a backup")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.model.alerts import RESOLVE_AFTER_S, AlertEvaluator, Condition
+from dfs_core.model.alerts import RESOLVE_AFTER_S, AlertEvaluator, Condition, Notification
 
 AWAY = Condition("nas is away", 600.0, "nas is back")
 RISK = Condition("AT RISK: one copy", 120.0, "HEALTHY again", level=2)
@@ -73,3 +73,8 @@ def test_problems_of_one_cause_share_a_message(watch):
     assert other.see(1000, nas=named, health=RISK) == [("AT RISK: one copy",)]
     ((*ends,),) = other.see(1000)
     assert sorted(ends) == ["HEALTHY again", "nas is back"]
+
+
+def test_a_long_line_does_not_push_another_problem_out_of_an_alert():
+    text = Notification(("a" * 500, "b" * 500, "the drive is down"), is_good=False, reported={}).text(200)
+    assert text.splitlines() == ["a" * 89 + "…", "b" * 89 + "…", "the drive is down"]
