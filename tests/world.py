@@ -108,6 +108,7 @@ class World:
         self.three_disks: set[str] = set()  # names of those that get three disks with small packs at their next start
         self.machines: dict[str, str] = {}  # by name of the data directory, for nodes that act as if on another machine
         self.folders: dict[NodeId, str] = {}  # names of the data directories below `place`
+        self.variables: dict[str, str] = {}  # override the environment of the commands of `run`
         self._paused = set(CHUNK_WORKERS)
         self._runners: list[WorkerRunner] = []
 
@@ -256,6 +257,7 @@ class World:
         out = io.TextIOWrapper(written := io.BytesIO(), encoding="utf-8")
         with (
             patch.dict(os.environ, DFS_DATA_DIR=str(place), DFS_HOME=home, DFS_LISTEN=listen),
+            patch.dict(os.environ, self.variables),
             patch.object(sys, "stdin", io.StringIO(given) if given else _Yes()),
             redirect_stdout(out),
             redirect_stderr(out),

@@ -6,6 +6,7 @@ from typing import NamedTuple
 from dfs_core.server import Node
 
 ROWS = {}
+ADVICE = {}  # by kind: the pieces of advice that its row must see, which then need no test in `test_advice.py`
 
 
 class Caused(NamedTuple):
@@ -18,7 +19,7 @@ class Caused(NamedTuple):
     after_remedy: object = None  # one for the next step; it gets the output of the command, such as an invitation
 
 
-def row(kind):
+def row(kind, *advice):
     """Register an async generator that takes a `World` and `monkeypatch`, causes a problem, and yields `Caused`.
 
     If the problem has a command, that must end it. Otherwise the code after the `yield` removes the cause.
@@ -27,6 +28,7 @@ def row(kind):
     def register(cause):
         assert kind not in ROWS
         ROWS[kind] = asynccontextmanager(cause)
+        ADVICE[kind] = advice
         return cause
 
     return register

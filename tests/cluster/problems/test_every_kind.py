@@ -11,7 +11,8 @@ import pytest
 from dfs_core.problems.kinds import HEALTH_KINDS, KINDS, MACHINE_KINDS, NODE_KINDS
 from dfs_core.problems.problem import ERROR, REMARK, Problem
 from dfs_core.server.api.metrics import Scrape, render_metrics
-from tests.cluster.problems.table import ROWS
+from tests.cluster.problems.table import ADVICE, ROWS
+from tests.support.advice_patterns import pattern_of
 from tests.support.virtual_time import advance_until
 
 for module in pkgutil.iter_modules([str(Path(__file__).parent)]):
@@ -48,6 +49,7 @@ async def test_a_problem_is_shown_until_its_cause_is_gone(own_world, monkeypatch
 
     async with ROWS[kind](world, monkeypatch) as caused:
         problem, *_ = await advance_until(shown)
+        assert all(pattern_of(step).search(problem.remedy.text) for step in ADVICE[kind]), problem
         assert caused.about is None or caused.about.node_id.short in problem.nodes
         if kind in NODE_KINDS and kind != "vault_isolated":
             assert observer().node_id.short not in problem.nodes, "the row must look from another node"
