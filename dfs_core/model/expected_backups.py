@@ -18,4 +18,4 @@ def check_expectation(key: str, every_s: float) -> None:
 
 
 def folder_error(key: str) -> InvalidInput:
-    return InvalidInput(f"{key!r} is a folder: name a file that every backup stores anew, such as last-backup/laptop")
+    return InvalidInput(f"{key!r} is a folder: name a file that every backup stores again, such as last-backup/laptop")

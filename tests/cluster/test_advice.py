@@ -1098,6 +1098,14 @@ async def test_the_password_is_removed_from_a_tls_key(own_world):
     run.tls_context(certificate, own_world.place / "NEW.pem")
 
 
+@covers(advice.CHECK_BACKUP)
+async def test_a_backup_that_was_ended_on_purpose_is_no_longer_expected(own_world):
+    await own_world.client.expect_backup("-laptop", 1)
+    commands = await until_advice(own_world, advice.CHECK_BACKUP, "status", key="-- -laptop")
+    await run_command(own_world, commands[0])
+    assert "overdue" not in await run_command(own_world, "dfs-core status")
+
+
 @covers(advice.FINISH_MOVE, advice.KEEP_COPIES)
 async def test_an_interrupted_move_is_given_up_or_finished_and_its_files_keep_their_copies(own_world):
     await own_world.client.store("old/a", Random(1).randbytes(100_000))

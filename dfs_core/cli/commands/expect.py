@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 async def expect(client: Client, key: str | None, duration: float | None, remove: bool, as_json: bool) -> None:
     """Report a problem if KEY gets no new version for DURATION, such as 3d.
 
-    KEY is a file that a backup stores anew after each success. While it is overdue, 'status', 'doctor' and the
+    KEY is a file that a backup stores again after each success. While it is overdue, 'status', 'doctor' and the
     dashboard show an error, and an alert names it. Without arguments, list the expected backups.
 
     The time counts from when the current version was stored, by the nodes' clocks. A key that does not exist yet is due

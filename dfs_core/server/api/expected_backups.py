@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 
+from dfs_core.advice import CHECK_BACKUP
 from dfs_core.encoding.choice_messages import (
     Choice,
     ExpectBackup,
@@ -118,8 +119,7 @@ def _overdue(backup: ExpectedBackup) -> Problem:
     separator = "-- " if backup.key.startswith("-") else ""
     return BACKUP_OVERDUE(
         summary,
-        "check the machine that makes this backup",
-        f"if you have ended it: 'dfs-core expect --remove {separator}{escaped(shell_word(backup.key))}'",
+        CHECK_BACKUP(key=separator + escaped(shell_word(backup.key))),
         details=f"{summary}: it is expected every {exact_duration(backup.every_ms // 1000)}, but {state}",
         subject=backup.key,
     )
