@@ -157,6 +157,9 @@ KEEP_SHEET = Advice("print the sheet ('dfs-core recovery show'), then run 'dfs-c
 
 # access from other machines and programs
 GET_CERTIFICATE = Advice("an operator certificate is needed: ask for 'dfs-core invite --role operator'")
+JOIN_AS_OPERATOR_AGAIN = Advice(
+    "if you cannot repair {folder}, delete it, and join with a new invitation ('dfs-core invite --role operator')"
+)
 MAKE_KEY = Advice("'dfs-core access create NAME --objects-only' creates one")
 
 # disks and files of this machine

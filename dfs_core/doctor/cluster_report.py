@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import SEE_HEALTH_ITEMS
+from dfs_core.advice import SEE_HEALTH_ITEMS, with_labels
 from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.doctor.finding import Finding, Result, noted, passed
+from dfs_core.problems.cluster_kinds import SNAPSHOT_STUCK
 from dfs_core.problems.kinds import kind_of
 from dfs_core.problems.problem import Problem, condensed
-from dfs_core.util.format import format_duration, format_size
+from dfs_core.problems.wordings import snapshot_lag, stuck_snapshot
+from dfs_core.util.format import format_duration, format_size, short_id
 
 if TYPE_CHECKING:
     from dfs_core.client import NodeStatus
@@ -22,6 +25,7 @@ def report_cluster(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[
     yield passed("node", f"{status.name}, {status.role}, running for {format_duration(status.up_s)}")
     yield _files(status, of_files)
     yield from _disks(status)
+    yield from _snapshots(status, problems)
     failed_checks = {kind_of(each).check for each in problems}
     yield from (each for each in _confirmations(status, settings) if each.check not in failed_checks)
     yield from condensed(each for each in problems if each not in of_files)
@@ -49,6 +53,20 @@ def _disks(status: NodeStatus) -> Iterator[Result]:
         yield passed("disks", text) if disk.shown_state == "working" else noted("disks", text)
 
 
+def _snapshots(status: NodeStatus, problems: list[Problem]) -> Iterator[Result]:
+    """Yield a line for each vault that lacks the current catalog snapshot, unless one of `problems` says so."""
+    listed = {node for each in problems if each.kind == SNAPSHOT_STUCK.name for node in each.nodes}
+    named = partial(with_labels, label={short_id(peer.node): peer.name for peer in status.peers}.get)
+    for peer in status.peers:
+        lag = snapshot_lag(status.vaults, peer.node)
+        if not lag or short_id(peer.node) in listed:
+            continue
+        if peer.full or peer.crowded:  # vaults and older nodes do not list this
+            yield stuck_snapshot(short_id(peer.node), lag).map(named)
+        else:  # the chunks are on their way
+            yield noted("snapshot", named(lag))
+
+
 def _confirmations(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[Finding]:
     """Yield what is in order. Each line has its own condition, since a dismissed suggestion is in no list."""
     yield passed("disk errors", "no damaged copy is reported")
@@ -62,8 +80,11 @@ def _confirmations(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[
     cover = status.vaults
     if cover.vaults and cover.text:
         yield passed("vault backup", cover.text) if cover.restorable else noted("vault backup", cover.text)
-    if all(peer.version in ("", status.version) for peer in status.peers):
+    versions = {status.version, *(peer.version for peer in status.peers if peer.version)}
+    if len(versions) == 1:
         yield passed("versions", f"all nodes run {status.version}")
+    elif status.problems is None or status.role != "full":  # such a node makes no suggestions about the cluster
+        yield noted("versions", f"nodes run {' and '.join(sorted(versions))}")
     if settings.get("compress"):
         yield passed("compression", "on, for versions that are stored while all nodes run 0.10.0 or later")
     setups = [peer.autolock for peer in status.peers if peer.role == "full" and peer.autolock]

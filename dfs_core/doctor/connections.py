@@ -83,12 +83,13 @@ def _check_clocks(status: NodeStatus, responders: list[MemberExamined]) -> Itera
     """
     if not responders:
         return
-    ahead = {status.name: 0, **{member.name: member.ahead_ms for member in responders}}
+    names = {status.node: status.name, **{member.node: member.name for member in responders}}
+    ahead = {status.node: 0, **{member.node: member.ahead_ms for member in responders}}
     middle = statistics.median_low(ahead.values()) if len(ahead) > 2 else 0
-    wrong = {name: ms - middle for name, ms in ahead.items() if abs(ms - middle) > CLOCK_SKEW_MAX_MS}
-    for name, ms in wrong.items():
+    wrong = {node: ms - middle for node, ms in ahead.items() if abs(ms - middle) > CLOCK_SKEW_MAX_MS}
+    for node, ms in wrong.items():
         skew = f"{format_duration(abs(ms) / 1000)} {'ahead' if ms > 0 else 'behind'}"
-        text = f"the clock of {name} is {skew}" + ("" if len(ahead) > 2 else f", compared with {status.name}")
-        yield kinds.CLOCK_SKEW(text, SET_CLOCK())
+        text = f"the clock of {names[node]} is {skew}" + ("" if len(ahead) > 2 else f", compared with {status.name}")
+        yield kinds.CLOCK_SKEW(text, SET_CLOCK(), nodes=[short_id(node)])
     if not wrong:
         yield passed("clock", f"within {CLOCK_SKEW_MAX_MS // 1000} s of the other nodes")

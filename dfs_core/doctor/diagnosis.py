@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dfs_core.advice import START
+from dfs_core.advice import JOIN_AS_OPERATOR_AGAIN, START
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.client.texts.problem_list import dismissal_hint
 from dfs_core.doctor.cluster_report import report_cluster
@@ -19,6 +19,7 @@ from dfs_core.doctor.finding import Finding, Result, as_finding, noted, passed
 from dfs_core.doctor.node_machine import check_locked_node, check_running_node, check_stopped_node
 from dfs_core.doctor.user_services import check_user_services
 from dfs_core.errors import ConfigError, DfsError, NodeLocked, NodeNotRunning, NotAdmitted, PeerError
+from dfs_core.paths import is_practice
 from dfs_core.problems import machine_kinds as kinds
 from dfs_core.problems.node_kinds import FOLDER_FAILING
 from dfs_core.problems.problem import SUGGESTION, Problem
@@ -89,10 +90,14 @@ def _about_remote_node(result: Result, name: str) -> Result:
 def diagnose_stopped(error: NodeNotRunning, data_dir: Path | None) -> list[Finding]:
     """Return the findings about a machine whose node is stopped or locked."""
     if isinstance(error, NodeLocked):
-        return _with_user_services(check_locked_node(error), node_is_stopped=True)
-    stopped = kinds.NODE_STOPPED("the node is not running", str(error))
-    machine = check_stopped_node(data_dir) if data_dir else []
-    return _with_user_services([stopped, *machine], node_is_stopped=True)
+        results = list(check_locked_node(error))
+    else:
+        results = [kinds.NODE_STOPPED("the node is not running", str(error))]
+        results += check_stopped_node(data_dir) if data_dir else []
+    results += check_user_services(node_is_stopped=True)
+    if data_dir and is_practice(str(data_dir.absolute()), roles=(), addresses=()):  # the members are unknown
+        results = [each for each in results if isinstance(each, Finding) or each.severity != SUGGESTION]
+    return [as_finding(each) for each in results]
 
 
 def diagnose_operator(directory: Path, examine_any: Callable[[list[str]], Examination]) -> list[Finding]:
@@ -103,7 +108,7 @@ def diagnose_operator(directory: Path, examine_any: Callable[[list[str]], Examin
     try:
         addresses = Operator.load(directory).addresses()
     except ConfigError as error:
-        return _with_user_services([kinds.OPERATOR_INVALID(str(error))])
+        return _with_user_services([kinds.OPERATOR_INVALID(str(error), JOIN_AS_OPERATOR_AGAIN(folder=directory))])
     with suppress(ConfigError):
         addresses[:0] = (one.reach.connect for one in load_folders() if Path(one.reach.operator_dir) == directory)
     role = passed("operator", f"this machine is an operator, and needs no node; its certificate is in {directory}")
@@ -119,5 +124,5 @@ def diagnose_operator(directory: Path, examine_any: Callable[[list[str]], Examin
     return [role, connection, *diagnose(found, is_remote=True)]
 
 
-def _with_user_services(results: Iterable[Result], *, node_is_stopped: bool = False) -> list[Finding]:
-    return [as_finding(each) for each in (*results, *check_user_services(node_is_stopped=node_is_stopped))]
+def _with_user_services(results: Iterable[Result]) -> list[Finding]:
+    return [as_finding(each) for each in (*results, *check_user_services(node_is_stopped=False))]

@@ -29,7 +29,7 @@ from dfs_core.advice import (
     UNLOCK_HERE,
     USE_NEWER_PYTHON,
 )
-from dfs_core.doctor.finding import Result, noted, passed
+from dfs_core.doctor.finding import Finding, Result, noted, passed
 from dfs_core.errors import DfsError, NodeLocked
 from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.model.fullness import is_full
@@ -175,8 +175,8 @@ def _check_free_space(data_dir: Path, status: NodeStatus | None) -> Iterator[Res
     total, _, free = shutil.disk_usage(data_dir)
     text = f"{format_size(free)} of {format_size(total)} free on the node's disk"
     own = [peer for peer in status.peers if peer.node == status.node] if status is not None else []
-    if any(peer.crowded or peer.full for peer in own):  # the node reports that itself
-        yield noted("room", text)
+    if any(peer.crowded or peer.full for peer in own):  # its own problem has the advice, but scripts read this line
+        yield Finding("room", "wrong", f"the node accepts no more chunks; {text}")
     elif is_full(free - RESERVE_BYTES_MIN, total) and (status is None or free < RESERVE_BYTES_MIN):
         yield kinds.LOW_DISK_SPACE(f"{text}: the node accepts no more chunks", FREE_SPACE())
     elif free < LOW_SPACE_FRACTION * total:

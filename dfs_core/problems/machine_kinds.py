@@ -20,13 +20,13 @@ AUTOLOCK_DAMAGED = Kind(
     "autolock_damaged",
     ERROR,
     "autolock",
-    "The stopped node's autolock files cannot be read.",
+    "The stopped node's autolock files cannot be read. Restore one from a backup, or replace the node.",
 )
 OPERATOR_INVALID = Kind(
     "operator_invalid",
     ERROR,
     "operator",
-    "This machine's operator certificate cannot be read. Join again with a new invitation.",
+    "This machine's operator certificate cannot be read. Delete its directory, and join with a new invitation.",
 )
 NO_CONNECTION = Kind(
     "no_connection",

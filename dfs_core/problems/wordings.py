@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import FINISH_MOVE, KEEP_SHEET, REPLACE, REPLACE_DISK, SCRUB_AGAIN, START
-from dfs_core.problems.cluster_kinds import MOVE_INTERRUPTED, SHEET_UNCONFIRMED, UNREACHABLE
+from dfs_core.advice import FINISH_MOVE, KEEP_SHEET, MAKE_VAULT_SPACE, REPLACE, REPLACE_DISK, SCRUB_AGAIN, START
+from dfs_core.problems.cluster_kinds import MOVE_INTERRUPTED, SHEET_UNCONFIRMED, SNAPSHOT_STUCK, UNREACHABLE
 from dfs_core.problems.node_kinds import DAMAGED_COPIES
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import RELAXED_DURABILITY
 from dfs_core.released_texts import decode_message, reworded
-from dfs_core.util.format import counted, escaped, format_wall, shell_word
+from dfs_core.util.format import counted, escaped, format_wall, shell_word, short_id
 
 if TYPE_CHECKING:
-    from dfs_core.encoding.control_messages import UnfinishedMove
+    from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
 
 
 def unreachable_node(node: str, error: str, add_command: str) -> Problem:
@@ -39,6 +39,21 @@ def relaxed_durability() -> Problem:
 def damaged_copies(count: int) -> Problem:
     summary = f"{counted(count, 'damaged copy')} found and quarantined"
     return DAMAGED_COPIES(summary, SCRUB_AGAIN(), REPLACE_DISK())
+
+
+def snapshot_lag(cover: VaultCover, vault: str) -> str:
+    """Say that the vault with this full id lacks the current catalog snapshot. Returns "" if it does not."""
+    complete = cover.snapshot_on.get(vault, cover.snapshot)
+    if complete >= cover.snapshot:
+        return ""
+    has = f"its newest complete one is number {complete}" if complete else "it has no complete one"
+    return f"vault {short_id(vault)} lacks the current catalog snapshot, number {cover.snapshot}; {has}"
+
+
+def stuck_snapshot(vault: str, lag: str) -> Problem:
+    """Describe the full vault with this short id. `lag` is from `snapshot_lag`."""
+    summary = f"vault {vault} has no room for the current list of files"
+    return SNAPSHOT_STUCK(summary, MAKE_VAULT_SPACE(), details=lag, nodes=[vault])
 
 
 def interrupted_move(move: UnfinishedMove) -> Problem:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from dfs_core.advice import MAKE_VAULT_SPACE
 from dfs_core.encoding.control_messages import VaultCover
 from dfs_core.model.ids import NodeId
-from dfs_core.problems.cluster_kinds import DRILL_FAILED, SNAPSHOT_STUCK, VAULTS_INCOMPLETE, VAULTS_OUTDATED
+from dfs_core.problems.cluster_kinds import DRILL_FAILED, VAULTS_INCOMPLETE, VAULTS_OUTDATED
 from dfs_core.problems.problem import Problem
+from dfs_core.problems.wordings import snapshot_lag, stuck_snapshot
 
 BACKUP_BEHIND_S = 86_400.0  # a vault may be switched off at night
 
@@ -26,12 +26,5 @@ def vault_problems(cover: VaultCover, wall_s: float, without_space: Collection[N
             "the weekly restore test failed", details=f"the weekly restore test failed: {cover.drilled.text}"
         )
     for node in without_space:
-        complete = cover.snapshot_on.get(str(node), cover.snapshot)
-        if complete < cover.snapshot:
-            has = f"its newest complete one is number {complete}" if complete else "it has no complete one"
-            yield SNAPSHOT_STUCK(
-                f"vault {node.short} has no room for the current list of files",
-                MAKE_VAULT_SPACE(),
-                details=f"vault {node.short} lacks the current catalog snapshot, number {cover.snapshot}; {has}",
-                nodes=[node],
-            )
+        if lag := snapshot_lag(cover, str(node)):
+            yield stuck_snapshot(node.short, lag)

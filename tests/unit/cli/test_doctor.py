@@ -6,7 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.encoding.admin_messages import ClusterExamined, ExamineCluster, MemberExamined
-from dfs_core.encoding.control_messages import GetStatus
+from dfs_core.encoding.control_messages import GetStatus, VaultCover
+from dfs_core.local.state import ClusterRecord, NodeRecord, save
 from dfs_core.server.cluster_init import init
 
 ATTIC = MemberExamined("cd" * 32, "attic", ahead_ms=40, asked=True)
@@ -46,6 +47,19 @@ async def examined(at):
     return ended.code, {found["check"]: found for found in map(json.loads, ended.out.splitlines())}
 
 
+@pytest.mark.parametrize(("is_full", "snapshot"), [(True, "wrong"), (False, "note")])
+async def test_a_node_without_a_list_of_problems_keeps_its_lines(at, world, is_full, snapshot):
+    status = await world.client.status()
+    own = replace(status.peers[0], full=is_full)
+    vault = replace(own, node="ef" * 32, name="nas", role="vault", liveness="up", version="0.12.0")
+    cover = VaultCover(snapshot=9, snapshot_on={vault.node: 1})
+    world.answers[GetStatus] = replace(status, peers=[own, vault], vaults=cover, problems=None)
+    _, findings = await examined(at)
+    assert [findings[check]["state"] for check in ("snapshot", "versions")] == [snapshot, "note"]
+    assert (findings["room"]["state"] == "wrong") == is_full
+    assert "vault nas lacks" in findings["snapshot"]["text"]
+
+
 async def test_dozens_of_unreachable_nodes_fit_on_one_screen(at, world):
     members = [MemberExamined(f"{number:02x}" * 32, f"n{number}", error="no route") for number in range(1, 50)]
     world.answers[ExamineCluster] = ClusterExamined(members)
@@ -63,6 +77,13 @@ async def test_advice_is_printed_below_each_problem(at, world):
     assert lines[place].startswith("WRONG") and "→ start it" in lines[place + 1]
     (place,) = [number for number, line in enumerate(lines) if "recovery sheet" in line]
     assert lines[place].startswith("WRONG"), "it has not been confirmed"
+
+
+def test_a_stopped_practice_cluster_gets_no_suggestions(run, tmp_path):
+    init(tmp_path / "n1/data", listen="127.0.0.1:0", capacity=2**30)
+    save(tmp_path, ClusterRecord(made=1, nodes=(NodeRecord("n1", 3000),)))
+    output = run("doctor", "--json", "--data-dir", str(tmp_path / "n1/data")).out
+    assert '"node_stopped"' in output and '"suggestion"' not in output
 
 
 def test_a_machine_is_examined_although_its_node_is_off(run, tmp_path):
