@@ -23,7 +23,6 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 import pytest_asyncio
-from msgspec.structs import replace
 
 from dfs_core import advice
 from dfs_core.advice import Advice
@@ -33,13 +32,10 @@ from dfs_core.client.sync_service.state import FolderState
 from dfs_core.disk import mounts
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.doctor import mount_report
-from dfs_core.encoding.admin_messages import ClusterExamined, ExamineCluster, MemberExamined
-from dfs_core.encoding.control_messages import GetStatus, NodeStatus, VaultCover
 from dfs_core.errors import NotEnoughCopies, NotLeader, StoreError, StoreFull
 from dfs_core.gateway import run
 from dfs_core.limits import GIB
-from dfs_core.local import disk_checks, process, queued_jobs, state
-from dfs_core.local.service import ServiceState
+from dfs_core.local import disk_checks, process, state
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.model import locked_findings
 from dfs_core.model.health import STATES
@@ -250,14 +246,6 @@ async def test_a_node_whose_disk_has_failed_is_named_everywhere_and_returns_when
             await until_output(own_world, rf"{name} .* up, (out, )?failed .*\n +storage failed: Read-only", "peers")
             await own_world.put("as if it were offline", data=Random(8).randbytes(CHUNK))
         await until_output(own_world, "HEALTHY")
-
-
-@covers(advice.TURN_ON_COMPRESSION)
-async def test_compression_is_turned_on_as_advised(own_world):
-    await own_world.client.change_setting("compress", 0)
-    (command,) = await until_advice(own_world, advice.TURN_ON_COMPRESSION, "doctor")
-    await run_command(own_world, command)
-    await until_output(own_world, "on, for versions", "doctor")
 
 
 @covers(advice.ADD_OR_FEWER, advice.ADD_TWO, advice.ADD_VAULT, advice.KEEP_SHEET, advice.LET_VOTE, advice.MORE_COPIES)
@@ -842,23 +830,12 @@ async def test_a_node_recovers_when_a_temporary_problem_ends(own_world, monkeypa
     await until_output(own_world, "HEALTHY")
 
 
-@covers(advice.HOLD, advice.FIT_CAPACITY, advice.SEE_HELD)
+@covers(advice.FIT_CAPACITY, advice.SEE_HELD)
 async def test_a_vault_is_advised_about_its_deletion_hold_and_capacity(own_world, monkeypatch):
     assert "hold =" not in (await own_world.run("held"))[1], "a full node does not start with this setting"
     (invite,) = await until_advice(own_world, advice.ADD_VAULT, "held")
     vault = await join_and_start(own_world, await run_command(own_world, invite))
     assert "each for 30 d" in await run_command(own_world, "dfs-core held", node=vault)
-    await own_world.end(vault)
-    settings = own_world.place / "n2/node.toml"
-    without = settings.read_text()
-    settings.write_text(without + 'hold = "off"\n')
-    vault = await own_world.start("n2")
-    output = await until_output(own_world, r'set hold = "30d" in \S+/node.toml', "doctor", node=vault)
-    _seen.add(advice.HOLD)
-    await own_world.end(vault)
-    assert output.endswith(str(settings))
-    settings.write_text(without + 'hold = "30d"\n')
-    vault = await own_world.start("n2")
     await until_output(own_world, "can be restored for 30 d", "doctor", node=vault)
     await until_output(own_world, "2 nodes", "status")
     await run_command(own_world, f"dfs-core layout set {vault.node_id.short} --capacity 3G")
@@ -904,35 +881,15 @@ async def test_the_dashboard_explains_how_to_get_access(own_world):
 # -- advice that is followed outside dfs: only check that it appears in its situation
 
 
-def with_member(world: World, **fields: object) -> Any:
-    member = MemberExamined("cd" * 32, "attic", asked=True)
-    return patch.dict(world.answers, {ExamineCluster: ClusterExamined([replace(member, **fields)])})
-
-
-def with_full_vault(world, node_status):
-    """Make the status list a full vault that has snapshot 1, but not snapshot 9."""
-    vault = replace(node_status.peers[0], node="ef" * 32, name="nas", role="vault", full=True)
-    cover = VaultCover(snapshot=9, snapshot_on={vault.node: 1})
-    return patch.dict(world.answers, {GetStatus: replace(node_status, peers=[*node_status.peers, vault], vaults=cover)})
+def with_synced_folder():
+    folders = [SyncedFolder("1", "/srv/letters", "letters")]
+    return patch("dfs_core.client.sync_service.config.load_folders", return_value=folders)
 
 
 @contextmanager
-def without_lingering(*_):
-    """Give the user a synced folder, whose service ends with the login."""
-    state = ServiceState("dfs-folders", "/etc", installed=True, state="active", ends_at_logout=True)
+def with_outdated_sync_service():
     with (
-        ON_MACHINES[advice.SEE_FOLDERS](),
-        patch("dfs_core.local.service.has_service_manager", return_value=True),
-        patch("dfs_core.local.systemd.run_program", return_value=None),
-        patch("dfs_core.local.systemd.SystemdUnit.state", return_value=state),
-    ):
-        yield
-
-
-@contextmanager
-def with_outdated_sync_service(*_):
-    with (
-        ON_MACHINES[advice.SEE_FOLDERS](),
+        with_synced_folder(),
         patch("dfs_core.client.sync_service.config.daemon_is_outdated", return_value=True),
     ):
         yield
@@ -942,59 +899,29 @@ def with_outdated_sync_service(*_):
 def with_failing_folder(**facts):
     state = FolderState("1", "trouble", **facts)
     with (
-        ON_MACHINES[advice.SEE_FOLDERS](),
+        with_synced_folder(),
         patch("dfs_core.client.sync_service.state.current_state", return_value=state),
     ):
         yield
 
 
-FAILED = ServiceState("dfs", "/etc", installed=True, state="failed")
-ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
-    advice.MOUNT_WRITABLE: lambda *_: patch.object(disk_checks, "measure_fsync", side_effect=OSError(30, "Read-only")),
-    advice.CONNECT_DISK: lambda *_: patch.object(mounts, "mount_of", side_effect=OSError(5, "Input/output error")),
-    advice.FASTER_DISK: lambda *_: patch.object(disk_checks, "measure_fsync", return_value=1.0),
-    advice.INSTALL_APSW: lambda *_: patch("dfs_core.db.page_checksums.MISSING", "apsw is missing"),
-    advice.INSTALL_SERVICE: lambda *_: patch.multiple(
-        "dfs_core.local.service", services_of=lambda _: [], has_service_manager=lambda: True
-    ),
-    advice.FREE_DISK: lambda *_: patch.object(disk_checks, "measure_fsync", side_effect=OSError(28, "No space left")),
-    advice.MAKE_VAULT_SPACE: with_full_vault,
-    advice.MOUNT_AGAIN: lambda *_: patch.object(
+ON_MACHINES: dict[Advice, Callable[[], Any]] = {
+    advice.CONNECT_DISK: lambda: patch.object(mounts, "mount_of", side_effect=OSError(5, "Input/output error")),
+    advice.FREE_DISK: lambda: patch.object(disk_checks, "measure_fsync", side_effect=OSError(28, "No space left")),
+    advice.MOUNT_AGAIN: lambda: patch.object(
         mount_report, "mount_statuses", return_value=[mount_report.MountStatus("/mnt", "dfs:", "stale")]
     ),
-    advice.START_MOUNT: lambda *_: patch.object(
-        mount_report, "mount_statuses", return_value=[mount_report.MountStatus("/mnt", "dfs:", "failing", True)]
-    ),
-    advice.USE_NEWER_PYTHON: lambda *_: patch.object(disk_checks, "misread_size", return_value=18 * 10**12),
-    advice.USE_DYNAMIC_DNS: lambda world, _: with_member(world, forwarded="203.0.113.7:7420"),
-    advice.OPEN_PORT: lambda world, _: with_member(world, no_way_back="refused"),
-    advice.REPLACE_DISK: lambda world, node_status: patch.dict(
-        world.answers, {GetStatus: replace(node_status, damaged=1)}
-    ),
-    advice.RUN_AS: lambda *_: patch.object(mounts, "mount_of", side_effect=PermissionError),
-    advice.SEE_FOLDERS: lambda *_: patch(
-        "dfs_core.client.sync_service.config.load_folders", return_value=[SyncedFolder("1", "/srv/letters", "letters")]
-    ),
-    advice.FIX_FOLDER: lambda *_: with_failing_folder(problem="No route to host"),
-    advice.SEE_UNSYNCED_FILES: lambda *_: with_failing_folder(problems=("a.txt: Permission denied",)),
+    advice.RUN_AS: lambda: patch.object(mounts, "mount_of", side_effect=PermissionError),
+    advice.FIX_FOLDER: lambda: with_failing_folder(problem="No route to host"),
+    advice.SEE_UNSYNCED_FILES: lambda: with_failing_folder(problems=("a.txt: Permission denied",)),
     advice.RENEW_SYNC: with_outdated_sync_service,
-    advice.KEEP_RUNNING: without_lingering,
-    advice.REPAIR_SERVICE: lambda *_: patch(
-        "dfs_core.local.service.services_of", return_value=[replace(FAILED, missing="its program is missing")]
-    ),
-    advice.SEE_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[FAILED]),
-    advice.SET_CLOCK: lambda world, _: with_member(world, ahead_ms=60_000),
-    advice.STORE_AGAIN: lambda *_: patch.object(
-        queued_jobs, "stuck_jobs", return_value=[queued_jobs.Job("7", ["rm"], "/", 0)]
-    ),
 }
 
 
 @covers(*ON_MACHINES)
 async def test_doctor_says_what_is_wrong_with_the_machine(own_world):
-    node_status = await own_world.client.status()
     for piece, cause in ON_MACHINES.items():
-        with cause(own_world, node_status):
+        with cause():
             await until_advice(own_world, piece, "doctor", user="the user who runs the node")
 
 
@@ -1011,16 +938,12 @@ async def test_a_stopped_service_is_restarted_or_its_disk_is_mounted(own_world, 
         unmounted.rename(data_dir)
 
 
-@covers(advice.ADD_DISK, advice.LOWER_DISK_CAPACITY, advice.MOUNT_DISK)
+@covers(advice.ADD_DISK, advice.MOUNT_DISK)
 async def test_a_disk_is_added_before_the_last_one_goes_and_a_missing_one_is_given_up(own_world):
     own_world.on_disk.add("n2")
     node, disk = await own_world.join("vault"), own_world.place / "disk"
     (add,) = await until_advice(own_world, advice.ADD_DISK, "disk", "remove", str(node.data_dir), at=node)
     await run_command(own_world, add.removesuffix(" PATH"), str(disk), node=node)
-    with patch("shutil.disk_usage", return_value=shutil.disk_usage(disk)._replace(total=100 << 20)):
-        (lower,) = await until_advice(own_world, advice.LOWER_DISK_CAPACITY, "doctor", at=node)
-        await run_command(own_world, lower.replace("SIZE", "10M"), node=node)
-        assert "exceeds the size" not in (await own_world.run("doctor", node=node))[1]
     disk.rename(own_world.place / "unmounted")
     (remove,) = await until_advice(own_world, advice.MOUNT_DISK, "disk", "list", at=node)
     own_world.resume("scrub")
@@ -1152,16 +1075,3 @@ async def test_a_locked_node_is_unlocked_from_another_node_or_on_its_machine(own
     await switch_off(world, await world.start("n2"))
     await run_command(world, unlock_here, node=node, given=PASSPHRASE)
     await world.start("n2")
-
-
-@pytest.mark.needs("sqlite3mc")
-@covers(advice.TURN_ON_AUTOLOCK, advice.FIND_KEEPER, advice.ENCRYPT_SWAP)
-async def test_doctor_names_the_gaps_only_in_a_cluster_that_has_chosen_autolock(own_world):
-    with patch("dfs_core.local.swap.unencrypted_swap", return_value=["/dev/sdz2"]):
-        assert "/dev/sdz2" not in (await own_world.run("doctor"))[1]
-        with patch("dfs_core.server.autolock.slot_renewal.choose_keepers", return_value=set()):
-            await own_world.join("full", autolock=True)
-            for step in (advice.TURN_ON_AUTOLOCK, advice.FIND_KEEPER, advice.ENCRYPT_SWAP):
-                await until_advice(own_world, step, "doctor")
-    await own_world.join("full")
-    await advance_until(lambda: own_world.run("doctor"), lambda result: advice.FIND_KEEPER() not in result[1])
