@@ -45,6 +45,7 @@ from dfs_core.replication.workers.feature_level import FeatureLevelWorker
 from dfs_core.replication.workers.mark_out import MarkOutWorker
 from dfs_core.replication.workers.worker import Worker
 from dfs_core.server.api.bucket_settings import BucketSettings
+from dfs_core.server.api.choice_store import ChoiceStore
 from dfs_core.server.api.copy_space import CopySpace
 from dfs_core.server.api.dismissals import Dismissals
 from dfs_core.server.api.expected_backups import ExpectedBackups
@@ -71,7 +72,6 @@ from dfs_core.server.members.membership import RemovalCheck, current_addresses
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.open_data_dir import LocalState
-from dfs_core.server.problems.choice_store import ChoiceStore
 from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.server.problems.recorded_moves import RecordedMoves
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
