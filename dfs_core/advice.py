@@ -103,6 +103,10 @@ RESTORE_SECRETS = Advice(
     "print the recovery sheet on another full node ('dfs-core recovery show'), then run 'dfs-core recovery restore"
     " SHEET --data-dir {folder}' here, with that sheet as SHEET"
 )
+RESTORE_LOST_SECRET = Advice(
+    "stop the node, and run 'dfs-core recovery restore SHEET' there with a recovery sheet that has this version"
+)
+RESTORE_KEY_FILE = Advice("bring the file back, or set another: 'dfs-core autolock on --key-file FILE'")
 GET_NEW_INVITATION = Advice("ask for a new invitation: 'dfs-core invite' on a node of the cluster")
 UPGRADE = Advice("upgrade {it}")
 USE_GROUPS = Advice("'dfs-core layout groups' shows how much data the switch would move, and asks before it starts")

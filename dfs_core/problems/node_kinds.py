@@ -84,6 +84,40 @@ WORKER_PAUSED = Kind(
     "A background worker is paused, which lasts across restarts. For `scrub` and `snapshot`, this is only a warning.",
     command="workers resume {}",
 )
+TASK_FAILING = Kind(
+    "task_failing",
+    ERROR,
+    "node",
+    "Every attempt of a background task has failed for ten minutes, and no other problem explains it. Remove the cause"
+    " that the message names; the node keeps trying. For a task that the node can do without, such as port forwarding,"
+    " this is only a warning.",
+    names_files=True,
+)
+TASK_OVERDUE = Kind(
+    "task_overdue",
+    WARNING,
+    "node",
+    "Due work of a background worker has not advanced for two days, and no other problem explains it. The message"
+    " names the obstacle. If a step does not end, restart the node. If the leader cannot connect to a vault for the"
+    " restore test, open the vault's port, or run `dfs-core recovery drill` yourself.",
+    names_files=True,
+)
+SECRET_MISSING = Kind(
+    "secret_missing",
+    ERROR,
+    "node",
+    "A full node lacks a version of the cluster secret, and cannot fetch it. Start the other full nodes. If none has"
+    " it, restore it from a recovery sheet; for an earlier version, that case is only a warning.",
+)
+KEY_FILE_UNUSABLE = Kind(
+    "key_file_unusable",
+    WARNING,
+    "autolock",
+    "The node's [key file](../autolock.md#key-files-and-scripts) could not be read, or had the wrong key, at two checks"
+    " a minute apart. Bring it back or set another. To do without it, remove the setting `key_file` and restart the"
+    " node.",
+    names_files=True,
+)
 PEER_BANNED = Kind(
     "peer_banned",
     ERROR,

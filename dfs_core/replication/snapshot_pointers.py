@@ -11,11 +11,12 @@ import msgspec
 from dfs_core.crypto.identity import node_id_of_certificate
 from dfs_core.crypto.recovery import SnapshotPointer
 from dfs_core.encoding.peer_messages import ShareRecovery
-from dfs_core.errors import DfsError, InvalidInput
+from dfs_core.errors import InvalidInput
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import ClusterId
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.task_record import TaskRecord
 
 _log = logging.getLogger(__name__)
 
@@ -67,6 +68,7 @@ class PointerRegistry:
         if self.authority:
             on_authority_changed(self.authority)
         members.listen(lambda _: self._report_saved())
+        self.task = TaskRecord("pointers", "save the pointers to catalog snapshots", retry=self._dirty.set)
 
     @property
     def pointers(self) -> list[SnapshotPointer]:
@@ -153,10 +155,8 @@ class PointerRegistry:
         while True:
             await self._dirty.wait()
             self._dirty.clear()
-            try:
+            with self.task.attempt():  # for example a full disk; peers resend whatever was not saved
                 await self.save()
-            except DfsError as error:  # for example a full disk; peers resend whatever was not saved
-                _log.warning("could not save the pointers to catalog snapshots: %s", error)
 
     async def save(self) -> None:
         """Durably save the snapshot pointers and the disaster recovery certificate.

@@ -7,7 +7,6 @@ vaults' responses. docs/internals/restore-points.md describes the design.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -18,12 +17,12 @@ from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_RECEIPTS, Layout, members_below
 from dfs_core.model.receipt import Receipt, has_partners
+from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.log.changes import LogChanges
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.restore_point_offer import TIMEOUT_S, RestorePointOffers, SnapshotOutdated
-
-_log = logging.getLogger(__name__)
+from dfs_core.util.task_record import TaskRecord
 
 STEP_S = 0.5
 RETRY_S_MIN, RETRY_S_MAX = 2.0, 600.0  # an offer reads the whole list of chunks
@@ -34,11 +33,16 @@ CONFIRM_S = 3600.0  # how often a vault hears that its restore point is still cu
 class _Vault:
     """What this leader has exchanged with a connected vault."""
 
+    task: TaskRecord
     told: ReceiptsTold = field(default_factory=ReceiptsTold)
     asked: tuple[int, int] | None = None  # the vault's incarnation and its count of changes, when it was asked
     superseded: object = None  # what was last sent in `SupersedeRestorePoints`, and when
     failures: int = 0
     not_before: float = 0.0
+
+
+def _new_vault(node: NodeId) -> _Vault:
+    return _Vault(TaskRecord(f"receipts {node.short}", f"update the restore point of vault {node.short}"))
 
 
 class VaultReceipts:
@@ -51,11 +55,16 @@ class VaultReceipts:
         self._offers, self._levels, self._changes = offers, levels, changes
         self._vaults: dict[NodeId, _Vault] = {}
         self.outdated = b""  # the root of a snapshot that can no longer be offered
+        context.tasks.add_source(self._tasks)
 
     def issues_receipts(self, vault: NodeId) -> bool:
         """Return False if `vault` is known to run a release without restore points."""
         report = self._context.reports.get(vault)
         return report is None or report.level >= LEVEL_RECEIPTS
+
+    def _tasks(self) -> list[TaskRecord]:
+        """Return the record for each vault, unless its failed storage explains its errors."""
+        return [vault.task for node, vault in self._vaults.items() if self._context.storage_of(node).state != FAILED]
 
     async def run(self) -> None:
         """Keep the vaults' restore points and the log's receipts up to date, until cancelled."""
@@ -64,7 +73,7 @@ class VaultReceipts:
             await watch.wait((self._context.clock.now() // CONFIRM_S + 1) * CONFIRM_S)
             layout, reports = self._context.members.layout, self._context.reports
             vaults = layout.vaults & self._peers.alive() & reports.keys() if self._context.consensus.leads else ()
-            self._vaults = {node: self._vaults.get(node) or _Vault() for node in sorted(vaults)}
+            self._vaults = {node: self._vaults.get(node) or _new_vault(node) for node in sorted(vaults)}
             await asyncio.gather(*(self._serve(node, vault, layout) for node, vault in self._vaults.items()))
             if any(vault.asked is None and self.issues_receipts(node) for node, vault in self._vaults.items()):
                 watch.check_soon()
@@ -80,9 +89,10 @@ class VaultReceipts:
             if kept and layout.vault_copies and any(each.node == node for each in layout.storing()):
                 await self._offer(node, vault, kept[-1], layout)
             vault.failures = 0
+            vault.task.succeeded()
         except DfsError as error:
-            level = logging.WARNING if vault.failures == 1 else logging.DEBUG  # a single one is usually a restart
-            _log.log(level, "cannot update the restore point of vault %s; will retry: %s", node.short, error)
+            if vault.failures:  # a single one is usually a restart
+                vault.task.failed(error)
             vault.not_before = clock.now() + min(RETRY_S_MAX, RETRY_S_MIN * 2 ** min(vault.failures, 16))
             vault.failures, vault.asked = vault.failures + 1, None
 

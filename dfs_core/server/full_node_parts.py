@@ -313,6 +313,8 @@ def build_full_parts(
         chunk_service.worker_pool.add(worker)
     chunk_service.on_hurry(audit.audit.recheck_all)
     choices = ChoiceStore(context, info, local.state)
+    for part in (replica.expected, replica.space, aborted_uploads, eraser.purges):
+        context.tasks.add(part.task)
 
     return FullParts(
         replica=replica,

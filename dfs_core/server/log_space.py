@@ -14,7 +14,6 @@ All other unused space is returned to the file system: on request, and unasked w
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import sys
 from collections import deque
@@ -30,6 +29,7 @@ from dfs_core.limits import KIB, MIB
 from dfs_core.model.fullness import log_room
 from dfs_core.replication.log.compaction import KEPT_BYTES_MIN, LogCompactor
 from dfs_core.store.base import reserve_bytes
+from dfs_core.util.task_record import TaskRecord
 
 SHORT_WAL_MARGIN_BYTES = 256 * MIB  # above the reserve: a long write-ahead log, its checkpoint and a second of uploads
 FIXED_LOG_MARGIN_BYTES = 16 * MIB  # above the reserve; smaller, because a short log makes lagging nodes need snapshots
@@ -40,8 +40,6 @@ QUIET_CHECKS, QUIET_BYTES = (
     4,
     16 * KIB,
 )  # a log is quiet if it has changed less than this during these calls of `adjust`
-
-_log = logging.getLogger(__name__)
 
 
 class LogSpace:
@@ -57,6 +55,7 @@ class LogSpace:
         self._log, self.is_short = log, False
         self._log_sizes: deque[int] = deque(maxlen=QUIET_CHECKS)
         self._wanted, self._released = asyncio.Event(), asyncio.Event()
+        self.task = TaskRecord("shrink", "shrink the log and the catalog", retry=self._wanted.set)
 
     def unused(self) -> UnusedBytes:
         """Return the unused space of both databases. Does blocking I/O."""
@@ -79,12 +78,10 @@ class LogSpace:
         while True:
             await self._wanted.wait()
             self._wanted.clear()
-            try:
+            with self.task.attempt(StoreError):
                 for database in self._databases:
                     while await asyncio.to_thread(database.release_some):
                         pass
-            except StoreError as error:
-                _log.warning("cannot shrink the log and the catalog: %s", error)
             if not self._wanted.is_set():
                 self._released.set()
 

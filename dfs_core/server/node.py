@@ -90,7 +90,9 @@ class Node:
                 local, self._environment, self._stack, forwarded=self._forwarded, dispatcher=dispatcher
             )
             dispatcher.set(await build_dispatcher(parts, self._forwarded, self._gateway))
-            self._autolock_switch = AutolockSwitchApi(local, can_restart=self._gateway is not None)
+            self._autolock_switch = AutolockSwitchApi(
+                local, parts.key_file_check, can_restart=self._gateway is not None
+            )
             dispatcher.get().add(self._autolock_switch)
             await self._go_online(parts, dispatcher.get(), host, port)
         except BaseException:
@@ -106,6 +108,7 @@ class Node:
         info.listen = f"[{host}]:{bound}" if ":" in host else f"{host}:{bound}"
         if self._config.map_port == "on":
             self._mapping = PortMapping(bound, find_router, self._clock)
+            parts.context.tasks.add(self._mapping.task)
         await parts.announcer.announce()
         if self._environment.local_clients:
             await self._listen_locally(parts, self._environment.local_requests(dispatcher.handle))
@@ -154,6 +157,8 @@ class Node:
             group.create_task(parts.keeper.run(), name="keeper")
             if parts.slot_renewal is not None:
                 group.create_task(parts.slot_renewal.run(), name="slots")
+            if parts.key_file_check is not None:
+                group.create_task(parts.key_file_check.run(), name="key file")
             if self._mapping is not None:
                 group.create_task(self._mapping.run(), name="router")
             group.create_task(chunk_service.worker_pool.run(), name="workers")
@@ -174,7 +179,8 @@ class Node:
                 load_meter = LoadMeter(data_dir, local.info, self._clock)
                 group.create_task(load_meter.run(parts.context, parts.transfers.jobs), name="load")
                 if uses_mdns(self._config):
-                    group.create_task(LanDiscovery(parts.context, local.info.listen).run(), name="lan")
+                    discovery = LanDiscovery(parts.context, local.info.listen, is_required=self._config.mdns == "on")
+                    group.create_task(discovery.run(), name="lan")
             if parts.hold is not None:
                 group.create_task(parts.hold.run(), name="hold")
             if parts.witness_role is not None:

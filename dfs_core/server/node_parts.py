@@ -33,6 +33,7 @@ from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.status import LinksApi, StatusSource
 from dfs_core.server.autolock.keeper import Keeper, machine_digest
 from dfs_core.server.autolock.kept_keys import load_kept_keys
+from dfs_core.server.autolock.key_file_check import KeyFileCheck
 from dfs_core.server.autolock.own_report import own_refusals, own_setup
 from dfs_core.server.autolock.slot_renewal import SlotRenewal
 from dfs_core.server.db_repair import CatalogMissing, CatalogRenewal
@@ -91,6 +92,7 @@ class NodeParts:
     links: LinksApi
     keeper: Keeper
     slot_renewal: SlotRenewal | None  # None without autolock, and while the node has no catalog
+    key_file_check: KeyFileCheck | None  # None without autolock
     # Exactly one of these three is set.
     full: FullParts | None
     renewal: CatalogRenewal | None  # on a full node that waits for a catalog; until then it acts like a vault
@@ -214,9 +216,20 @@ async def build_node_parts(
     keeper = Keeper(context, local.data_dir, kept_keys, info.names, machine, members_applied)
     if replica is not None and local.data_dir.slots is not None:
         slot_renewal = SlotRenewal(replica.context, local.data_dir, replica.keyring.get, info.names, machine)
+    key_file_check = KeyFileCheck(context, local.data_dir, info.config.key_file) if local.data_dir.slots else None
 
+    for task in (
+        local.inventory.task,
+        local.start_counter.task,
+        pointers.task,
+        rollback_check.task,
+        chunk_service.fence.task,
+    ):
+        context.tasks.add(task)
+    if info.disks is not None:
+        context.tasks.add_source(info.disks.tasks)
     links = LinksApi(context)
-    for part in (rollback_check, chunk_service.scrub, chunk_service.worker_pool, hold, role, links):
+    for part in (rollback_check, chunk_service.scrub, chunk_service.worker_pool, hold, role, links, key_file_check):
         if part is not None:
             problems.check_node(part.problems)
     register_checks(problems, context, info, chunk_service, full)
@@ -287,6 +300,7 @@ async def build_node_parts(
         links=links,
         keeper=keeper,
         slot_renewal=slot_renewal,
+        key_file_check=key_file_check,
         full=full,
         renewal=renewal,
         witness_role=witness_role,

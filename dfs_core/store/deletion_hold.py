@@ -33,6 +33,7 @@ from dfs_core.store.base import Buffer, ChunkStore, Summaries, Usage
 from dfs_core.store.deletion_hold_index import JUMP_S, DeletionHoldIndex
 from dfs_core.store.durable_io import using_reserve
 from dfs_core.store.snapshot_arrival_times import RootArrival
+from dfs_core.util.task_record import TaskRecord
 
 HELD_PAGE = 4096
 FREE_BATCH_CHUNKS = 512
@@ -63,6 +64,8 @@ class DeletionHoldStore(ChunkStore):
         self.freeing = asyncio.Lock()  # a chunk must not be stored again while its bytes are being deleted
         self.recounts = 0  # after each one, any chunk may have vanished or come back
         self.changed = asyncio.Event()  # set when a chunk has arrived or left; its only waiter clears it
+        self.save_task = TaskRecord("hold_time", "save the vault's running time")
+        self.free_task = TaskRecord("hold_expiry", "delete chunks whose deletion hold has expired")
 
     @property
     def up_s(self) -> float:
@@ -296,19 +299,13 @@ class DeletionHoldStore(ChunkStore):
         """
         while True:
             await self._clock.sleep(CHECK_INTERVAL_S)
-            try:
-                if not await self._must_save():
+            with self.save_task.attempt(StoreError):
+                if not self.free_task.error and not await self._must_save():
                     continue
                 await self.save()
-            except StoreError as error:
-                _log.warning(
-                    "cannot save the vault's running time, by which deletion holds expire; will retry: %s", error
-                )
-            try:  # even if saving failed: a full disk needs this most
+            with self.free_task.attempt(StoreError):  # even if saving failed: a full disk needs this most
                 if deleted := await self.free():
                     freed(deleted)
-            except StoreError as error:
-                _log.warning("cannot delete chunks whose deletion hold has expired; will retry: %s", error)
 
     async def _must_save(self) -> bool:
         """Return whether the index needs a write now. An idle vault avoids writes so that its disk can spin down."""

@@ -22,6 +22,7 @@ from dfs_core.store.node_disk import DiskStore, NodeDisk
 
 REPAIR_WAIT_S = 20  # for the next replacement of a chunk that cannot be read
 STEP_BYTES, STEP_CHUNKS, STEP_PARTITIONS = 32 * MIB, 1024, 64  # uploads to these partitions wait for one step
+NO_ROOM = "no other disk has room"
 
 
 class DiskMover:
@@ -49,6 +50,11 @@ class DiskMover:
         """An estimate of what is still to be moved."""
         return int(len(self._partitions) * self._bytes_each)
 
+    @property
+    def failure(self) -> str:
+        """The `problem`, unless it is only that the chunks of a disk that stays have no better place."""
+        return self.problem if self.has_failed or self.problem != NO_ROOM else ""
+
     def give_up(self, problem: str) -> None:
         self._partitions.clear()
         self.problem, self.has_failed = problem, True
@@ -61,7 +67,7 @@ class DiskMover:
         """Move the next few chunks. Raises StoreError if the source cannot be read or changed."""
         while self._partitions and all(_is_full(disk) for disk in self._targets(self._partitions[0])):
             self._partitions.popleft()  # without waking the disk
-            self._after, self.problem = None, self.problem or "no other disk has room"
+            self._after, self.problem = None, self.problem or NO_ROOM
         if not self._partitions:
             return
         partitions = [*islice(self._partitions, STEP_PARTITIONS)]
@@ -176,7 +182,7 @@ class DiskMover:
                 written = await self._write(disk, batch[:half])
                 return written if disk in self._refusing else written + await self._write(disk, batch[half:])
             self._refusing.add(disk)
-            self.problem = "no other disk has room" if isinstance(error, StoreFull) else str(error)
+            self.problem = NO_ROOM if isinstance(error, StoreFull) else str(error)
             return []
         return [address for address, _ in batch]
 

@@ -32,6 +32,7 @@ from dfs_core.store.durable_io import Disk
 from dfs_core.store.pack_format import RECORD_BYTES
 from dfs_core.store.packs import Packs
 from dfs_core.store.read_retries import ReadRetries
+from dfs_core.util.task_record import TaskRecord
 
 _log = logging.getLogger(__name__)
 
@@ -78,6 +79,7 @@ class FileChunkStore(ChunkStore):
         self._deleting = 0  # calls in progress
         self._deleted_at = -_QUIET_S
         self._hurry_until = 0.0  # compaction does not pause before this time
+        self.compaction_task = TaskRecord("packs", "reclaim the space of deleted chunks")
 
     @classmethod
     async def open(
@@ -293,9 +295,10 @@ class FileChunkStore(ChunkStore):
 
     async def _compact(self) -> None:
         """Compact packs until there is nothing left to do, pausing between steps and retrying after errors."""
-        loop, last_error, waits = asyncio.get_running_loop(), "", _QUIET_WAITS
+        loop = asyncio.get_running_loop()
+        waits = _QUIET_WAITS
         while True:
-            try:
+            with self.compaction_task.attempt(StoreError):
                 # A step would slow down a series of deletions, and move the chunks that are deleted next.
                 while waits and self._is_deleting():
                     waits -= 1
@@ -305,9 +308,7 @@ class FileChunkStore(ChunkStore):
                     return
                 if begun > self._hurry_until:
                     await asyncio.sleep(_PAUSE_FACTOR * (loop.time() - begun))
-            except StoreError as error:
-                level, last_error = logging.DEBUG if str(error) == last_error else logging.WARNING, str(error)
-                _log.log(level, "cannot reclaim the space of deleted chunks yet; will retry: %s", error)
+            if self.compaction_task.error:
                 await asyncio.sleep(RETRY_S)
 
 

@@ -40,6 +40,7 @@ from dfs_core.store.blocking_io import finish_future, finish_in_thread
 from dfs_core.store.disk_list import OWNER_NAME, DiskEntry, DiskOwner, lock_disk_directory
 from dfs_core.store.disk_reader import DiskReader
 from dfs_core.util.last_known import LastKnown
+from dfs_core.util.task_record import TaskRecord
 
 _log = logging.getLogger(__name__)
 
@@ -55,6 +56,8 @@ _NOT_OPEN = Storage(FAILED, f"it was not ready within {HUNG_S:.0f} s")
 
 class DiskStore(ChunkStore, Protocol):
     """A chunk store that can be one of several disks. `FileChunkStore` describes these methods."""
+
+    compaction_task: TaskRecord
 
     def has_partition(self, partition: int) -> bool: ...
     async def drop_empty_partitions(self, partitions: Sequence[int]) -> None: ...
@@ -96,6 +99,10 @@ class NodeDisk:
     @property
     def works(self) -> bool:
         return self._problem is None
+
+    @property
+    def compaction_task(self) -> TaskRecord | None:
+        return self._store.compaction_task if self._store is not None and self.works and self.can_move_chunks else None
 
     @property
     def takes_chunks(self) -> bool:

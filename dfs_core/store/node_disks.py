@@ -34,6 +34,7 @@ from dfs_core.store.node_disk import NodeDisk, OpenStore
 from dfs_core.store.snapshot_copies import SnapshotCopies
 from dfs_core.util.format import format_size
 from dfs_core.util.service_manager import is_sandboxed
+from dfs_core.util.task_record import TaskRecord
 
 _log = logging.getLogger(__name__)
 
@@ -57,6 +58,8 @@ class NodeDisks:
         self.store = MultiDiskStore(self._set_capacity)
         self.snapshot_copies = SnapshotCopies(self.store, data_dir.path)
         self.store.disks = [self._new_disk(entry) for entry in disks.disks]
+        self._move_task = TaskRecord("disk_moves", "move chunks between this node's disks")
+        self._save_task = TaskRecord("disk_list", "save the list of this node's disks")
 
     @classmethod
     async def open(cls, data_dir: DataDir, open_store: OpenStore) -> NodeDisks:
@@ -110,9 +113,11 @@ class NodeDisks:
             await asyncio.sleep(TICK_S)
             async with self._editing:
                 if self.wanted_capacity and self.wanted_capacity == in_layout():
-                    with suppress(StoreError):  # the data directory is full
+                    with self._save_task.attempt(StoreError):
                         await self._save(replace(self._list, is_in_layout=True))
                         self._set_capacity(self._layout_capacity)
+                else:
+                    self._save_task.succeeded()
 
     def _scaled(self, size_bytes: int) -> int:
         if not self._list.is_in_layout:
@@ -267,6 +272,11 @@ class NodeDisks:
         retry_s = RETRY_S
         while True:
             is_done = await self.move_chunks()
+            failures = [f"{disk.path}: {mover.failure}" for disk, mover in self._movers.items() if mover.failure]
+            if failures and not is_done:
+                self._move_task.failed(StoreError("; ".join(failures)))
+            else:
+                self._move_task.succeeded()
             with suppress(TimeoutError):
                 async with asyncio.timeout(None if is_done else retry_s):
                     await self._must_plan.wait()
@@ -314,6 +324,11 @@ class NodeDisks:
     @property
     def is_only_data_dir(self) -> bool:
         return self._list.is_only_data_dir
+
+    def tasks(self) -> list[TaskRecord]:
+        """Return the records of the background work on the disks."""
+        compactions = filter(None, (disk.compaction_task for disk in self.store.disks))
+        return [self._move_task, self._save_task, self.snapshot_copies.task, *compactions]
 
     def reports(self) -> list[DiskReport]:
         """Describe each disk, as of the last call of `store.usage`. This does no I/O."""

@@ -7,7 +7,6 @@ chunk store: they are neither counted nor moved, and are read only if the store 
 
 from __future__ import annotations
 
-import logging
 import shutil
 from collections.abc import Callable, Collection
 from contextlib import suppress
@@ -25,8 +24,7 @@ from dfs_core.store.disk_reader import SNAPSHOT_COPY_NAME, read_snapshot_copy
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.multi_disk_store import MultiDiskStore
 from dfs_core.store.node_disk import NodeDisk
-
-_log = logging.getLogger(__name__)
+from dfs_core.util.task_record import TaskRecord
 
 T = TypeVar("T")
 
@@ -41,6 +39,7 @@ class SnapshotCopies:
         self._store = store
         self._data_dir = data_dir
         self._copied: dict[NodeDisk, frozenset[Address]] = {}  # so that an unchanged snapshot wakes no disk
+        self.task = TaskRecord("snapshot_copies", "copy the newest catalog snapshot to each disk", is_essential=False)
 
     async def get(self, address: Address) -> bytes | None:
         """Return the verified copy of a chunk, or None if no working disk has one."""
@@ -59,15 +58,20 @@ class SnapshotCopies:
         wanted = frozenset(addresses if len(disks) > 1 else ())
         self._copied = {disk: wanted for disk in disks if self._copied.get(disk) == wanted}
         unreadable: set[Address] = set()
+        failure: Exception | None = None
         for disk in disks:
             if disk.takes_chunks and disk not in self._copied:
                 try:
                     await self._replace_on(disk, wanted)
                     self._copied[disk] = wanted
                 except (StoreError, ChunkNotFound, ChunkCorrupt) as error:
-                    _log.warning("cannot copy the newest catalog snapshot to the disk %s: %s", disk.path, error)
+                    failure = error.reword(error.explanation.within(f"the disk {disk.path}: "))
                     if not isinstance(error, StoreError):
                         unreadable.add(Address.parse(error.address))
+        if failure is None:
+            self.task.succeeded()
+        else:
+            self.task.failed(failure)
         if self._copied and all(disk.entry.id for disk in disks):  # the data directory is no longer a disk
             await finish_in_thread(partial(shutil.rmtree, self._data_dir / SNAPSHOT_COPY_NAME, ignore_errors=True))
         return unreadable

@@ -33,6 +33,7 @@ async def test_a_node_fetches_an_earlier_secret_and_prints_no_sheet_until_then(o
         second = await world.start("n2")
         code, said = await world.run("recovery", "show", node=second)
         assert code == 2 and "lacks version 2" in said
+        assert "version 2 of the cluster secret is missing" in (await world.run("doctor", node=second))[1]
         code, said = await world.run("recovery", "check", complete.code(), node=second)
         assert code == 0 and "valid" not in said, "without a leader, it may have missed a rotation"
         address = second.ready_line["listen"]
@@ -40,6 +41,7 @@ async def test_a_node_fetches_an_earlier_secret_and_prints_no_sheet_until_then(o
             config.write(f'bootstrap = ["{address}"]\n')
     await advance(10)
     assert await second.retrieve("between") == b"content"
+    assert not second.alarms()
     assert await read_recovery_sheet(await world.client_of(second)) == complete
 
 
@@ -73,6 +75,7 @@ async def test_a_restore_names_the_files_of_a_missing_secret_and_another_sheet_b
         assert code == 0 and "epoch 4, WITHOUT secret epoch 2" in said, "the new secret still needs a sheet"
         code, said = await cluster.run("recovery", "check", complete.code())
         assert code == 2 and "Keep it" in said
+        assert "no full node has version 2" in (await cluster.run("doctor"))[1]
 
         await cluster.stop(cluster.full)
         assert "the secrets are restored" in (await cluster.run("recovery", "restore", complete.code()))[1]

@@ -10,7 +10,6 @@ They are a cache. A wrong one makes the audit read its partition, which then has
 from __future__ import annotations
 
 import asyncio
-import logging
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -28,8 +27,7 @@ from dfs_core.model.expected_summary import ExpectedSummary, ReferenceChange, Su
 from dfs_core.model.ids import PARTITION_COUNT, partition_of, runs_of
 from dfs_core.model.layout import Layout
 from dfs_core.replication.chunks.expected_summary_file import SavedSummaries, SummaryFile
-
-_log = logging.getLogger(__name__)
+from dfs_core.util.task_record import TaskRecord
 
 STEP_CHUNKS = 4096  # chunks that one call places: about 50 ms
 STEP_GROUPS = 4096  # groups that one call decodes
@@ -75,6 +73,7 @@ class ExpectedSummaries:
         self._missing = set(range(PARTITION_COUNT))
         self._unsaved: set[int] = set()
         self._unplaced: list[int] = []  # partitions whose placement groups may not have been placed for this layout
+        self.task = TaskRecord("summaries", "work out which copies each node should have", retry=self._wake.set)
 
     # -- queries
 
@@ -260,12 +259,10 @@ class ExpectedSummaries:
         saved_at = clock.now()
         while True:
             self._wake.clear()
-            try:
+            with self.task.attempt(StoreError):  # the node rebuilds a damaged catalog by itself
                 while await asyncio.to_thread(self.prepare) and clock.now() - saved_at < 10 * UPDATE_S:
                     await clock.sleep(PAUSE_S)
                 await asyncio.to_thread(self.save)
-            except StoreError as error:  # the node rebuilds a damaged catalog by itself
-                _log.debug("cannot update the expected summaries: %s", error)
             saved_at = clock.now()
             if not self._missing and not self._unplaced:
                 await self._wake.wait()

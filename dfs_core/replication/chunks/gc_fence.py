@@ -24,7 +24,6 @@ after that fence.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Protocol, TypeVar
@@ -39,9 +38,7 @@ from dfs_core.store.base import ChunkStore
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.mesh import Mesh
 from dfs_core.util.changes import Changes
-
-_log = logging.getLogger(__name__)
-
+from dfs_core.util.task_record import TaskRecord
 
 FENCE_WAIT_S = 1.5  # below the two seconds after which requesters time out
 
@@ -122,6 +119,7 @@ class GcFence:
         self._up_to = int.from_bytes(state.get(FENCE_NAME) or b"", "big")
         self._watch = changes.watch(clock, POLL_S)
         self._changed = asyncio.Event()
+        self.task = TaskRecord("deletion", "delete unused chunks on this node")
 
     # -- state
 
@@ -190,22 +188,12 @@ class GcFence:
         self._notify_waiters()
 
     async def run(self) -> None:
-        """Carry out deletion records as they appear, until cancelled. A recurring error is logged as a warning only
-        once.
-        """
-        failed: type[DfsError] | None = None
+        """Carry out deletion records as they appear, until cancelled."""
         while True:
-            try:
+            with self.task.attempt():
                 while await self.step():
-                    pass
-                failed = None
-            except DfsError as error:
-                repeated, failed = type(error) is failed, type(error)
-                _log.log(
-                    logging.DEBUG if repeated else logging.WARNING,
-                    "garbage collection cannot delete chunks on this node, will retry: %s",
-                    error,
-                )
+                    self.task.succeeded()
+            if self.task.error:
                 await self._clock.sleep(RETRY_S)
                 continue
             await self._watch.wait()

@@ -38,6 +38,7 @@ from dfs_core.limits import PARTITION_PAGE_MAX
 from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, sum_of
 from dfs_core.store.base import Buffer, ChunkStore, Summaries, Usage, is_possible_size
 from dfs_core.transport.mesh import Mesh
+from dfs_core.util.task_record import TaskRecord
 
 Counted = TypeVar("Counted", Address, int)
 
@@ -81,6 +82,7 @@ class Inventory:
         self._bad_sizes: list[Address] = []  # chunks listed with an impossible size and not examined yet
         self._change_ended = asyncio.Event()
         self._recount_requested = asyncio.Event()
+        self.task = TaskRecord("inventory", "count the copies on this node")
 
     # -- checksums
 
@@ -266,9 +268,12 @@ class Inventory:
                         await self._count_suspect(store)
                     await clock.sleep(RECOUNT_INTERVAL_S)
                     await self._check_doubted(store, doubted)
+                    self.task.succeeded()
                 else:
+                    self.task.succeeded()
                     await self._recount_requested.wait()
-            except StoreError:  # the disk may work again later
+            except StoreError as error:  # the disk may work again later
+                self.task.failed(error)
                 await clock.sleep(RETRY_S)
 
     async def _count_suspect(self, store: ChunkStore) -> None:

@@ -11,6 +11,7 @@ from dfs_core.errors import StoreError
 from dfs_core.limits import MIB
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.snapshots import SnapshotSource
+from dfs_core.util.task_record import TaskRecord
 
 _log = logging.getLogger(__name__)
 
@@ -41,16 +42,16 @@ class LogCompactor:
         self.check_soon = self._watch.check_soon  # call it after lowering a limit
         self._log, self._applier, self._source, self._bytes_kept = log, applier, source, bytes_kept
         self.may_grow, self.bytes_kept_max = True, bytes_kept
+        self._task = context.tasks.add(TaskRecord("log_compaction", "compact the Raft log"))
 
     async def run(self) -> None:
         """Compact the log whenever it has grown too large. Runs until cancelled."""
         while True:
             await self._watch.wait(self._source.idle_at)
             self._source.delete_if_idle()
-            try:
+            with self._task.attempt(StoreError):  # most likely a full disk, so keep trying: compaction frees space
                 await self.step()
-            except StoreError as error:  # most likely a full disk, so keep trying: compaction frees space
-                _log.warning("cannot compact the Raft log: %s", error)
+            if self._task.error:
                 self.check_soon()
 
     async def step(self) -> bool:

@@ -16,6 +16,7 @@ from dfs_core.replication.log.member_list import MemberList
 from dfs_core.transport.mesh import Mesh
 from dfs_core.util.changes import Changes, Watch
 from dfs_core.util.format import escaped
+from dfs_core.util.task_record import TaskRecords
 
 _EARLY_S = 0.01  # an event loop may round a timer down, which must not make one beat count twice
 
@@ -38,6 +39,7 @@ class NodeContext:
     # a leader, and every ten seconds on the others.
     changes: Changes = field(default_factory=Changes)
     started_at: float = 0.0
+    tasks: TaskRecords = field(default_factory=TaskRecords)
 
     def watch(self, interval_s: float) -> Watch:
         """Return a watch for a check that reads the state of the cluster, and runs at most every `interval_s`."""

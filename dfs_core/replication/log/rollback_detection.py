@@ -39,6 +39,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.stamp_file import StampFile
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.changes import Changes
+from dfs_core.util.task_record import TaskRecord
 
 LOG_NAMES = ("log.sqlite", "witness.sqlite")
 FILE_NAME, END_NAME = "node.start", "node.end"
@@ -96,6 +97,7 @@ class StartCounter:
         # An older release, or a power cut, may have left the stamp of an earlier incarnation.
         self._has_stamp = self._stamp.found.position.start == self.last > 0
         self._is_copy = self._stamp_is_copy() or self._start_file_is_copy()
+        self.task = TaskRecord("stamp", "update the file that reveals a restored backup")
 
     def count(self) -> int:
         """Assign the next number to this start of the node, and return it. Raises StoreError if it cannot be saved."""
@@ -170,6 +172,10 @@ class StartCounter:
             if self._stamp.is_outdated:
                 await asyncio.to_thread(self._stamp.refresh)
                 watch.check_soon()  # it may have failed
+            if error := self._stamp.error:
+                self.task.failed(error)
+            else:
+                self.task.succeeded()
 
     def close(self) -> None:
         """Replace the stamp file one last time, so that it differs from any backup made while the node ran."""

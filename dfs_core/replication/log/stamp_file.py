@@ -16,7 +16,6 @@ log becomes shorter, because a missing, torn or outdated stamp is never taken fo
 
 from __future__ import annotations
 
-import logging
 import os
 import struct
 import threading
@@ -30,6 +29,7 @@ from dfs_core.catalog.log_end_marker import LogPosition
 from dfs_core.disk import fsync
 from dfs_core.disk.birth_time import birth_time_ns
 from dfs_core.disk.io_error_classification import read_or_empty, translate_os_errors
+from dfs_core.errors import StoreError
 from dfs_core.model.ids import NodeId
 
 STAMP_NAME = "node.stamp"
@@ -38,7 +38,6 @@ _FIELDS = struct.Struct(">32sQQQQQ?")
 _CHECK_BYTES = 16
 _BYTES = _CHECK_BYTES + _FIELDS.size
 _PADDINGS = 256
-_log = logging.getLogger(__name__)
 
 
 class Stamp(NamedTuple):
@@ -66,6 +65,7 @@ class StampFile:
         self._written = self.found.position
         self._position: LogPosition | None = None  # None until this run has written a stamp
         self._replacements = 0
+        self.error: StoreError | None = None  # of the last replacement
 
     def is_copy(self) -> bool:
         """Return whether the stamp file is a copy: its inode or birth time differs from the one recorded inside it."""
@@ -121,10 +121,12 @@ class StampFile:
     def _try_replace(self, position: LogPosition) -> None:
         self._replacements += 1
         try:
-            self._replace(position)
-        except OSError as error:  # such as a full disk; the stamp stays outdated, so this is tried again
-            _log.debug("cannot replace %s: %s", self._path, error)
+            with translate_os_errors(self._path):
+                self._replace(position)
+        except StoreError as error:  # such as a full disk; the stamp stays outdated, so this is tried again
+            self.error = error
         else:
+            self.error = None
             self._written = position
 
     def _replace(self, position: LogPosition) -> None:

@@ -30,7 +30,7 @@ from dfs_core.crypto.seal import open_log_entry, seal_log_entry
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.disk import presence
 from dfs_core.encoding.peer_messages import AskLogPlace, LogPlace, MembersKnown, PassEntries
-from dfs_core.errors import DfsError, InvalidInput, NotLeader, SealBroken, StoreError, StoreFull
+from dfs_core.errors import InvalidInput, NotLeader, SealBroken, StoreError, StoreFull
 from dfs_core.limits import FULL_WAIT_S, GIB, MIB
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.raft_types import (
@@ -50,6 +50,7 @@ from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.task_record import TaskRecord
 
 LOG_NAME = "witness.sqlite"
 DOCUMENT = "witness"  # the name under which the node's state records the generation of the log
@@ -207,6 +208,7 @@ class Witness:
         self._changes = context.changes
         self._watch = context.watch(CHECK_INTERVAL_S)
         context.members.listen(self._on_members_changed)
+        self._task = context.tasks.add(TaskRecord("witness_log", "compact the witness log"))
 
     def _on_members_changed(self, known: MembersKnown) -> None:
         self._members_changed.set()
@@ -268,6 +270,7 @@ class Witness:
             _log.error("%s", self._error.text)
         finally:
             self._consensus = None
+            self._task.succeeded()
 
     async def _vote(self) -> None:
         """Run Raft, and restart it with an empty log whenever a forced recovery starts a new log generation."""
@@ -328,10 +331,8 @@ class Witness:
             elif self._clock.now() - self._queried_at >= (CHECK_INTERVAL_S if self._wanted else TRIM_S):
                 self._queried_at = self._clock.now()
                 self._disk_free_bytes = (await asyncio.to_thread(shutil.disk_usage, self._data_dir)).free
-                try:
+                with self._task.attempt():  # the leader did not respond or the disk is full: retry later
                     await self._compact(consensus)
-                except DfsError as error:  # the leader did not respond or the disk is full: retry later
-                    _log.debug("cannot compact the witness log now: %s", error)
 
     def _transfer_leadership(self, consensus: Consensus) -> None:
         """Transfer leadership to the reachable voter with the longest log. Raft first brings that voter up to date."""

@@ -114,6 +114,7 @@ class GcWorker:
         self._pending_horizon: tuple[int, float] | None = None  # the next horizon for `Forget`, and when to propose it
         self._save_at = math.inf
         self._round, self._changed = asyncio.Lock(), asyncio.Event()
+        context.tasks.add(self.candidates.task)
 
     # -- notices
 
@@ -230,6 +231,7 @@ class GcWorker:
         async with self._round:
             await self._abandon_ended_uploads()
             if self._forbidden():
+                self.stats.obstacle = ""
                 self._next_ms = self._now_ms() + POLL_S * 1000
                 return False
             try:
@@ -357,8 +359,14 @@ class GcWorker:
         batch_ms = batch[-1].at_ms if batch and batch[0].at_ms else 0 if batch else math.inf
         if scope != _Scope.HURRIED:
             self._next_ms = min(batch_ms, next_upload_ms)
+            if self.stats.obstacle and not any(self._is_postponed(each.address) for each in due):
+                self.stats.obstacle = ""
         self.stats.waiting = sum(each.at_ms <= now_ms for each in due)
         return [each for each in batch if each.at_ms <= now_ms] if batch_ms <= now_ms else []
+
+    def _is_postponed(self, address: bytes) -> bool:
+        candidate = self.candidates.chunks.get(address)
+        return candidate is not None and candidate.retry_ms > 0
 
     async def _unreferenced(self, grace_ms: int, *, only_hurried: bool) -> list[_Due]:
         """Return the next chunks that have lost their last reference. Those that are due at once have the time 0."""
@@ -405,6 +413,7 @@ class GcWorker:
         try:
             condemned = await self.condemnation.condemn(sizes, batch[0].consent) if sizes else []
         except DfsError as error:
+            self.stats.obstacle = error.problem  # the next steps succeed, because they skip these chunks
             for each in listed.values():
                 each.retry_ms = self._now_ms() + RETRY_MS
             if isinstance(error, PeerError) and listed:  # the other chunks must not wait for that node

@@ -19,6 +19,7 @@ import msgspec
 
 from dfs_core.errors import StoreError
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.task_record import TaskRecord
 
 DOCUMENT = "leftovers"
 CANDIDATES_MAX = 65_536  # 3 MB in state.sqlite
@@ -48,7 +49,7 @@ _Saved = dict[bytes, tuple[int, Reason, int] | int]  # release 0.10.0 saved only
 
 
 class Candidates:
-    """The candidates by address. Use it only in the event loop. Errors of the state file are only logged."""
+    """The candidates by address. Use it only in the event loop. Errors of the state file are not raised."""
 
     def __init__(self, state: NodeState, now_ms: int) -> None:
         """Read the saved table. Does blocking I/O."""
@@ -64,6 +65,7 @@ class Candidates:
         for address, row in saved.items():
             self.chunks[address] = Candidate(row, Reason.RELEASED, now_ms) if isinstance(row, int) else Candidate(*row)
         self._saved_hash = hash(self._encoded())
+        self.task = TaskRecord("gc_list", "save the list of chunks that may be unused")
 
     @property
     def is_full(self) -> bool:
@@ -102,14 +104,12 @@ class Candidates:
         """Write the table if it differs from the saved one. After a failure, `is_changed` stays set."""
         async with self._writing:
             self.is_changed, encoded = False, self._encoded()
-            if hash(encoded) == self._saved_hash:  # usually: the chunks of a running upload came and went
-                return
-            try:
-                await asyncio.to_thread(self._state.put, DOCUMENT, encoded)
-                self._saved_hash = hash(encoded)
-            except StoreError as error:  # deleting must work on a full disk
+            with self.task.attempt(StoreError):  # deleting must work on a full disk
+                if hash(encoded) != self._saved_hash:  # usually equal: the chunks of a running upload came and went
+                    await asyncio.to_thread(self._state.put, DOCUMENT, encoded)
+                    self._saved_hash = hash(encoded)
+            if self.task.error:
                 self.is_changed = True
-                _log.info("cannot save the list of chunks that may be unused: %s", error)
 
     def _encoded(self) -> bytes:
         rows = sorted(self.chunks.items(), key=lambda row: row[1].reason != Reason.RELEASED)  # the audit finds the rest

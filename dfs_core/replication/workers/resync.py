@@ -798,3 +798,4 @@ class Rebalance(Resync):
         if surplus:
             waits = f"{surplus:,} surplus copies to delete once the other copies are confirmed"
             stats.detail = "; ".join(filter(None, (stats.detail, waits)))
+        stats.obstacle = f"{stats.waiting:,} copies could not be moved or deleted" if stats.waiting else ""

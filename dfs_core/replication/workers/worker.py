@@ -4,15 +4,15 @@ A worker does a small step of work and returns. After a step that did something,
 as long as the step took, so its share of the machine is limited however slow the machine is. After a step without work,
 it waits until there may be some.
 
-A DfsError is shown in the worker's status, and the step is retried with exponential backoff. Any other exception is a
-bug and stops the node. A pause takes effect after the current step.
+A DfsError is shown in the worker's status, and the step is retried with exponential backoff. If that lasts, it becomes
+a problem, and so does a step that never ends, or an obstacle without any progress (`util/task_record.py`). Any other
+exception is a bug and stops the node. A pause takes effect after the current step.
 """
 
 from __future__ import annotations
 
 import asyncio
 import datetime
-import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
@@ -29,9 +29,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.changes import Watch
 from dfs_core.util.rate_estimator import Rate
-
-_log = logging.getLogger(__name__)
-
+from dfs_core.util.task_record import TaskRecord
 
 PACE_MAX = 1000.0  # to throttle a worker further, pause it
 
@@ -40,6 +38,18 @@ REST_S_MAX = 60.0  # the longest throttling sleep, even after a step that a slow
 ERROR_BACKOFF_S_MIN, ERROR_BACKOFF_S_MAX = 1.0, 30.0
 
 OFF_HOURS_POLL_S = 600.0  # recheck the working hours this often, in case the system clock is changed
+
+_WORK = {
+    "audit": "count the copies of all files",
+    "drill": "test the restore from the vaults",
+    "erase": "erase the traces of purged files",
+    "expire": "delete expired versions",
+    "gc": "free the space of deleted files",
+    "rebalance": "move copies between nodes",
+    "resync": "make missing copies",
+    "scrub": "check the copies for damage",
+    "snapshot": "store a catalog snapshot",
+}
 
 
 class Hours(NamedTuple):
@@ -82,6 +92,7 @@ class WorkerStats:
     done: int = 0  # items completed since the node started
     done_bytes: int = 0
     detail: str = ""  # text for users: the worker's progress, or what it is waiting for
+    obstacle: str = ""  # why due work stays undone although the steps succeed
 
 
 class Worker(Protocol):
@@ -117,6 +128,7 @@ class WorkerRunner:
 
     def __init__(self, worker: Worker, clock: Clock, *, pace: float, named: Callable[[str], str] = str) -> None:
         self.worker = worker
+        self.task = TaskRecord(worker.name, _WORK.get(worker.name, f"run the worker {worker.name}"))
         self._named = named
         self.pace, self.paused = pace, False
         self.hours: Hours | None = None  # None means the whole day
@@ -198,6 +210,8 @@ class WorkerRunner:
                 self.on_step()
                 if self.paused:
                     self._state, self._wake_requested = "paused", False
+                    self.task.succeeded()
+                    self.task.waits("")
                     await self._unless_interrupted(asyncio.Event().wait())
                 elif wait_s := self._until_hours_s():
                     self._state = "idle"
@@ -218,15 +232,20 @@ class WorkerRunner:
         """Run one step, then sleep for throttling or backoff, or wait for more work."""
         self._state, self._wake_requested = "busy", False
         started = self._clock.now()
+        done = self.worker.stats.done
+        self.task.waits(self.task.obstacle or "its current step does not end")
         try:
             worked = await self.worker.step()
         except DfsError as error:
-            self._failed(error.explanation)
+            self._failed(error)
             self._state = "resting"
             sleep_s = min(ERROR_BACKOFF_S_MIN * 2.0 ** min(self._failures - 1, 16), ERROR_BACKOFF_S_MAX)
             await self._unless_interrupted(self._clock.sleep(sleep_s))
             return
         self._failures = 0
+        self.task.succeeded()
+        stats = self.worker.stats
+        self.task.waits(stats.obstacle if stats.done == done else "")
         if self.paused:
             return
         if worked:
@@ -237,11 +256,12 @@ class WorkerRunner:
             self._state, self._ignore_hours = "idle", self._wake_requested
             await self._unless_interrupted(self.worker.wait())
 
-    def _failed(self, why: Explanation) -> None:
+    def _failed(self, error: DfsError) -> None:
         self._failures += 1
-        again = why == self._error
-        self._error, self._failed_at = why, self._clock.now()
-        _log.log(logging.DEBUG if again else logging.WARNING, "%s: %s", self.worker.name, why)
+        self._error = error.explanation
+        self._failed_at = self._clock.now()
+        self.task.failed(error)
+        self.task.waits(self.worker.stats.obstacle)
 
     async def _unless_interrupted(self, waiting: Awaitable[object]) -> None:
         """Await `waiting`, but return early if the worker is paused, resumed, reconfigured or woken by `run_now`."""
@@ -293,6 +313,7 @@ class WorkerPool:
         self._state, self._clock, self._events = state, context.clock, context.events
         self._runners: dict[str, WorkerRunner] = {}
         self._published: dict[str, WorkerStatus] = {}
+        context.tasks.add_source(lambda: (runner.task for runner in self._runners.values()))
 
     def add(self, worker: Worker, *, pace: float = PACE_DEFAULT) -> None:
         """Add `worker`, with `pace` as its default if none is saved. Raises ValueError if its name is already taken."""

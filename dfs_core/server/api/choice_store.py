@@ -9,19 +9,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 
 import msgspec
 from blake3 import blake3
 
 from dfs_core.encoding.choice_messages import Choice, ChoicesMerged, MergeChoices
-from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
+from dfs_core.util.task_record import TaskRecord
 
 DOCUMENT = "choices"
 MERGE_INTERVAL_S = 2.0
@@ -51,6 +50,7 @@ class ChoiceStore:
         self._state = state
         self._saving = asyncio.Lock()
         self._watch = context.watch(MERGE_INTERVAL_S)
+        self._task = context.tasks.add(TaskRecord("choices", "share dismissals and expected backups"))
         self._records: list[Choice] = []
         if saved := state.get(DOCUMENT):
             self._use(msgspec.msgpack.decode(saved, type=list[Choice]))
@@ -86,6 +86,8 @@ class ChoiceStore:
         if differing:
             self._watch.check_soon()
             await asyncio.gather(*map(self._merge_with, differing))
+        else:
+            self._task.succeeded()
 
     def _takes_part(self, node: NodeId) -> bool:
         peers = self._context.peers
@@ -101,7 +103,7 @@ class ChoiceStore:
         await self.synchronize()  # so that the owner's next command sees the change on any node
 
     async def _merge_with(self, node: NodeId) -> None:
-        with suppress(DfsError):  # `run` tries again, and a broken link or disk is a problem of its own
+        with self._task.attempt():
             answer = await self._context.peers.call(node, MergeChoices(self._records), timeout_s=MERGE_TIMEOUT_S)
             assert isinstance(answer, ChoicesMerged)
             await self._add(answer.choices)

@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import hmac
 import ipaddress
-import logging
 import math
 import os
 from collections.abc import Awaitable, Callable
@@ -46,8 +45,7 @@ from dfs_core.server.autolock.key_request import REPLY_TIMEOUT_S, ticket_digest
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.shield import shield
-
-_log = logging.getLogger(__name__)
+from dfs_core.util.task_record import TaskRecord
 
 STARTUP_S = 3.0  # until then, this node may not have connected to a running node, or have learned of a removal
 OFFER_S = 60.0  # from an offer to its rehearsal, which is exempt from the rules
@@ -116,6 +114,9 @@ class Keeper:
         self._counted_at: dict[NodeId, float] = {}  # for each node that is away, the time up to which `away_s` counts
         if kept.keys:
             self._has_key.set()
+        self._task = context.tasks.add(
+            TaskRecord("keeper", "save the keys that this node keeps for others", retry=context.changes.notify)
+        )
 
     def asking(self) -> list[RefusedRequest]:
         """Return the locked nodes that are asking this node in vain."""
@@ -279,17 +280,15 @@ class Keeper:
             shortest_s = min((keys[node.digest].away_s for node in self._counted_at), default=math.inf)
             step_s = max(min(SAVE_EVERY_S, self._kept.rules.within_ms / 8000), shortest_s / 16)
             has_removed = any(map(self._is_removed, keys))
-            if has_removed or was_away != set(self._counted_at) or now - saved_at >= step_s:
+            if has_removed or self._task.error or was_away != set(self._counted_at) or now - saved_at >= step_s:
                 await self._save_members()
                 saved_at = now
             await watch.wait(saved_at + step_s)
 
     async def _save_members(self) -> None:
-        try:
+        with self._task.attempt(StoreError):
             async with self._changing:
                 await self._save({each: kept for each, kept in self._kept.keys.items() if not self._is_removed(each)})
-        except StoreError as error:
-            _log.warning("cannot save the keys that this node keeps for others: %s", error)
 
     def _count_absences(self) -> None:
         now, alive = self._clock.now(), self._context.peers.alive()

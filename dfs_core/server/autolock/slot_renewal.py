@@ -13,7 +13,6 @@ So at every moment, the disk has a slot for the key that each keeper holds, and 
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -32,8 +31,7 @@ from dfs_core.server.autolock.keeper_choice import choose_keepers
 from dfs_core.server.autolock.key_request import REPLY_TIMEOUT_S, ask_keeper, reason_of, ticket_digest
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.link import Link
-
-_log = logging.getLogger(__name__)
+from dfs_core.util.task_record import TaskRecord
 
 RENEW_S = 86_400.0
 RETRY_S_MIN, RETRY_S_MAX = 2.0, 3600.0
@@ -74,6 +72,9 @@ class SlotRenewal:
         self._attempts: dict[NodeId, _Attempt] = {}
         self._running: set[NodeId] = set()
         self._problems: dict[NodeId, str] = {}
+        self._task = context.tasks.add(TaskRecord("slots", "update the ways to unlock this node"))
+        self._rehearsals: dict[NodeId, TaskRecord] = {}
+        context.tasks.add_source(self._rehearsals.values)
 
     def rehearsed_keepers(self) -> list[NodeId]:
         """Return the members whose last rehearsal has succeeded, also if they are not running now."""
@@ -99,14 +100,13 @@ class SlotRenewal:
         async with asyncio.TaskGroup() as group:
             while True:
                 now = self._context.clock.now()
-                try:
+                with self._task.attempt(StoreError):
                     await self._follow_rotation()
                     await self._forget_removed()
                     for node, circumstances in self._due(await read_rules(self._context)).items():
                         self._running.add(node)
                         group.create_task(self._attempt(node, circumstances))
-                except StoreError as error:
-                    _log.warning("cannot update the ways to unlock this node: %s", error)
+                if self._task.error:
                     self._watch.check_soon()
                 deadlines = (each.due_at for each in self._attempts.values() if each.due_at > now)
                 await self._watch.wait(min(deadlines, default=math.inf))
@@ -155,6 +155,8 @@ class SlotRenewal:
         able = self._members() - unable
         chosen = choose_keepers(context.node, (each for each in context.members.layout.members if each.node in able))
         wanted = chosen | {NodeId(slot.keeper) for slot in self._slots.keepers}
+        for node in self._rehearsals.keys() - (wanted & links.keys()):
+            del self._rehearsals[node]
         for node in wanted & links.keys() - self._running:
             link, last = links[node], self._attempts.get(node)
             dialled = (link.address,) if link.dialled and link.via is None else ()
@@ -177,12 +179,18 @@ class SlotRenewal:
     async def _attempt(self, node: NodeId, circumstances: _Circumstances) -> None:
         context, last = self._context, self._attempts.get(node)
         before, retry_s = (self.rehearsed_keepers(), dict(self._problems)), 0.0
+        new = TaskRecord(f"rehearsal {node.short}", f"renew the key that {node.short} keeps", is_essential=False)
+        task = self._rehearsals.setdefault(node, new)
         try:
             await (self._renew(node, circumstances) if circumstances.is_chosen else self._dismiss(node))
+            task.succeeded()
         except DfsError as error:
             retry_s = min(max(2 * last.retry_s if last else 0.0, RETRY_S_MIN), RETRY_S_MAX)
             if node in context.peers.alive():  # a keeper that has just stopped still has its key
                 self._problems[node] = f"failed the rehearsal: {reason_of(error)}"
+                has_worked = any(slot.keeper == node.digest and slot.is_rehearsed for slot in self._slots.keepers)
+                if has_worked or isinstance(error, StoreError):  # a member without an open port is just no keeper
+                    task.failed(error)
         self._attempts[node] = _Attempt(circumstances, context.clock.now() + (retry_s or RENEW_S), retry_s)
         self._running.remove(node)
         self._watch.check_soon()

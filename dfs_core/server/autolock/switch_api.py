@@ -16,6 +16,7 @@ from dfs_core.encoding.autolock_switch_messages import AutolockSwitched, Preview
 from dfs_core.errors import ConfigError, DfsError
 from dfs_core.replication.log.member_list import record_of
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.autolock.key_file_check import KeyFileCheck
 from dfs_core.server.autolock.switch import AutolockChange, check_role, check_sheet, preview
 from dfs_core.server.db_repair import RestartRequired
 from dfs_core.server.open_data_dir import LocalState
@@ -47,11 +48,12 @@ class _ConversionRequired(RestartRequired):
 class AutolockSwitchApi:
     """Handles the requests of `autolock on` and `off`. `can_restart` is false inside another program."""
 
-    def __init__(self, local: LocalState, *, can_restart: bool) -> None:
+    def __init__(self, local: LocalState, key_file_check: KeyFileCheck | None, *, can_restart: bool) -> None:
         self._local, self._directory, self._can_restart = local, local.data_dir, can_restart
         self._conversions: asyncio.Queue[_ConversionRequired] = asyncio.Queue()
         self._is_stopping = False
         self._changing = asyncio.Lock()
+        self._key_file_check = key_file_check
 
     async def run(self) -> None:
         """Wait until a conversion is requested, and then end the node by raising RestartRequired."""
@@ -86,6 +88,8 @@ class AutolockSwitchApi:
             change = await asyncio.to_thread(AutolockChange.on, self._directory, self._secrets, *given)
         if not change.converts(self._directory):
             await asyncio.to_thread(change.apply, self._directory)
+            if self._key_file_check is not None and change.passphrases.key_file:
+                self._key_file_check.use(change.passphrases.key_file)
         elif self._can_restart:
             self._is_stopping = True
             self._conversions.put_nowait(_ConversionRequired(request.id, change))

@@ -8,16 +8,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.clock import Clock
 from dfs_core.encoding.space_messages import LeftOver
-from dfs_core.errors import DfsError, NotEnoughCopies
+from dfs_core.errors import NotEnoughCopies
 from dfs_core.model.ids import Address, VersionId
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.workers.gc import GcWorker
 from dfs_core.replication.workers.gc_candidates import Reason
+from dfs_core.util.task_record import TaskRecord
 
 RECOUNT_S, RECOUNT_CHUNKS = 1.0, 2000  # at most this many leftover chunks are looked up in the catalog in this time
 
@@ -32,6 +32,7 @@ class AbortedUploads:
         self._clock, self._chunks, self._collector, self._start_round = clock, chunks, collector, start_round
         self._counted: tuple[int, list[LeftOver]] = 0, []  # valid as long as `Candidates.hints_dropped` is the same
         self._changed = asyncio.Event()
+        self.task = TaskRecord("leftovers", "measure what failed uploads have left", retry=self._changed.set)
 
     def failed(self, chunks: Mapping[bytes, int], error: BaseException, recorded: VersionId | None = None) -> None:
         """Pass on the chunks of an upload that failed with `error`."""
@@ -73,7 +74,7 @@ class AbortedUploads:
         """Keep the reported sizes true. Never returns."""
         while True:
             self._changed.clear()
-            with suppress(DfsError):  # the catalog's own checks report a damaged catalog
+            with self.task.attempt():
                 await self._count()
             await self._changed.wait()
             await self._clock.sleep(RECOUNT_S * max(1, len(self._collector.left_over()) / RECOUNT_CHUNKS))

@@ -51,6 +51,7 @@ from dfs_core.server.problems.alert_conditions import DAY_S, alert_conditions, f
 from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
+from dfs_core.util.task_record import TaskRecord
 
 # Keys in `NodeState`. Only ALERT_STATE is shared with peers.
 ALERT_STATE, COMMANDS, PENDING = "alerts", "alert commands", "alerts owed"
@@ -128,6 +129,9 @@ class Alerts:
         self._sending: dict[str, asyncio.Task[None]] = {}  # by the receiver's id
         self._failures: dict[str, Problem] = {}  # likewise
         info.alerts = alert_state_digest(self._alert_state)
+        self._task = context.tasks.add(
+            TaskRecord("alerts", "save the list of alert receivers and sent alerts", retry=self._watch.check_soon)
+        )
 
     # -- watching
 
@@ -137,6 +141,8 @@ class Alerts:
         try:
             while True:
                 await self._watch.wait(self._awake_at + SUSPEND_GAP_S / 2)  # a longer gap would look like a sleep
+                if self._task.error:
+                    await self._try_update_alert_state(self._alert_state)
                 await self._merge_alert_state()
                 await self.send_due()
         finally:
@@ -241,10 +247,8 @@ class Alerts:
         await exchange.respond(self._alert_state)
 
     async def _try_update_alert_state(self, incoming: AlertBook) -> None:
-        try:
+        with self._task.attempt():
             await self._update_alert_state(incoming)
-        except DfsError as error:
-            _log.warning("cannot save the list of alert receivers and sent alerts: %s", error)
 
     async def _update_alert_state(self, incoming: AlertBook) -> None:
         """Merge and save the receivers and sent alerts in `incoming`, and start the deliveries due from this node.
@@ -252,7 +256,7 @@ class Alerts:
         Raises DfsError if they cannot be saved.
         """
         before, self._alert_state = self._alert_state, merged(self._alert_state, incoming)
-        if self._alert_state == before:
+        if self._alert_state == before and not self._task.error:
             return
         self._info.alerts = alert_state_digest(self._alert_state)
         self._notice_sleep()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable
 
 from dfs_core.errors import StoreError
@@ -15,8 +14,7 @@ from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.log_space import LogSpace
 from dfs_core.store.base import ChunkStore, Usage
 from dfs_core.store.durable_io import DiskReserve
-
-_log = logging.getLogger(__name__)
+from dfs_core.util.task_record import TaskRecord
 
 CHECK_INTERVAL_S = 1.0
 
@@ -46,6 +44,7 @@ class DiskSpaceMonitor:
         self._recorded_full = False
         self._watch = context.watch(CHECK_INTERVAL_S)
         self.check_soon = self._watch.check_soon  # call it when the free space has changed
+        self._task = context.tasks.add(TaskRecord("disk_space", "read the free disk space"))
 
     def _is_full(self, free_bytes: int, usage: Usage) -> bool:
         """Return whether this node is full with `free_bytes`. A node that is not meant to store chunks never is."""
@@ -63,15 +62,14 @@ class DiskSpaceMonitor:
                 self.check_soon()
 
     async def try_check(self) -> None:
-        """Check the free space now, and log an error instead of raising it.
+        """Check the free space now, and record an error instead of raising it.
 
         Call this before the node's first report: it allocates the disk reserve, which peers would otherwise count as
         free space.
         """
-        try:
+        with self._task.attempt(StoreError):
             await self.check()
-        except StoreError as error:
-            _log.warning("cannot read the free disk space: %s", error)
+        if self._task.error:
             self.check_soon()
 
     async def check(self) -> None:

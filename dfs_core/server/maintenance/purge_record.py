@@ -8,7 +8,6 @@ the catalog has more at startup, they count as purged: the node was killed in th
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 
 import msgspec
@@ -16,11 +15,10 @@ import msgspec
 from dfs_core.catalog.apply import Applier, LogMoment
 from dfs_core.errors import StoreError
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.task_record import TaskRecord
 
 DOCUMENT = "erasure"
 RETRY_S = 60.0
-
-_log = logging.getLogger(__name__)
 
 
 class _Saved(msgspec.Struct, frozen=True):
@@ -62,6 +60,7 @@ class PurgeRecord:
         self._deleted = 0
         self._changed = asyncio.Event()
         self.update()
+        self.task = TaskRecord("purge_record", "save which purged files are left to erase")
 
     def update(self) -> None:
         """Take note of the purges and other deletions that were applied since the last call."""
@@ -119,11 +118,8 @@ class PurgeRecord:
         """Save the record if it has changed. Returns False if that failed, which at worst costs an extra erasure."""
         self.update()
         document = self._document()
-        if document != self._saved:
-            try:
+        with self.task.attempt(StoreError):
+            if document != self._saved:
                 await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(document))
-            except StoreError as error:
-                _log.warning("cannot save which purged files are left to erase: %s", error)
-                return False
-            self._saved = document
-        return True
+                self._saved = document
+        return self.task.error is None

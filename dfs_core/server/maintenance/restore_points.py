@@ -8,7 +8,6 @@ shorten the hold of an earlier one. docs/internals/restore-points.md describes t
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -24,7 +23,7 @@ from dfs_core.encoding.peer_messages import (
     ReplaceListed,
     SupersedeRestorePoints,
 )
-from dfs_core.errors import DfsError, InvalidInput, Refused, StoreFull
+from dfs_core.errors import InvalidInput, Refused, StoreFull
 from dfs_core.limits import KIB, LIST_PREFIXES_MAX
 from dfs_core.model.address_prefixes import sums_of_children
 from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_of, split_addresses
@@ -37,8 +36,7 @@ from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.restore_point_index import PENDING_MAX, RestorePointIndex
 from dfs_core.store.vault_reader import publish_receipts
 from dfs_core.transport.exchange import Exchange
-
-_log = logging.getLogger(__name__)
+from dfs_core.util.task_record import TaskRecord
 
 PAUSE_S = 0.25  # between two checks, while chunks arrive
 RETRY_S = 10.0
@@ -64,17 +62,17 @@ class RestorePoints:
         self._recounts = -1  # of the chunk store, when all chunks were last looked for
         self._published: list[Receipt] = []
         self.receipts: list[Receipt] = []  # as of the last check, newest first
+        self.task = TaskRecord("restore_points", "check this vault's restore points")
 
     async def run(self) -> None:
         """Check the restore points whenever a chunk arrives or leaves, until cancelled."""
         while True:
             self._store.changed.clear()
-            try:
+            with self.task.attempt():
                 async with self._completing:
                     await self._check()
                 await self._publish()
-            except DfsError as error:
-                _log.warning("cannot check this vault's restore points; will retry: %s", error)
+            if self.task.error:
                 await self._clock.sleep(RETRY_S)
                 continue
             await self._clock.sleep(PAUSE_S)

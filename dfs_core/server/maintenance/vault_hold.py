@@ -14,7 +14,7 @@ from dfs_core.advice import ADD_VAULT, FIT_CAPACITY, HOLD, SEE_HELD, explained
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import FindHeld, HeldDay, HeldFound
 from dfs_core.encoding.peer_messages import Arrival, ArrivalsTold, AskArrivals
-from dfs_core.errors import ConfigError, DfsError, NotAllowed, StoreError
+from dfs_core.errors import ConfigError, NotAllowed, StoreError
 from dfs_core.limits import ARRIVALS_MAX
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import Address
@@ -35,6 +35,7 @@ from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex, Sna
 from dfs_core.store.snapshot_arrival_times import RootArrival
 from dfs_core.store.vault_reader import open_vault_reader
 from dfs_core.transport.exchange import Exchange
+from dfs_core.util.task_record import TaskRecord
 
 DAY_S = 86_400.0
 HOLD_S_DEFAULT = 30 * DAY_S  # for a new vault
@@ -87,6 +88,10 @@ class VaultHold:
         self._must_search = asyncio.Event()
         self.points = RestorePoints(store, context.clock, info, reporting)
         info.hold_s = -1.0 if self._index.hold_s is None else self._index.hold_s
+        self._search_task = context.tasks.add(TaskRecord("snapshot_search", "search this vault for catalog snapshots"))
+        self._watch_task = context.tasks.add(TaskRecord("deletion_watch", "check for suspicious deletions"))
+        for task in (self.points.task, store.save_task, store.free_task):
+            context.tasks.add(task)
 
     def problems(self) -> list[Problem]:
         if self._info.hold_s > 0:
@@ -127,11 +132,10 @@ class VaultHold:
     async def _find_roots(self) -> None:
         while await self._must_search.wait():
             self._must_search.clear()
-            try:
+            with self._search_task.attempt():
                 reader = await asyncio.to_thread(open_vault_reader, self._info.config.chunks or self._index.path.parent)
                 await self._record_roots(reader.scan_for_roots())
-            except DfsError as error:
-                self._events.record("warning", f"this vault cannot search for catalog snapshots yet: {error}")
+            if self._search_task.error:
                 await self._clock.sleep(CHECK_INTERVAL_S)
                 self._must_search.set()
             if not self._must_search.is_set():
@@ -155,10 +159,8 @@ class VaultHold:
 
     async def _watch(self) -> None:
         while True:
-            try:
+            with self._watch_task.attempt(StoreError):
                 await self.find_problems()
-            except StoreError as error:
-                self._events.record("warning", f"this vault cannot check for suspicious deletions: {error}")
             await self._clock.sleep(CHECK_INTERVAL_S)
 
     async def find_problems(self) -> None:

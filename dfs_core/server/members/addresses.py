@@ -22,6 +22,7 @@ from dfs_core.server.config import NodeConfig
 from dfs_core.transport.discovery import Announcement, Discovery, cluster_tag, interfaces_of, node_tag
 from dfs_core.transport.listener import check_tcp, describe_listen_error
 from dfs_core.util.machine_addresses import machine_addresses
+from dfs_core.util.task_record import TaskRecord
 
 _FAMILIES = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}  # wildcard hosts, which listen on all interfaces
 
@@ -216,12 +217,20 @@ class LanDiscovery:
     to join, so its announcement is remembered too, up to ANNOUNCED_MAX. Startup never waits for discovery.
     """
 
-    def __init__(self, context: NodeContext, listen: str) -> None:
-        """`listen` is the node's listen address, including the port."""
+    def __init__(self, context: NodeContext, listen: str, *, is_required: bool = False) -> None:
+        """`listen` is the node's listen address, including the port.
+
+        A machine without multicast has a problem only if discovery `is_required`, because the owner has turned it on.
+        """
         self._tag, self._members, self._peers = cluster_tag(context.cluster), context.members, context.peers
         self._announced: dict[str, tuple[str, ...]] = {}
         self._listen, self._own = listen, Announcement(self._tag, node_tag(context.node), ())
         context.members.listen(self._members_changed)
+        self._is_required = is_required
+        self._must_retry = asyncio.Event()
+        self._task = context.tasks.add(
+            TaskRecord("lan", "discover nodes on the local network", retry=self._must_retry.set, is_essential=False)
+        )
 
     async def run(self) -> None:
         """Announce this node and listen for peers until cancelled, then withdraw the announcement."""
@@ -229,12 +238,16 @@ class LanDiscovery:
         try:
             while True:
                 addresses = await asyncio.to_thread(self._addresses)
-                if discovery is None or addresses != self._own.addresses:
+                if discovery is None or addresses != self._own.addresses or self._must_retry.is_set():
+                    self._must_retry.clear()
                     if discovery is not None:  # the library uses only the interfaces that existed when it started
                         await discovery.close()
                     self._own = replace(self._own, addresses=addresses)
                     discovery = Discovery(self._on_announcement, interfaces=interfaces_of(self._listen))
-                    await discovery.start(self._own if addresses else None)
+                    if await discovery.start(self._own if addresses else None):
+                        self._task.succeeded()
+                    elif self._is_required:
+                        self._task.failed(OSError("multicast is unavailable; the node's log says why"))
                 await asyncio.sleep(CHECK_INTERVAL_S)
         finally:
             if discovery is not None:

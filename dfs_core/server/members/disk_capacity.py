@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from dfs_core.encoding.commands import SetMember
-from dfs_core.errors import DfsError
+from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.util.format import format_size
+from dfs_core.util.task_record import TaskRecord
 
 CHECK_INTERVAL_S = 1.0
 
@@ -16,17 +15,24 @@ CHECK_INTERVAL_S = 1.0
 async def follow_disks(context: FullContext, info: NodeInfo) -> None:
     """Give running nodes the capacity that their reports call for, while this node leads. Runs until cancelled."""
     watch = context.watch(CHECK_INTERVAL_S)
+    task = context.tasks.add(TaskRecord("capacities", "adapt the layout to added or removed disks"))
     while True:
         await watch.wait()
-        for node, report in info.all_reports().items() if context.consensus.leads else ():
-            wanted = report.wanted_capacity
-            member = context.members.member(node) if wanted > 0 else None
-            if member and member.is_node and member.capacity != wanted and node in context.peers.alive() | {info.node}:
-                watch.check_soon()
-                with suppress(DfsError):  # the next check, or the next leader, tries again
-                    outcome = await context.consensus.propose(
-                        SetMember(context.token(16), node.digest, capacity=wanted)
-                    )
-                    if not outcome.reason:
-                        text = f"layout changed: the disks of {node.short} now hold {format_size(wanted)}"
-                        context.events.record("info", text)
+        with task.attempt():  # the next check, or the next leader, tries again
+            for node, report in info.all_reports().items() if context.consensus.leads else ():
+                if _needs_capacity(context, node, report.wanted_capacity):
+                    watch.check_soon()
+                    await _set_capacity(context, node, report.wanted_capacity)
+
+
+def _needs_capacity(context: FullContext, node: NodeId, wanted: int) -> bool:
+    member = context.members.member(node) if wanted > 0 else None
+    if member is None or not member.is_node or member.capacity == wanted:
+        return False
+    return node == context.node or node in context.peers.alive()
+
+
+async def _set_capacity(context: FullContext, node: NodeId, wanted: int) -> None:
+    outcome = await context.consensus.propose(SetMember(context.token(16), node.digest, capacity=wanted))
+    if not outcome.reason:
+        context.events.record("info", f"layout changed: the disks of {node.short} now hold {format_size(wanted)}")

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 
 from dfs_core.encoding.commands import SetMember
 from dfs_core.encoding.peer_messages import NodeReport
-from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.machine_zones import ZoneChange, zone_changes
 from dfs_core.model.member import split_host_port
@@ -15,6 +13,7 @@ from dfs_core.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.task_record import TaskRecord
 
 CHECK_INTERVAL_S = 1.0
 AUTOMATIC_NAME = "automatic zone"  # in state.sqlite
@@ -48,12 +47,15 @@ def due_zone_changes(context: NodeContext, info: NodeInfo) -> list[ZoneChange]:
 async def assign_zones(context: FullContext, info: NodeInfo) -> None:
     """Make the automatic changes of zones while this node is the leader. Runs until cancelled."""
     watch = context.watch(CHECK_INTERVAL_S)
+    task = context.tasks.add(TaskRecord("zones", "put the nodes of one machine into one zone"))
     while True:
         await watch.wait()
         if context.consensus.leads and (due := [each for each in due_zone_changes(context, info) if each.is_automatic]):
             watch.check_soon()
-            with suppress(DfsError):  # the next check, or the next leader, tries again
+            with task.attempt():  # the next check, or the next leader, tries again
                 await _apply(context, due)
+        else:
+            task.succeeded()
 
 
 async def _apply(context: FullContext, changes: list[ZoneChange]) -> None:

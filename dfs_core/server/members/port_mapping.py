@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-import logging
 import socket
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
@@ -20,6 +19,7 @@ from dfs_core.clock import Clock
 from dfs_core.errors import ConfigError
 from dfs_core.util.installation import how_to_install
 from dfs_core.util.machine_addresses import source_address
+from dfs_core.util.task_record import TaskRecord
 
 if TYPE_CHECKING:
     from async_upnp_client.client import UpnpService
@@ -35,8 +35,6 @@ CONNECTIONS = ("WANIPConnection", "WANPPPConnection")
 # Router error codes (WANIPConnection:2). MiniUPnPd returns 729 if it uses the port itself (`upnpsoap.c`). Other routers
 # return 501 for any conflict, so libtorrent also tries another port in that case (`upnp.cpp`).
 NO_SUCH_PORT, TAKEN, ONLY_PERMANENT, FAILED = 714, (718, 729), 725, 501
-
-_log = logging.getLogger(__name__)
 
 
 class RouterRefused(OSError):
@@ -56,7 +54,7 @@ class PortMapping:
         self._port, self._find, self._clock = port, find, clock
         self._external_port = port
         self._router: UpnpRouter | None = None
-        self._last_error = ""
+        self.task = TaskRecord("router", "set up port forwarding to this node on the router", is_essential=False)
 
     async def run(self) -> None:
         """Create and renew the port mapping until cancelled, then delete it from the router."""
@@ -83,16 +81,14 @@ class PortMapping:
                     return
 
     async def renew(self) -> bool:
-        """Create or renew the port mapping. On failure, log the reason and return False."""
+        """Create or renew the port mapping. On failure, record the reason and return False."""
         try:
             await self._map()
         except (OSError, ValueError, LookupError, AttributeError, TypeError) as error:  # a router may return anything
             self.addresses = ()
-            if str(error) != self._last_error:
-                _log.warning("could not set up port forwarding to this node on the router: %s", error)
-            self._last_error = str(error)
+            self.task.failed(error)
             return False
-        self._last_error = ""
+        self.task.succeeded()
         return True
 
     async def _map(self) -> None:

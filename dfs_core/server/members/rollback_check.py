@@ -49,6 +49,7 @@ from dfs_core.store.node_state import NodeState
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.mesh import Mesh
 from dfs_core.util.changes import Changes
+from dfs_core.util.task_record import TaskRecord
 
 _log = logging.getLogger(__name__)
 
@@ -115,6 +116,7 @@ class RollbackCheck:
         self._clone = ""  # why another process seems to run with this node's identity
         self._refusals: list[str] = []
         self._expelled, self._expelled_why, self._expelled_checks = asyncio.Event(), "", 0
+        self.task = TaskRecord("start_counters", "save the start counters of other nodes")
 
     def hello_fields(self, log: OwnLog | None) -> dict[str, Any]:
         """Return the fields that describe this node's log in the handshake (HELLO).
@@ -215,12 +217,8 @@ class RollbackCheck:
             if self._split:
                 self._handle_split(mesh)
             if self._is_due(clock.now()):
-                try:
+                with self.task.attempt(StoreError):  # a full disk must not stop the node; the save is retried
                     await self._save(clock.now())
-                except StoreError as error:  # a full disk must not stop the node; the save is retried
-                    _log.warning(
-                        "cannot save the start counters of other nodes, which reveal restored disks: %s", error
-                    )
             is_saved = self._incarnations.items() == self._saved
             if self._is_due(clock.now()):
                 watch.check_soon()

@@ -16,6 +16,7 @@ from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.problems.member_checks import absent_members, full_members, link_problems, waiting_folders
 from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.server.problems.suggestions import Suggestions
+from dfs_core.server.problems.task_check import TaskCheck
 from dfs_core.server.problems.vault_checks import vault_problems
 
 if TYPE_CHECKING:
@@ -39,6 +40,7 @@ def register_checks(
         yield from full_members(context, reports, was_alerted)
 
     problems.check_node(lambda: _own_problems(info))
+    problems.check_node(TaskCheck(context, info).problems)
     problems.check_cluster(members)
     if full is not None:
         _register_for_full_node(problems, info, chunk_service, full)
@@ -68,6 +70,7 @@ def _register_for_full_node(
     problems.check_cluster(lambda: waiting_folders(context, info.all_reports()))
     problems.check_cluster(full.replica.admission.problems)
     problems.check_cluster(full.recovery.problems)
+    problems.check_node(full.recovery.rotation.problems)
     problems.check_cluster(full.moves.problems, full.moves.refresh)
     problems.check_cluster(full.expected_backups.problems, full.expected_backups.refresh)
     problems.dismissed = full.dismissals.kinds

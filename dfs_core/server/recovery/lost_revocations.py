@@ -22,6 +22,7 @@ from dfs_core.limits import MIB
 from dfs_core.model.raft_types import COMMAND
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.task_record import TaskRecord
 
 _log = logging.getLogger(__name__)
 
@@ -33,12 +34,13 @@ _OLD_LOGS = ("log.given-up-*.sqlite", "former-*/log*.sqlite")  # of this node, a
 async def repeat_lost_revocations(context: FullContext, state: NodeState, data_dir: Path) -> None:
     """Repeat the lost revocations in each old log that was not searched yet. Waits for a majority if necessary."""
     searched = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x90", type=list[str])
+    task = context.tasks.add(TaskRecord("revocations", "repeat the revocations that a recovery has undone"))
     for name in await asyncio.to_thread(_old_logs, data_dir):
         if name in searched:
             continue
         try:
             keys, members = await asyncio.to_thread(_revoked_in, data_dir / name)
-            while (keys or members) and not await _revoke(context, keys, members):
+            while (keys or members) and not await _revoke(context, task, keys, members):
                 await context.clock.sleep(RETRY_S)
             searched.append(name)
             await asyncio.to_thread(state.put, DOCUMENT, msgspec.msgpack.encode(searched))
@@ -71,10 +73,10 @@ def _revoked_in(path: Path) -> tuple[set[str], set[bytes]]:
     return keys, members
 
 
-async def _revoke(context: FullContext, keys: set[str], members: set[bytes]) -> bool:
+async def _revoke(context: FullContext, task: TaskRecord, keys: set[str], members: set[bytes]) -> bool:
     """Revoke the `keys` and the operators among `members` that are still valid. Returns False without a majority."""
     consensus, catalog = context.consensus, context.catalog
-    try:
+    with task.attempt():
         if not await consensus.catch_up():
             return False
         for key in await asyncio.to_thread(catalog.access_keys):
@@ -89,6 +91,4 @@ async def _revoke(context: FullContext, keys: set[str], members: set[bytes]) -> 
             if member.role == "operator" and member.listed and member.node.digest in members:
                 await consensus.propose(SetMember(context.token(16), member.node.digest, state="removed"))
                 _log.warning("removed the operator %s again, because a recovery had made it valid", member.node.short)
-    except DfsError:
-        return False
-    return True
+    return task.error is None

@@ -78,6 +78,9 @@ class DrillWorker:
         if self._vault_cover().drilled.at_ms > self.last.at_ms:
             await self._save(self._vault_cover().drilled)
         if not (self._consensus.leads and self._vault_cover().restorable and self._is_due()):
+            self.stats.obstacle = ""
+            return False
+        if self._clock.now() < self._not_before:
             return False
         vaults = sorted(self._members.layout.vaults)
         undialable = [vault for vault in vaults if (await self._peers.reach(vault)).failure]
@@ -87,6 +90,7 @@ class DrillWorker:
             names = ", ".join(vault.short for vault in undialable)
             why = f"the leader cannot connect to {names}" if undialable else "the vaults did not have everything yet"
             self.stats.detail, self._not_before = f"not tested: {why}", self._clock.now() + RETRY_AFTER_S
+            self.stats.obstacle = why
             return False
         await self._save(result)
         self.stats.detail = ""
@@ -109,8 +113,7 @@ class DrillWorker:
                     await self._peers.call(node, request, timeout_s=REQUEST_TIMEOUT_S)
 
     def _is_due(self) -> bool:
-        now = self._clock.now()
-        if now - self._started_at < STARTUP_DELAY_S or now < self._not_before:
+        if self._clock.now() - self._started_at < STARTUP_DELAY_S:
             return False
         passed_s = self._clock.wall() - self.last.at_ms / 1000
         return not 0 <= passed_s < (PERIOD_S if self.last.ok else RETRY_AFTER_S)

@@ -13,6 +13,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 
+from dfs_core.advice import RESTORE_LOST_SECRET
 from dfs_core.catalog.query import SecretEpochRecord
 from dfs_core.crypto.recovery import recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
@@ -22,6 +23,8 @@ from dfs_core.encoding.peer_messages import AskSecret, HoldSecret, SecretTold
 from dfs_core.errors import DfsError, NoMajority, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.manifest import SECRET_BYTES
+from dfs_core.problems.node_kinds import SECRET_MISSING
+from dfs_core.problems.problem import ERROR, WARNING, Problem
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.recovery.keyring import Keyring
 
@@ -44,6 +47,7 @@ class Rotation:
         self._keyring, self._refresh = keyring, refresh
         self._lock = asyncio.Lock()
         self._fetching = asyncio.Lock()
+        self._unfetched: dict[int, Problem] = {}  # by epoch
 
     async def rotate(self) -> SecretRotated:
         """Replace the cluster secret with a new one. On return the new secret is active, also on this node.
@@ -101,15 +105,31 @@ class Rotation:
         lost = []
         async with self._fetching:
             for epoch in self._keyring.missing_epochs:
-                lacking = await self._fetch(epoch)
+                lacking, why = await self._fetch(epoch)
                 if self._keyring.get(epoch.number, epoch.hash):
                     await self._refresh()
                 elif lacking.issuperset(self._other_full_nodes()):
                     lost.append(epoch)
+                    self._unfetched[epoch.number] = self._lost_secret(epoch.number)
+                else:
+                    self._unfetched[epoch.number] = _missing_secret(epoch.number, why)
         return lost
 
-    async def _fetch(self, epoch: SecretEpochRecord) -> set[NodeId]:
-        """Save the secret of `epoch` from the first reachable full node that has it. Return those found to lack it."""
+    def problems(self) -> list[Problem]:
+        """Return a problem for each secret that this node still lacks after requesting it."""
+        return [self._unfetched[each.number] for each in self._keyring.missing_epochs if each.number in self._unfetched]
+
+    def _lost_secret(self, number: int) -> Problem:
+        summary = f"no full node has version {number} of the cluster secret, so files that need it cannot be read"
+        severity = ERROR if number == self._keyring.current else WARNING  # no file may need an earlier one
+        return SECRET_MISSING(summary, RESTORE_LOST_SECRET(), subject=str(number), severity=severity)
+
+    async def _fetch(self, epoch: SecretEpochRecord) -> tuple[set[NodeId], str]:
+        """Save the secret of `epoch` from the first reachable full node that has it.
+
+        Returns the nodes that were found to lack it, and the reason in case it is still missing.
+        """
+        why = "no full node that has it can be reached"
         alive, lacking = self._peers.alive(), set()
         for node in (node for node in self._other_full_nodes() if node in alive):
             try:
@@ -133,4 +153,10 @@ class Rotation:
                 _log.info(
                     "%s did not supply version %d of the cluster secret (epoch): %s", node.short, epoch.number, error
                 )
-        return lacking
+                why = error.problem
+        return lacking, why
+
+
+def _missing_secret(number: int, why: str) -> Problem:
+    summary = f"version {number} of the cluster secret is missing, so files that need it cannot be read or stored here"
+    return SECRET_MISSING(summary, details=f"{summary}: {why}", subject=str(number))

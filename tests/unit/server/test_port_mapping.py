@@ -26,6 +26,7 @@ from dfs_core.server.members.port_mapping import (
     check_router,
 )
 from dfs_core.server.members.upnp_http_client import RouterRequester
+from dfs_core.util.task_record import TaskRecord
 from tests.support.clock import ManualClock
 from tests.support.virtual_time import advance_until
 from tests.world import World
@@ -250,7 +251,9 @@ async def start_behind_router(world: World, outside: str = "") -> None:
     """The first node starts again, and a router lets others in at this address; by default at the node's own one."""
 
     def mapping(port: int, *_: object) -> SimpleNamespace:
-        return SimpleNamespace(addresses=(outside or f"{HERE}:{port}",), run=AsyncMock())
+        return SimpleNamespace(
+            task=TaskRecord("router", "forward"), addresses=(outside or f"{HERE}:{port}",), run=AsyncMock()
+        )
 
     with patch.dict(os.environ, DFS_MAP_PORT="on"), patch.multiple(node, PortMapping=mapping, check_mapping=Mock()):
         async with world.stopped():
