@@ -11,35 +11,35 @@ PACKAGES = ("server", "replication", "store", "transport")
 
 DECISIONS = {
     "a method that it calls has the record": """
-        Alerts.run ChoiceStore.run DiskSpaceMonitor.run Keeper.run PortMapping.run PurgeRecord.run VaultReceipts.run
-        WorkerRunner.run
+        Alerts:run ChoiceStore:run DiskSpaceMonitor:run Keeper:run PortMapping:run PurgeRecord:run VaultReceipts:run
+        WorkerRunner:run
     """,
-    "it only starts other tasks": "Consensus.run DisksApi.run Node.run VaultHold.run WorkerPool.run",
+    "it only starts other tasks": "Consensus:run DisksApi:run Node:run VaultHold:run WorkerPool:run",
     "an error stops the node": """
-        AddressAnnouncer.run ApplyListener.run AutolockSwitchApi.run HealthBoard.run LeaderTransfer.run LoadMeter.run
-        RecoveryService._run RecoveryService._share VoterManager.run WorkerPool._report_changes
-        db_repair.watch_for_damage
+        AddressAnnouncer:run ApplyListener:run AutolockSwitchApi:run HealthBoard:run LeaderTransfer:run LoadMeter:run
+        RecoveryService:_run RecoveryService:_share VoterManager:run WorkerPool:_report_changes
+        db_repair:watch_for_damage
     """,
-    "it survives only a full disk": "Consensus._apply Consensus._write NumberSkip.run TimedInvitations.run",
+    "it survives only a full disk": "Consensus:_apply Consensus:_write NumberSkip:run TimedInvitations:run",
     "its caller gets the error": """
-        ChunkCensus.run EarlierVersionSearch.run InlineRunner.run LaneServer.serve_if_lane Proposals.run
-        StatusApi._watch _Replication.run
+        ChunkCensus:run EarlierVersionSearch:run InlineRunner:run LaneServer:serve_if_lane Proposals:run
+        StatusApi:_watch _Replication:run
     """,
-    "the worker gc repeats its work": "GcService.run",
-    "it tries each old catalog once, and a damaged one has no remedy": "AbandonedFiles.run",
-    "`free` reports its error": "Eraser.run",
-    "no_leader, lagging": "Consensus._drive EntryForwarder.run lost_member_lists.replace_lost_member_lists",
-    "unreachable, link_broken": "Acceptor._accept Heartbeat.run Introducer.run Mesh._dial_loop",
-    "storage_failed": "StorageMonitor._examine_when_due StorageMonitor._tick StorageMonitor.run",
-    "disk_lost": "NodeDisks.run",
-    "catalog_differs, database_unchecked": "CatalogComparison.run",
-    "catalog_missing": "CatalogRenewal.run RejoinRenewal.run",
-    "catch_up_failed": "SnapshotFetcher.run",
-    "witness_stopped": "Witness._vote Witness.run WitnessRole.run",
-    "gateway_down": "GatewayProcess._supervise",
-    "locked": "LockedNode.run",
-    "key_file_unusable": "KeyFileCheck.run",
-    "secret_missing": "Rotation.run",
+    "the worker gc repeats its work": "GcService:run",
+    "it tries each old catalog once, and a damaged one has no remedy": "AbandonedFiles:run",
+    "`free` reports its error": "Eraser:run",
+    "no_leader, lagging": "Consensus:_drive EntryForwarder:run lost_member_lists:replace_lost_member_lists",
+    "unreachable, link_broken": "Acceptor:_accept Heartbeat:run Introducer:run Mesh:_dial_loop",
+    "storage_failed": "StorageMonitor:_examine_when_due StorageMonitor:_tick StorageMonitor:run",
+    "disk_lost": "NodeDisks:run",
+    "catalog_differs, database_unchecked": "CatalogComparison:run",
+    "catalog_missing": "CatalogRenewal:run RejoinRenewal:run",
+    "catch_up_failed": "SnapshotFetcher:run",
+    "witness_stopped": "Witness:_vote Witness:run WitnessRole:run",
+    "gateway_down": "GatewayProcess:_supervise",
+    "locked": "LockedNode:run",
+    "key_file_unusable": "KeyFileCheck:run",
+    "secret_missing": "Rotation:run",
 }
 
 
@@ -61,7 +61,7 @@ def tasks_without_record():
         for name, scope in scopes.items():
             for function in (each for each in scope.body if isinstance(each, ast.AsyncFunctionDef)):
                 if is_long_lived(function) and not re.search(r"task\.(attempt|failed)\(", ast.unparse(function)):
-                    yield f"{name}.{function.name}"
+                    yield f"{name}:{function.name}"
 
 
 def test_it_is_decided_how_the_failures_of_each_task_show():
