@@ -108,6 +108,13 @@ NO_HOLD = Kind(
     "A vault has no deletion hold, so whoever controls the cluster can delete its data at once. Set `hold` in its"
     " `node.toml`.",
 )
+DRILL_IMPOSSIBLE = Kind(
+    "drill_impossible",
+    SUGGESTION,
+    "vault backup",
+    "The weekly restore test needs a connection of its own to the vaults. [Open their ports](../multi-site.md), or"
+    " test the restore by hand with `dfs-core recovery drill`.",
+)
 RELAXED_DURABILITY = Kind(
     "relaxed_durability",
     SUGGESTION,

@@ -84,7 +84,7 @@ def test_pages_and_headings_that_the_source_names_exist():
         (source.path, heading, page)
         for source in sources_with(r"\.md\b")
         if source.path.startswith("dfs_core/")
-        and not source.path.endswith("_kinds.py")  # their links are checked in the generated page
+        and not source.path.endswith("kinds.py")  # their links are checked in the generated page
         for heading, page in re.findall(r"(?:'([A-Z][^'\n]+)' in[\s\"]+)?([\w/-]+\.md)\b", source.text)
     ]
     assert sum(bool(heading) for _, heading, _ in found) >= 4

@@ -74,6 +74,8 @@ def _register_for_full_node(
     problems.check_cluster(full.moves.problems, full.moves.refresh)
     problems.check_cluster(full.expected_backups.problems, full.expected_backups.refresh)
     problems.dismissed = full.dismissals.kinds
+    if full.drill is not None:
+        problems.check_node(full.drill.problems)
     if full.alerts is not None:
         problems.check_node(full.alerts.failed_deliveries)
         problems.check_cluster(full.alerts.suggestions)

@@ -26,6 +26,9 @@ from dfs_core.encoding.control_messages import Drilled, VaultCover
 from dfs_core.errors import DfsError, StoreError
 from dfs_core.limits import REQUEST_TIMEOUT_S
 from dfs_core.model.ids import NodeId
+from dfs_core.name_lists import some_names
+from dfs_core.problems.problem import Problem
+from dfs_core.problems.suggestion_kinds import DRILL_IMPOSSIBLE
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.server.api.dispatch import answers
@@ -72,6 +75,15 @@ class DrillWorker:
         saved = state.get(DOCUMENT)
         self.last = msgspec.msgpack.decode(saved, type=Drilled) if saved is not None else Drilled()
         self.stats = WorkerStats()
+        self._undialable: list[NodeId] = []  # the vaults that have prevented the due drill
+
+    def problems(self) -> list[Problem]:
+        """Return only a suggestion for vaults without an open port, which is usual at a friend's home."""
+        if not self._undialable or not self._consensus.leads or not self._is_due():
+            return []
+        names = some_names(vault.short for vault in self._undialable)
+        summary = f"the weekly restore test cannot run, because this node cannot open a connection to {names}"
+        return [DRILL_IMPOSSIBLE(summary, "open the vault's port, or test the restore by hand from time to time")]
 
     async def step(self) -> bool:
         """Run a restore drill if one is due and this node is the leader. Return whether a drill produced a result."""
@@ -90,9 +102,11 @@ class DrillWorker:
             names = ", ".join(vault.short for vault in undialable)
             why = f"the leader cannot connect to {names}" if undialable else "the vaults did not have everything yet"
             self.stats.detail, self._not_before = f"not tested: {why}", self._clock.now() + RETRY_AFTER_S
-            self.stats.obstacle = why
+            self.stats.obstacle = "" if undialable else why
+            self._undialable = undialable
             return False
         await self._save(result)
+        self._undialable = []
         self.stats.detail = ""
         self.stats.done += 1
         return True

@@ -1,5 +1,6 @@
 """The rows for background work. `tests/cluster/test_failing_tasks.py` tests the rule by which it becomes a problem."""
 
+import asyncio
 from unittest.mock import AsyncMock, Mock, patch
 
 from dfs_core import advice
@@ -25,8 +26,19 @@ async def file_that_cannot_be_replaced(world, monkeypatch):
 
 
 @row("task_overdue")
+async def scrub_whose_listing_never_ends(world, monkeypatch):
+    monkeypatch.setattr(task_record, "OVERDUE_S", 5.0)
+    other = await world.join("full")
+    world.resume("scrub")
+    answered = asyncio.Event()
+    with patch.object(other.chunk_service.store, "recount", answered.wait):
+        await other.chunk_service.scrub.start_now()
+        yield Caused(about=other)
+    answered.set()
+
+
+@row("drill_impossible")
 async def restore_test_that_cannot_dial_the_vault(world, monkeypatch):
-    monkeypatch.setattr(task_record, "OVERDUE_S", 10.0)
     monkeypatch.setattr(restore_drill, "STARTUP_DELAY_S", 0.0)
     monkeypatch.setattr(restore_drill, "CHECK_INTERVAL_S", 1.0)
     monkeypatch.setattr(restore_drill, "RETRY_AFTER_S", 4.0)
