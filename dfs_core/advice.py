@@ -61,7 +61,7 @@ FORCE_THERE = Advice(
     " and start it again. This node then rejoins by itself; if it exits instead, use 'dfs-core recovery rejoin'"
 )
 FORCE_ON = Advice("if you cannot bring {it} back, stop {node} and run 'dfs-core recovery force-quorum {options}' there")
-CHECK_VOTERS = Advice("run 'dfs-core doctor' on each voter, and check the network between them")
+CHECK_VOTERS = Advice("run 'dfs-core doctor' on each node, and check the network between them")
 SEE_TWO_HISTORIES = Advice("keep all data directories, and follow 'Two histories' in emergencies.md")
 RESTORE = Advice("if no full node is left, run 'dfs-core recovery restore' on a new machine to restore from the vaults")
 ALLOW_OFFLINE = Advice("let the node be offline for days: 'dfs-core layout set {node} --away 3d'")
@@ -78,7 +78,7 @@ ENCRYPT_SWAP = Advice("encrypt the swap space, or turn it off")
 
 # a node was rejected or removed, or runs another version of dfs
 REJOIN = Advice(
-    "let that machine rejoin with its chunks ('dfs-core invite' on a full node, 'dfs-core recovery rejoin' on the"
+    "let that machine rejoin with its data ('dfs-core invite' on a full node, 'dfs-core recovery rejoin' on the"
     " stopped node), then run 'dfs-core remove {node}'"
 )
 REJOIN_HERE = Advice(
@@ -251,7 +251,7 @@ class Explanation(NamedTuple):  # importing dataclasses would slow the start of 
     separator: str = ARROW
     public_problem: str = ""
     kind: str = ""  # "unreachable" if it explains a missing leader, and starting nodes would help
-    summary: str = ""  # `problem` in plain words, if it becomes a `Problem`
+    summary: str = ""  # `problem` in plain words, for the dashboard
 
     def __str__(self) -> str:
         return self.separator.join(filter(None, (self.problem, self.advice)))
@@ -267,12 +267,18 @@ class Explanation(NamedTuple):  # importing dataclasses would slow the start of 
     def map(self, change: Callable[[str], str]) -> Explanation:
         """Return the explanation with `change` applied to each of its texts."""
         public = change(self.public_problem)
-        return self._replace(problem=change(self.problem), advice=change(self.advice), public_problem=public)
+        return self._replace(
+            problem=change(self.problem),
+            advice=change(self.advice),
+            public_problem=public,
+            summary=change(self.summary),
+        )
 
     def within(self, before: str = "", after: str = "") -> Explanation:
         """Return the explanation with the texts `before` and `after` around its problem."""
         public = self.public_problem and f"{before}{self.public_problem}{after}"
-        return self._replace(problem=f"{before}{self.problem}{after}", public_problem=public)
+        summary = self.summary and f"{before}{self.summary}{after}"
+        return self._replace(problem=f"{before}{self.problem}{after}", public_problem=public, summary=summary)
 
 
 def explained(problem: str, *steps: str, public_problem: str = "", kind: str = "", summary: str = "") -> Explanation:
@@ -309,6 +315,11 @@ def with_labels(text: str, label: Callable[[str], str | None]) -> str:
         return ", ".join(labels if labels == ids else sorted_naturally(labels))
 
     return _COMMAND_OR_IDS.sub(labelled, text)
+
+
+def no_majority_summary(missing: str) -> str:
+    """Return in plain words that there is no majority without the nodes `missing`."""
+    return f"too few nodes can be reached ({missing} missing), so nothing can be stored or changed{STILL_READABLE}"
 
 
 def it(count: int) -> str:

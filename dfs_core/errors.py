@@ -112,6 +112,8 @@ class DfsError(Exception):
         facts = {name: getattr(self, name) for name in (*self.fields, *self.later_fields)}
         # The problem is the beginning of the message. It is not sent twice, since a reply may hold many errors.
         facts |= {"problem_length": len(explanation.problem), "advice": explanation.advice}
+        if explanation.summary:
+            facts["summary"] = explanation.summary
         return facts | ({"public_problem": explanation.public_problem} if explanation.public_problem else {})
 
 
@@ -198,7 +200,8 @@ class ChunkCorrupt(IntegrityError):
     fields = ("address",)
 
     def __init__(self, address: str, where: str = "") -> None:
-        super().__init__(f"chunk {address} is damaged{' on ' + where if where else ''}")
+        damaged = f"is damaged on {where}" if where else "is damaged"
+        super().__init__(Explanation(f"chunk {address} {damaged}", summary=f"some data {damaged}"))
         self.address = address
 
 
@@ -612,7 +615,7 @@ def from_wire(code: str, text: str, facts: Mapping[str, Any], *, node: str = "th
     length, advice = facts.get("problem_length"), facts.get("advice")
     if isinstance(length, int) and isinstance(advice, str):
         separator, public = text[length : len(text) - len(advice)], str(facts.get("public_problem", ""))
-        explanation = Explanation(text[:length], advice, separator, public)
+        explanation = Explanation(text[:length], advice, separator, public, summary=str(facts.get("summary", "")))
     else:
         explanation, decoded = decode_error(code, text)
         facts = {**decoded, **facts}

@@ -71,6 +71,12 @@ def decode_health_reason(text: str) -> tuple[Explanation, str, list[str]]:
     return explanation, "unreachable" if "check the network" in explanation.advice else "", nodes
 
 
+def decode_full_nodes(text: str) -> str:
+    """Return the names in a released leader's finding about full nodes, which has no kind, or "" for any other."""
+    found = re.fullmatch(r"no room for another chunk on (.+?)(?: \(a chunk needs .*)?", text)
+    return found[1] if found else ""
+
+
 def decode_vault_summary(text: str) -> str:
     """Return the `VaultCover.summary` that a released leader's `VaultCover.text` contains."""
     return text.partition("; ")[0].removeprefix("yes, ").removeprefix("no: ")
@@ -89,35 +95,6 @@ def without_subject(text: str, subject: str) -> str:
 def names_privacy_setting(text: str) -> bool:
     """Return whether an error that another process has reported names one of the privacy settings of macOS."""
     return LOCAL_NETWORK in text or DISK_ACCESS in text
-
-
-_PLAIN_WORDS = (
-    (r"no majority of the voters can be reached", "too few nodes can be reached"),
-    (r"most voters are reachable", "enough nodes are reachable"),
-    (r"on each voter\b", "on each node"),
-    (r"\b[\d,]+ chunks? ha(?:s|ve) (?=no (?:reachable )?copy|\d+ of \d+ copies)", "some data has "),
-    (r"\bchunk [0-9a-f]{12,64}\b", "some data"),
-    (r"no room for another chunk on (.+?)(?: \(a chunk needs [^)]*\))?(?=$|;| →)", r"no room for more files on \1"),
-    (r"no space left for chunks; new chunks go", "no space left; new copies go"),
-    (r"fetching missing chunks", "fetching missing copies"),
-    (r"each chunk should have", "each file should have"),
-    (r"(nodes? stores?) chunks", r"\1 files"),
-    (r"the leader has no list of stored chunks yet from", "copies are being counted on"),
-    (r"(copies are being counted): [\d,]+ of [\d,]+ partitions are done", r"\1"),
-    (r"rejoin with its chunks", "rejoin with its data"),
-    (r"chunks are missing from the restore point", "data is missing from the restore point"),
-    (r"^[\d,]+ chunks without references were deleted \(log entry \d+\)", "data that no file needs was deleted"),
-)
-
-
-def in_plain_words(text: str) -> str:
-    """Return a finding or a line of the event log for the dashboard, whose users know files and nodes.
-
-    Commands print the original, with the counts of chunks and the terms that the manual uses for emergencies.
-    """
-    for phrase, plain in _PLAIN_WORDS:
-        text = re.sub(phrase, plain, text)
-    return text
 
 
 # -- the error output of a child process

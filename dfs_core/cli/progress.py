@@ -181,7 +181,7 @@ class Report:
         if isinstance(problem, UnreadFolder):
             self.job.folder_failed(problem.name, problem.text)
         else:
-            self.job.file_failed(problem.name, str(problem.error), problem.key)
+            self.job.file_failed(problem.name, problem.error, problem.key)
         say(problem.text)
 
     def noted(self, path: str, text: str) -> None:

@@ -130,7 +130,10 @@ class Problem(NamedTuple):
     @property
     def text(self) -> str:
         """The error message, prefixed with the file's name unless it already contains it."""
-        message = str(self.error)
+        return self.worded(str(self.error))
+
+    def worded(self, message: str) -> str:
+        """Return `text` with another wording of the error."""
         return message if self.name in message else f"{self.name}: {message}"
 
 

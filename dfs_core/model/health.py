@@ -557,9 +557,11 @@ def displayed_health(
     this reason comes first, and the advice in the report is dropped because it may no longer work. The same goes for a
     report that is outdated: it never counts as HEALTHY.
     """
-    counted = f"as last counted, {age_s:.0f} s ago: {'; '.join(reason.statement for reason in reasons)}"
+    counted = f"as last counted, {age_s:.0f} s ago: "
+    summary = counted + "; ".join(reason.summary for reason in reasons)
+    details = counted + "; ".join(reason.statement for reason in reasons)
     nodes = [node for reason in reasons for node in as_finding(reason).nodes]
-    known = [kinds.EARLIER(counted, nodes=nodes)] if reasons else []
+    known = [kinds.EARLIER(summary, details=details, nodes=nodes)] if reasons else []
     if leaderless:
         return _worse(state or AT_RISK, AT_RISK), [leaderless, *known]
     if not state:
@@ -630,7 +632,7 @@ def restorable(
     if not sealed.is_reachable:
         return _not_restorable(f"no reachable vault has a restore point{last}")
     if not sealed.is_intact and not sealed.deleted:
-        return _not_restorable(f"chunks are missing from the restore point {as_of}")
+        return _not_restorable(f"data is missing from the restore point {as_of}")
     later = f"; {_counted(sealed.newer, 'later change')} not included yet" if sealed.newer else ""
     oldest = datetime.datetime.fromtimestamp(sealed.past_ms / 1000, datetime.UTC)
     # `past_ms` is a time of arrival, so it is later than `taken_ms` while the newest snapshot is the only one.

@@ -11,10 +11,11 @@ from typing import Protocol
 import msgspec
 
 from dfs_core.advice import with_advice
+from dfs_core.problems.cluster_kinds import NODE_FULL
 from dfs_core.problems.health_kinds import UNCLASSIFIED
 from dfs_core.problems.kinds import KINDS
 from dfs_core.problems.problem import Problem
-from dfs_core.released_texts import decode_health_reason
+from dfs_core.released_texts import decode_full_nodes, decode_health_reason
 
 # The kinds of problem behind each kind of finding. A finding of an older node becomes the first of them.
 _PROBLEM_KINDS = {
@@ -29,6 +30,7 @@ _PROBLEM_KINDS = {
     "single_copies": ("single_copies",),
 }
 _FINDING_KINDS = {each: kind for kind, problem_kinds in _PROBLEM_KINDS.items() for each in problem_kinds}
+_SUMMARIES = {"counting": "copies are being counted", "few_nodes": "too few nodes for all copies of each file"}
 _ABOUT_ABSENT_NODES = {*_PROBLEM_KINDS["unreachable"], "storage_failed", "locked", "earlier", "rejected", "replaced"}
 
 
@@ -72,7 +74,11 @@ def as_finding(reason: Problem) -> HealthFinding:
 
 def as_problem(finding: HealthFinding) -> Problem:
     """Return the finding of a node that sends no problems as one."""
+    if full := decode_full_nodes(finding.problem):
+        return NODE_FULL(f"no room for more files on {full}", finding.advice, details=finding.problem)
     kind = KINDS[_PROBLEM_KINDS[finding.kind][0]] if finding.kind in _PROBLEM_KINDS else UNCLASSIFIED
+    if summary := _SUMMARIES.get(finding.kind):
+        return kind(summary, finding.advice, details=finding.problem, nodes=finding.nodes)
     return kind(finding.problem, finding.advice, nodes=finding.nodes)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from types import ModuleType
 
-from dfs_core.problems import cluster_kinds, health_kinds, machine_kinds, node_kinds, suggestion_kinds
+from dfs_core.problems import cluster_kinds, dashboard_kinds, health_kinds, machine_kinds, node_kinds, suggestion_kinds
 from dfs_core.problems.kind import Kind
 from dfs_core.problems.problem import SEVERITIES, Problem
 
@@ -18,8 +18,9 @@ HEALTH_KINDS = _kinds_in(health_kinds)
 CLUSTER_KINDS = _kinds_in(cluster_kinds)
 NODE_KINDS = _kinds_in(node_kinds)
 MACHINE_KINDS = _kinds_in(machine_kinds)
+DASHBOARD_KINDS = _kinds_in(dashboard_kinds)
 SUGGESTION_KINDS = _kinds_in(suggestion_kinds)
-KINDS = HEALTH_KINDS | CLUSTER_KINDS | NODE_KINDS | MACHINE_KINDS | SUGGESTION_KINDS
+KINDS = HEALTH_KINDS | DASHBOARD_KINDS | CLUSTER_KINDS | NODE_KINDS | MACHINE_KINDS | SUGGESTION_KINDS
 
 _POSITIONS = {name: position for position, name in enumerate(KINDS)}
 

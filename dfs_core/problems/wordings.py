@@ -4,16 +4,28 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import FINISH_MOVE, KEEP_SHEET, MAKE_VAULT_SPACE, REPLACE, REPLACE_DISK, SCRUB_AGAIN, START
+from dfs_core.advice import (
+    ALLOW,
+    FINISH_MOVE,
+    KEEP_SHEET,
+    MAKE_VAULT_SPACE,
+    REPLACE,
+    REPLACE_DISK,
+    RESUME,
+    SCRUB_AGAIN,
+    START,
+)
 from dfs_core.problems.cluster_kinds import MOVE_INTERRUPTED, SHEET_UNCONFIRMED, SNAPSHOT_STUCK, UNREACHABLE
-from dfs_core.problems.node_kinds import DAMAGED_COPIES
-from dfs_core.problems.problem import Problem
+from dfs_core.problems.node_kinds import DAMAGED_COPIES, PEER_BANNED, WORKER_PAUSED
+from dfs_core.problems.problem import ERROR, WARNING, Problem
 from dfs_core.problems.suggestion_kinds import RELAXED_DURABILITY
 from dfs_core.released_texts import decode_message, reworded
 from dfs_core.util.format import counted, escaped, format_wall, shell_word, short_id
 
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
+
+_MAY_PAUSE = ("scrub", "snapshot")  # other problems follow when their work is overdue
 
 
 def unreachable_node(node: str, error: str, add_command: str) -> Problem:
@@ -54,6 +66,19 @@ def stuck_snapshot(vault: str, lag: str) -> Problem:
     """Describe the full vault with this short id. `lag` is from `snapshot_lag`."""
     summary = f"vault {vault} has no room for the current list of files"
     return SNAPSHOT_STUCK(summary, MAKE_VAULT_SPACE(), details=lag, nodes=[vault])
+
+
+def paused_worker(name: str) -> Problem:
+    severity = WARNING if name in _MAY_PAUSE else ERROR
+    return WORKER_PAUSED(
+        f"the worker {name} is paused", RESUME(name=name), subject=name, arguments=[name], severity=severity
+    )
+
+
+def banned_peer(node: str, left_s: float) -> Problem:
+    left = f"{left_s // 60:.0f} min" if left_s >= 90 else f"{left_s:.0f} s"
+    summary = f"{node} is banned on this node for another {left}"
+    return PEER_BANNED(summary, ALLOW(node=node), subject=node, arguments=[node])
 
 
 def interrupted_move(move: UnfinishedMove) -> Problem:

@@ -67,10 +67,13 @@ class EventBus:
         for subscription in self._subscriptions:
             subscription.put(event)
 
-    def record(self, level: str, text: str) -> None:
-        """Write `text` to the node's log and publish it as an event. `level` is "info", "warning" or "error"."""
+    def record(self, level: str, text: str, *, details: str = "") -> None:
+        """Write `text` to the node's log and publish it as an event. `level` is "info", "warning" or "error".
+
+        The dashboard shows the event, so `text` speaks of files and nodes. `details` takes its place in the log.
+        """
         text = self.name_nodes(text)
-        _log.log(_LEVELS[level], "%s", text)
+        _log.log(_LEVELS[level], "%s", self.name_nodes(details) or text)
         event = EventRecorded(int(self._clock.wall() * 1000), level, text)
         self.recent.append(event)
         self.publish(event)

@@ -35,6 +35,7 @@ SYNONYMS: Mapping[str, str] = {
     "machine": "machine split pane commander",
     "compare": "diff",
     "synchronise": "synchronize synchronise mirror rsync",
+    "to_do": "todo doctor health alarms warnings advice dismiss",
     "ban": "block",
     "start": "run launch boot",
     "stop": "shutdown halt",

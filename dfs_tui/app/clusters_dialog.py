@@ -6,7 +6,8 @@ from collections.abc import Callable, Sequence
 
 from textual import events
 
-from dfs_core.client import NodeStatus
+from dfs_core.client import NodeStatus, problems_of
+from dfs_core.problems.problem import SUGGESTION
 from dfs_tui.cluster.state import KnownCluster
 from dfs_tui.home.health import HEALTH_TONES
 from dfs_tui.home.storage import space_of
@@ -23,8 +24,8 @@ CLUSTER_COLUMNS = (
     Column("nodes", "NODES", 6, align="right"),
     Column("keys", "FILES", 8, align="right", priority=3),
     Column("space", "SPACE USED", 26, priority=1),
-    Column("alarms", "ALARMS", 6, align="right"),
-    Column("said", "FIRST ALARM", 20, flex=4, priority=2),
+    Column("alarms", "PROBLEMS", 8, align="right"),
+    Column("said", "FIRST PROBLEM", 20, flex=4, priority=2),
 )
 _BAR = 6
 
@@ -41,7 +42,7 @@ def cluster_cells(cluster: KnownCluster, glyphs: Glyphs) -> Row:
     tone: Tone = HEALTH_TONES.get(status.health, "warn")
     members = [peer for peer in status.peers if peer.member_state != "removed"]
     up = sum(peer.liveness in ("self", "up") for peer in members)
-    alarms = list(dict.fromkeys((*status.reasons, *status.alarms)))  # of the cluster, and of the node that answered
+    problems = [each for each in problems_of(status) if each.severity != SUGGESTION]
     used, capacity = space_of(status)
     share = used / capacity if capacity else 0.0
     bar = charts.bar(share, _BAR, glyphs, "bad" if share > 0.95 else "warn" if share > 0.85 else "accent")
@@ -51,8 +52,8 @@ def cluster_cells(cluster: KnownCluster, glyphs: Glyphs) -> Row:
         "nodes": cell(f"{up}/{len(members)}", "" if up == len(members) else "warn"),
         "keys": cell(fmt.count(-1 if status.role == "vault" else status.keys)),
         "space": (*bar, (f" {fmt.size(used)} / {fmt.size(capacity)}", "")),
-        "alarms": cell(str(len(alarms)), "warn" if alarms else "dim"),
-        "said": cell(fmt.printable(alarms[0]) if alarms else "", "warn"),
+        "alarms": cell(str(len(problems)), "warn" if problems else "dim"),
+        "said": cell(fmt.printable(problems[0].summary) if problems else "", "warn"),
     }
 
 

@@ -51,6 +51,7 @@ from dfs_tui.gateways.actions import AccessActions, AccessPoller
 from dfs_tui.gateways.device_actions import DeviceActions
 from dfs_tui.gateways.share_actions import ShareActions
 from dfs_tui.gateways.view import GatewaysPane
+from dfs_tui.home.actions import ToDoActions
 from dfs_tui.keymap import (
     BASE_VIEW,
     BOARD,
@@ -156,6 +157,7 @@ class DfsApp(BaseApp):
         self.unlocking = UnlockActions(self)
         self.links = PeerActions(self)
         self.repair = RepairActions(self)
+        self.to_do = ToDoActions(self)
         self.logs = LogActions(self)
         self.access = AccessPoller(self)
         self.space = SpaceActions(self)
@@ -387,6 +389,7 @@ class DfsApp(BaseApp):
         with self.containing_errors():  # actions draw too, and quitting must work in a broken view
             self.pane.show(view_model)
             self.bridge.counter.show(self.pane.shown_files())
+            self.to_do.draw()
 
     def _dim_stale(self) -> None:
         """Dim the last known data while no node responds, and show its age in the box titles."""

@@ -6,8 +6,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING
 
-from dfs_core.client import KeyDetail, findings_of
+from dfs_core.client import KeyDetail, problems_of
 from dfs_core.client.texts.missing_space import small_file_copies_max
+from dfs_core.problems.cluster_kinds import UNREACHABLE
+from dfs_core.problems.health_kinds import COUNTING, NO_MAJORITY
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.cluster.trends import CounterId, CounterTrends
 from dfs_tui.files.folder_listing import FolderList
@@ -140,7 +142,8 @@ class ViewModel(ClusterData):
         report, rows = self.view.reference, node_rows(self.view)
         if report is None or report.under_chunks or not any(row.has_just_started for row in rows):
             return False
-        is_pending = all(each.kind in ("counting", "unreachable") for each in findings_of(report))
+        reasons = {each.kind for each in problems_of(report) if each.in_health}
+        is_pending = reasons <= {COUNTING.name, UNREACHABLE.name, NO_MAJORITY.name}
         return all(row.state is NodeState.UP for row in rows) and (is_pending or report.health_age_s < 0)
 
     def direction(self, count: CounterId) -> int:

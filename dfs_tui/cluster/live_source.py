@@ -22,6 +22,7 @@ from dfs_core.client import (
     LayoutFound,
 )
 from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.progress.error_text import plain_message
 from dfs_core.client.texts.change_preview_text import drain_needs, drain_targets
 from dfs_core.local import LocalCluster
 from dfs_core.util.format import short_id
@@ -363,7 +364,7 @@ class LiveSource(Source):
                     return await use(self._client(link))
                 return await self._run_work(use, repeat=wait_s is None)
         except DfsError as error:
-            raise to_source_error(error, self._resolve_names(str(error))) from error
+            raise to_source_error(error, self._resolve_names(plain_message(error))) from error
         except TimeoutError:
             raise NoResponse(f"the node did not answer within {wait_s:.0f} s") from None
 

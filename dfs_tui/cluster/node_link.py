@@ -37,7 +37,6 @@ from dfs_core.client import (
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.progress.job_progress import JobReported
 from dfs_core.clock import awake_timeout
-from dfs_core.released_texts import in_plain_words
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.events import JobReported as ReportedJob
 from dfs_tui.cluster.events import (
@@ -236,7 +235,7 @@ class NodeLink:
             case KeyChanged(entry=entry):
                 self._emit(KeyStored(entry))
             case EventRecorded():
-                text = in_plain_words(self._resolve_names(event.text))
+                text = self._resolve_names(event.text)
                 self._emit(Noted(_LEVELS.get(event.level, Level.WARNING), text, self.name, event.wall_ms / 1000))
             case EventsDropped():
                 self._events_dropped()
@@ -261,7 +260,8 @@ def with_names(status: NodeStatus, resolve_names: NameResolver) -> NodeStatus:
         replace(peer, name=peer.name or short_id(peer.node), error=resolve_names(peer.error)) for peer in status.peers
     ]
     copies = status.wanted_copies or status.copies
-    findings = [each.map(resolve_names) for each in findings_of(status)]
-    return replace(
-        status, copies=copies, reasons=[each.text for each in findings], findings=findings, peers=peers, transfers=[]
-    )
+    status = replace(status, copies=copies, peers=peers, transfers=[])
+    if status.problems is not None:
+        return replace(status, problems=[each.map(resolve_names) for each in status.problems])
+    findings = [each.map(resolve_names) for each in findings_of(status)]  # `problems_of` reads these instead
+    return replace(status, reasons=[each.text for each in findings], findings=findings)

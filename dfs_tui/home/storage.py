@@ -8,7 +8,8 @@ from dfs_core.advice import ADD_VAULT
 from dfs_core.client import NodeStatus
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.client.texts.space_text import saving_text
-from dfs_core.released_texts import decode_vault_summary, in_plain_words
+from dfs_core.problems.suggestion_kinds import NO_VAULT
+from dfs_core.released_texts import decode_vault_summary
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.nodes.state import GONE, node_rows
 from dfs_tui.widgets import charts
@@ -60,12 +61,13 @@ def _vault_summary(report: NodeStatus) -> str:
     if not vaults.text or (vaults.vaults and vaults.missing_chunks < 0) or is_practice_cluster(report):
         return ""
     if not vaults.vaults:
-        return f"No vault: a fire could destroy all copies. {ADD_VAULT()}"
+        is_suggested = report.problems is None or any(each.kind == NO_VAULT.name for each in report.problems)
+        return f"No vault: a fire could destroy all copies. {ADD_VAULT()}" if is_suggested else ""
     answer = vaults.summary or decode_vault_summary(vaults.text)
     if vaults.restorable:
         return f"Vaults alone can restore {answer}"
     why = "some files are on no vault" if vaults.missing_chunks else answer
-    return f"Vaults alone cannot restore everything yet: {in_plain_words(why)}"
+    return f"Vaults alone cannot restore everything yet: {why}"
 
 
 def space_of(report: NodeStatus, view: ClusterView | None = None) -> tuple[int, int]:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import KeyEntry
 from dfs_core.client.filename_key_mapping import is_folder_key, key_part
+from dfs_core.client.progress.error_text import plain_message
 from dfs_core.client.progress.jobs import RunningJob
 from dfs_core.client.texts.change_preview_text import SYNC_ACTION_WORDS
 from dfs_core.client.transfers.upload_scope import track_uploads
@@ -368,7 +369,7 @@ async def synchronise(
                 raise
             finally:
                 for problem in watcher.failures:
-                    job.file_failed(problem.name, problem.text)
+                    job.file_failed(problem.name, problem.worded(plain_message(problem.error)))
             own.text = "" if watcher.failures else describe_steps(watcher.counts)
         for text in (*watcher.problems, *watcher.notes)[:PROBLEMS_LOGGED_MAX]:
             bridge.note(Level.WARNING, text)

@@ -10,7 +10,7 @@ from dfs_core.name_lists import NAMES_MAX, some_names
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.nodes.metrics_history import BUSY_BYTES_S, Traffic
 from dfs_tui.peers.pairs import EVERY_PAIR_MAX
-from dfs_tui.peers.state import PeerLink, Reachability, peer_links
+from dfs_tui.peers.state import PeerLink, Reachability
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Span, Tone, cell
@@ -72,15 +72,6 @@ def peer_cells(link: PeerLink, glyphs: Glyphs, round_trips: Sequence[float] = ()
 def ban_left(link: PeerLink) -> str:
     """Describe a ban and its remaining time, such as "banned, 14 s left"."""
     return f"banned, {fmt.duration(link.peer.banned_s)} left"
-
-
-def describe_bans(view: ClusterView) -> list[str]:
-    """Return one line of text for each active ban in the cluster."""
-    return [
-        f"{link.seen_by} refuses {link.name}: {ban_left(link)}"
-        for link in peer_links(view, lambda _, peer: peer.banned_s > 0)
-        if not link.stale
-    ]
 
 
 def trend(round_trips: Sequence[float], width: int, glyphs: Glyphs) -> str:

@@ -191,7 +191,7 @@ def outlook(view_model: ViewModel, *, unlimited: bool = True) -> list[Cell]:
     gone = [row.name for row in missed]
     if gone and (lacks_nodes(view_model) or _lacks_majority(report)):
         if not any(row.has_ended for row in missed):
-            return []  # the finding about the locked nodes has the advice
+            return []  # the problem of the locked nodes has the advice
         which = "one" if len(gone) > 1 and view.can_store else gone[0]
         has_keys = view_model.changeable and view.can_run_nodes
         is_only = sum(row.state in GONE for row in rows) == 1

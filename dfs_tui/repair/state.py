@@ -50,16 +50,6 @@ def worker_nodes(view: ClusterView) -> list[tuple[str, str]]:
     return sorted(found.items(), key=lambda node: natural_key(node[1]))
 
 
-def describe_paused(view: ClusterView) -> list[str]:
-    """Return one line of text for each kind of worker that is paused, naming the nodes on which it is."""
-    nodes: dict[str, list[str]] = {}
-    if any(worker.paused for workers in view.workers.values() for worker in workers.values()):
-        for name, worker in worker_rows(view).values():
-            if worker.paused:
-                nodes.setdefault(worker.name, []).append(name)
-    return [f"{worker} is paused on {fmt.names_or_count(found, 'nodes')}" for worker, found in sorted(nodes.items())]
-
-
 def worker_state(worker: WorkerStatus) -> str:
     """Return a worker's state as one word. It is "pausing" while a paused worker is still finishing its current
     step.

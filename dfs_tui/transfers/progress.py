@@ -29,8 +29,8 @@ from dfs_core.client import (
 )
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key, key_part
+from dfs_core.client.progress.error_text import plain_message
 from dfs_core.client.transfers.upload_scope import track_uploads
-from dfs_core.released_texts import in_plain_words
 from dfs_tui.cluster.local_fs import DISK_TIMEOUT_S, with_deadline
 from dfs_tui.cluster.source import with_names
 from dfs_tui.transfers.plan_choices import PlanChoices
@@ -80,8 +80,8 @@ def hint_for(error: object, advice: Advice) -> str:
 
 
 def with_hint(text: str, hint: str) -> str:
-    """Return the error message `text` in plain words, followed by `hint`."""
-    text = in_plain_words(text).rstrip(".")
+    """Return the error message `text`, followed by `hint`."""
+    text = text.rstrip(".")
     return f"{text}. {hint}" if text and hint else text
 
 
@@ -293,7 +293,7 @@ class UploadTracker:
                 self.left_alone.add(problem.key)
             return
         self.hint = self.hint if self.failures else hint_for(problem.error, UPLOAD_ADVICE)
-        self.failures[problem.key or problem.name] = with_names(str(problem.error), self._names)
+        self.failures[problem.key or problem.name] = with_names(plain_message(problem.error), self._names)
 
     def end(self) -> None:
         """Count the problems of the last attempt."""
@@ -386,7 +386,7 @@ class FolderDownloadTracker:
 
     def end(self) -> dict[str, str]:
         """Count the failures of the last attempt, and return their messages by key."""
-        texts = {key: in_plain_words(with_names(str(error), self._names)) for key, error in self.failures.items()}
+        texts = {key: with_names(plain_message(error), self._names) for key, error in self.failures.items()}
         for key, why in texts.items():
             self._job.file_failed(key, why)
         return texts

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client.progress.job_progress import amount_text, has_many_files, job_name
 from dfs_core.natural_order import sorted_naturally
-from dfs_core.released_texts import in_plain_words
 from dfs_core.util.rate_estimator import format_file_rate
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
@@ -353,7 +352,7 @@ def transfer_lines(
 
 def problem_text(problem: JobProblem) -> str:
     """Return the name and the reason of `problem`. A reason that has the file's path does not need the name."""
-    why = in_plain_words(problem.why)
+    why = problem.why
     return why if f"/{problem.name}: " in f"/{why}" else f"{problem.name}: {why}"
 
 

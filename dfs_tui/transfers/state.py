@@ -23,7 +23,6 @@ from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.client.progress.job_progress import NODE_LOST, REFUSED, Job, JobProgress, PurgedNames
-from dfs_core.released_texts import in_plain_words
 from dfs_core.util.rate_estimator import Rate
 from dfs_core.util.traffic_meter import ClientTraffic
 from dfs_tui.cluster import events
@@ -263,7 +262,7 @@ def _apply_job(transfers: Transfers, link: str, job: Job, now: float) -> Transfe
     elif state is TransferState.ACTIVE and known.state is not state:
         known = replace(known, measured=JobProgress.begin(job, now), begun_at=now)
     measured, ended_at = known.measured.observe(job, now), now if state in ENDED else 0.0
-    text = in_plain_words(job.error if state is TransferState.STOPPED else failure_text(job))
+    text = job.error if state is TransferState.STOPPED else failure_text(job)
     changed = replace(known, measured=measured, state=state, link=link, ended_at=ended_at, text=text)
     return _updated(transfers, changed)
 

@@ -6,7 +6,6 @@ import asyncio
 from pathlib import Path
 
 from dfs_core.client.progress.job_progress import RUNNING, amount_text
-from dfs_core.released_texts import in_plain_words
 from dfs_core.util.format import escaped
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller
@@ -82,4 +81,4 @@ def describe(own: OwnJob) -> str:
     if job.state == "failed" and job.files_done == job.files:  # the total lacks the files that it could not list
         ended, amount = "is incomplete", ""
     outcome = f"the {what} of {job.name} {ended}{amount}"
-    return ": ".join(filter(None, (outcome, in_plain_words(job.error) or first)))
+    return ": ".join(filter(None, (outcome, job.error or first)))

@@ -20,7 +20,7 @@ class Heard(EventBus):
     def publish(self, event: Any) -> None:
         self.events.append(event)
 
-    def record(self, level: str, text: str) -> None:
+    def record(self, level: str, text: str, *, details: str = "") -> None:
         self.lines.append((level, text))
 
 

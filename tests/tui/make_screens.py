@@ -17,6 +17,7 @@ from unittest import mock
 
 from dfs_core.client import KeyDetail
 from dfs_core.client.folders.sync_reports import SyncOutcome
+from dfs_core.problems import wordings
 from dfs_tui.app import cluster_switcher as clusters_module
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Level, LocalNode, NewNode, ProcessState
@@ -109,6 +110,7 @@ async def screens(size):
             await _lost(drive, keep)
         async with dashboard(clock=HandClock(), size=size) as drive:
             await _space(drive, keep)
+            await _to_do(drive, keep)
         async with dashboard(clock=HandClock(), size=size, keys=0) as drive:
             for key, name in (("1", "empty-cluster"), ("4", "empty-keys"), ("5", "empty-transfers")):
                 await drive.press(key)
@@ -356,6 +358,21 @@ async def _repair(drive, keep):
     await drive.press("y")
     await drive.sees("banned, 9 min")
     await keep("peers-banned", drive)
+
+
+async def _to_do(drive, keep):
+    await drive.home()
+    view = drive.app.bridge.view
+    problems = [
+        wordings.unconfirmed_sheet(),
+        wordings.damaged_copies(2),
+        wordings.paused_worker("scrub"),
+        wordings.relaxed_durability(),
+    ]
+    drive.app.bridge.receive(events.NodeReported(view.reference_link, replace(view.reference, problems=problems)))
+    await keep("problems", drive)
+    await drive.press("C")
+    await keep("dialog-to-do", drive)
 
 
 async def _log(drive, keep):

@@ -3,6 +3,7 @@ import pytest
 
 from dfs_core import errors
 from dfs_core.advice import explained
+from dfs_core.client.progress.error_text import plain_message
 from dfs_core.errors import DfsError, KeyNotFound, NoMajority, NotEnoughCopies, PeerError, PeerRefused, from_wire
 
 NODE = "ab" * 32
@@ -152,3 +153,16 @@ def test_the_error_of_a_released_node_gets_its_fields_from_its_text(code, text, 
     error = from_wire(code, text, facts)
     assert str(error) == text
     assert {name: getattr(error, name) for name in fields} == fields
+
+
+@pytest.mark.parametrize(
+    ("error", "plain"),
+    [
+        (errors.ChunkNotFound(NODE), "some data was not found on any reachable node"),
+        (errors.ChunkCorrupt(NODE, "n2"), "some data is damaged on n2"),
+        (PeerError("n2", explained("chunk 7 is gone", "wait", summary="data is gone")), "n2: data is gone → wait"),
+        (errors.FileUnusable("notes/chunk 202401011200.txt", "busy"), "notes/chunk 202401011200.txt: busy"),
+    ],
+)
+def test_plain_words_cross_the_wire_and_leave_the_names_of_files_alone(error, plain):
+    assert plain_message(from_wire(error.code, str(error), error.facts())) == plain

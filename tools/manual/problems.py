@@ -41,6 +41,7 @@ SECTIONS = [
         kinds.MACHINE_KINDS,
         False,
     ),
+    ("The dashboard", "Only the dashboard of a local cluster shows this.", kinds.DASHBOARD_KINDS, False),
     (
         "Suggestions",
         "They change no exit code and send no alert, and the practice cluster has none. `dfs-core dismiss KIND` hides"

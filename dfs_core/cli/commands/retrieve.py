@@ -263,7 +263,7 @@ async def _retrieve_file(
     try:
         done = await with_reconnect(retrieve)
     except FileThere as error:
-        job.file_failed(name, str(error))
+        job.file_failed(name, error)
         say(f"{error}; {IF_EXISTS_HINT}")
         replacing = retyped(name, add=("-o", str(target.path)), drop=("--if-exists", "-r"))
         say(f"to replace it: {replacing}")

@@ -232,7 +232,7 @@ class SyncReport(Report):
         self.errors.append(problem.error)
         self.publish(problem=problem.text)
         if not self._watch:
-            self.job.file_failed(problem.name, str(problem.error), problem.key)
+            self.job.file_failed(problem.name, problem.error, problem.key)
         now = time.monotonic()
         if not self._watch or now >= self._silent_until.get(problem.text, 0.0):
             self._silent_until[problem.text] = now + _REPEAT_PROBLEM_S

@@ -114,7 +114,7 @@ class SyncJobs:
     def failed(self, problem: Problem) -> None:
         job = self._unreported.pop(problem.key or problem.name, None) or self._current
         if job is not None and not isinstance(problem.error, Unconfirmed):
-            job.file_failed(problem.name, str(problem.error), problem.key)
+            job.file_failed(problem.name, problem.error, problem.key)
         self.watcher.failed(problem)
 
     def noted(self, path: str, text: str) -> None:

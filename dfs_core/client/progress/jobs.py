@@ -11,6 +11,7 @@ import os
 import time
 from collections.abc import Callable, Mapping
 
+from dfs_core.client.progress.error_text import plain_message
 from dfs_core.encoding.job_messages import PROBLEMS_MAX, REFUSED, RUNNING, Job, JobProblem
 
 
@@ -106,11 +107,11 @@ class RunningJob:
         self.bytes_complete += size
         self._finish(key)
 
-    def file_failed(self, name: str, why: str, key: str = "") -> None:
+    def file_failed(self, name: str, why: Exception | str, key: str = "") -> None:
         """Count a failed file. `name` is its path or key; give `key` too if it is a path."""
         self._uncarry(key or name)
         self.files_failed += 1
-        self.problems.append(JobProblem(name, why))
+        self.problems.append(JobProblem(name, plain_message(why)))
         self._finish(key or name)
 
     def folder_failed(self, path: str, why: str) -> None:
@@ -153,7 +154,7 @@ class RunningJob:
         elif isinstance(error, BrokenPipeError):  # the reader of the output wants no more, as `head` does
             self.state = "cancelled"
         elif isinstance(error, Exception | str):
-            self.state, self.error = "failed", str(error)
+            self.state, self.error = "failed", plain_message(error)
         else:
             self.state = "cancelled"
         self.on_end()

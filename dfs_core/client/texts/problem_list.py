@@ -7,14 +7,17 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dfs_core.client.texts.practice_cluster import needs_recovery_sheet
+from dfs_core.advice import no_majority_summary
+from dfs_core.client.texts.practice_cluster import is_practice_cluster, needs_recovery_sheet
 from dfs_core.model.health_finding import as_problem, findings_of
+from dfs_core.natural_order import sorted_naturally
 from dfs_core.problems import wordings
-from dfs_core.problems.cluster_kinds import LINK_BROKEN, UNREACHABLE
-from dfs_core.problems.health_kinds import NO_MAJORITY, UNCLASSIFIED
+from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, LINK_BROKEN, REJECTED, UNREACHABLE
+from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY, UNCLASSIFIED
 from dfs_core.problems.kinds import gravest_first
 from dfs_core.problems.problem import ERROR, SUGGESTION, Problem
 from dfs_core.released_texts import decode_message
+from dfs_core.util.format import short_id
 
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import NodeStatus
@@ -45,9 +48,27 @@ def _health_reasons(status: NodeStatus) -> Iterator[Problem]:
         if problem.kind != UNREACHABLE.name:
             yield replace(problem, in_health=True)
         elif status.role == "full" and not status.leader:
-            yield replace(problem, kind=NO_MAJORITY.name, in_health=True)
+            yield _without_leader(problem, status)
         elif problem.remedy.text:  # otherwise the nodes are locked, or offline as expected
             yield replace(problem, in_health=True)
+
+
+def offline_as_expected(status: NodeStatus) -> set[str]:
+    """Return the short ids of the intermittent nodes that are offline without being a problem."""
+    absences = {kind.name for kind in (UNREACHABLE, NO_MAJORITY, AWAY_TOO_LONG, REJECTED, LOCKED)}
+    missed = {node for each in problems_of(status) if each.kind in absences for node in each.nodes}
+    cited = {node for each in findings_of(status) if each.kind == "unreachable" for node in each.nodes}
+    offline = {short_id(peer.node) for peer in status.peers if peer.liveness not in ("self", "up")}
+    return (cited & offline) - missed
+
+
+def _without_leader(problem: Problem, status: NodeStatus) -> Problem:
+    problem = replace(problem, kind=NO_MAJORITY.name, in_health=True)
+    missing = [peer for peer in status.peers if peer.voter and peer.liveness not in ("self", "up")]
+    if not missing or 2 * len(missing) < len(status.voters):
+        return problem
+    names = ", ".join(sorted_naturally(peer.name or short_id(peer.node) for peer in missing))
+    return replace(problem, summary=no_majority_summary(names), details=problem.statement)
 
 
 def _other_problems(status: NodeStatus) -> Iterator[Problem]:
@@ -60,7 +81,7 @@ def _other_problems(status: NodeStatus) -> Iterator[Problem]:
             yield wordings.interrupted_move(move)
     if status.damaged:
         yield wordings.damaged_copies(status.damaged)
-    if status.durability != "durable":
+    if status.durability == "relaxed" and not is_practice_cluster(status):
         yield wordings.relaxed_durability()
     if needs_recovery_sheet(status):
         yield wordings.unconfirmed_sheet()

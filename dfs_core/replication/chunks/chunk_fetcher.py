@@ -25,6 +25,7 @@ from contextlib import aclosing, suppress
 from itertools import accumulate
 from typing import Any
 
+from dfs_core.advice import Explanation
 from dfs_core.encoding.peer_messages import (
     CheckChunk,
     ChunkChecked,
@@ -329,7 +330,9 @@ class ChunkFetcher:
             raise ChunkCorrupt(str(address), f"every reachable node that holds it ({names})")
         if unreachable:
             names = "; ".join(f"{node.short} {why}" for node, why in unreachable.items())
-            raise PeerError(str(next(iter(unreachable))), f"chunk {address.short} is on no reachable node ({names})")
+            absent = f"is on no reachable node ({names})"
+            reason = Explanation(f"chunk {address.short} {absent}", summary=f"some data {absent}")
+            raise PeerError(str(next(iter(unreachable))), reason)
         raise ChunkNotFound(str(address))
 
     async def _hedged_requests(

@@ -36,6 +36,7 @@ from dfs_core.advice import (
     Explanation,
     explained,
     it,
+    no_majority_summary,
 )
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.log import LogStore
@@ -364,8 +365,7 @@ class Consensus:
                 return refused
             names, they = ", ".join(voter[:12] for voter in missing), it(len(missing))
             fact = f"no majority of the voters can be reached ({names} missing), so nothing can be stored or changed"
-            summary = f"too few nodes can be reached ({names} missing), so nothing can be stored or changed"
-            summary += STILL_READABLE
+            summary = no_majority_summary(names)
             if all(decode_refusal(self._peers.why_down(NodeId.parse(voter))).is_permanent for voter in missing):
                 force = FORCE_NOW(node=self._node.short if self._node in voters else "a remaining full node")
                 futile = f". Restarting {they} will not help; 'dfs-core peers' shows why"

@@ -19,12 +19,12 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from dfs_core.advice import RESUME, Explanation
+from dfs_core.advice import Explanation
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import WorkerReported, WorkerStatus
 from dfs_core.errors import DfsError, InvalidInput, NotFound
-from dfs_core.problems.node_kinds import WORKER_PAUSED
-from dfs_core.problems.problem import ERROR, WARNING, Problem
+from dfs_core.problems.problem import Problem
+from dfs_core.problems.wordings import paused_worker
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.changes import Watch
@@ -286,7 +286,6 @@ class WorkerRunner:
 
 REPORT_INTERVAL_S = 1.0
 
-_MAY_PAUSE = ("scrub", "snapshot")  # other problems follow when their work is overdue
 
 PACE_DEFAULT = 1.0  # a worker is busy at most half of the time
 
@@ -327,17 +326,7 @@ class WorkerPool:
 
     def problems(self) -> list[Problem]:
         """Return a problem for each paused worker, because a pause survives restarts and is easily forgotten."""
-        return [
-            WORKER_PAUSED(
-                f"the worker {name} is paused",
-                RESUME(name=name),
-                subject=name,
-                arguments=[name],
-                severity=WARNING if name in _MAY_PAUSE else ERROR,
-            )
-            for name, runner in self._runners.items()
-            if runner.paused
-        ]
+        return [paused_worker(name) for name, runner in self._runners.items() if runner.paused]
 
     def status(self, name: str) -> WorkerStatus:
         """Return the status of the worker `name`. Raises NotFound if this node has no such worker."""

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import msgspec
 
 from dfs_core import __version__
-from dfs_core.advice import ALLOW
 from dfs_core.catalog.query import Counts
 from dfs_core.encoding.admin_messages import AllowPeer, BanPeer, DisconnectPeer
 from dfs_core.encoding.control_messages import (
@@ -52,8 +51,8 @@ from dfs_core.model.liveness import BrokenLink
 from dfs_core.model.machine_zones import ZoneChange
 from dfs_core.model.member import Member
 from dfs_core.model.storage_state import FAILED, Storage, StorageWatch
-from dfs_core.problems.node_kinds import PEER_BANNED
 from dfs_core.problems.problem import Problem
+from dfs_core.problems.wordings import banned_peer
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import MemberList
@@ -727,9 +726,7 @@ class LinksApi:
 
     def problems(self) -> Iterator[Problem]:
         for node, left_s in self._mesh.bans().items():
-            left = f"{left_s // 60:.0f} min" if left_s >= 90 else f"{left_s:.0f} s"
-            summary = f"{node.short} is banned on this node for another {left}"
-            yield PEER_BANNED(summary, ALLOW(node=node.short), subject=node.short, arguments=[node.short])
+            yield banned_peer(node.short, left_s)
 
     def _peer(self, text: str) -> NodeId:
         node = NodeId.parse(text)

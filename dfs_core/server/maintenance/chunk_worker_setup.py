@@ -300,14 +300,15 @@ class ChunkService:
     def _damaged(self, node: NodeId, address: Address, text: str) -> None:
         self._info.damaged += 1
         self._events.publish(ChunkDamaged(str(node), str(address), text))
-        self._events.record(
-            "error", (f"a damaged copy of chunk {address.short} was found on {node.short}; it is being replaced")
-        )
+        found = f"was found on {node.short}; it is being replaced"
+        details = f"a damaged copy of chunk {address.short} {found}"
+        self._events.record("error", f"a damaged copy of some data {found}", details=details)
 
     def _restored(self, address: Address, size: int) -> None:
         self._info.count_bytes(size, 0)  # the sending node counts these bytes as served
         if self._replacing.pop(address, self) is None:
-            self._events.record("info", f"the damaged copy of chunk {address.short} on this node was replaced")
+            details = f"the damaged copy of chunk {address.short} on this node was replaced"
+            self._events.record("info", "the damaged copy of some data on this node was replaced", details=details)
 
     def _queue_missing_copy(self, address: Address, holder: NodeId, copies: int = COPIES_UNKNOWN) -> None:
         """Queue a repair for a copy that `holder` lacks, ahead of the audit. `copies` other copies are known.
@@ -364,7 +365,8 @@ class ChunkService:
     def _deletions_done(self, index: int, chunks: int) -> None:
         self._info.fence = index
         if chunks:
-            self._events.record("info", f"{chunks} chunks without references were deleted (log entry {index})")
+            details = f"{chunks} chunks without references were deleted (log entry {index})"
+            self._events.record("info", "data that no file needs was deleted", details=details)
 
     def _set_resync_length(self, length: int) -> None:
         self._info.resync_length = length

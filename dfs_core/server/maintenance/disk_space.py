@@ -94,7 +94,7 @@ class DiskSpaceMonitor:
             return
         self._recorded_full = full
         if full:
-            self._events.record("warning", "this node has no space left for chunks; new chunks go to other nodes")
+            self._events.record("warning", "this node has no space left; new copies go to other nodes")
         else:
-            self._events.record("info", "this node has free space again and is fetching missing chunks")
+            self._events.record("info", "this node has free space again and is fetching missing copies")
             await self._on_space_freed()

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
-from dfs_core.advice import INVITE, RESTORE, START, Explanation, explained
+from dfs_core.advice import INVITE, RESTORE, START, Explanation, explained, with_advice
 from dfs_core.encoding.admin_messages import HealthChanged, HealthFound, HealthReport, ShareHealth
 from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover, VaultReceipt
 from dfs_core.limits import SHARE_PACKET_S
@@ -233,8 +233,10 @@ class HealthBoard:
             worse_at = min(worse_at, now) if worse > 0 else math.inf
             if worse < 0 or (worse > 0 and (found.state == LOST or now - worse_at >= WORSE_STATE_DELAY_S)):
                 before = f" (before: {recorded})" if recorded else ""
-                text = "; ".join((f"the cluster is {found.state}{before}", *found.reasons))
-                self._events.record(_LEVELS[STATES.index(found.state)], text)
+                change = f"the cluster is {found.state}{before}"
+                text = "; ".join((change, *(with_advice(each.summary, each.remedy.text) for each in found.problems)))
+                details = "; ".join((change, *found.reasons))
+                self._events.record(_LEVELS[STATES.index(found.state)], text, details=details)
                 recorded = found.state
             elif found.state == HEALTHY:
                 recorded = HEALTHY

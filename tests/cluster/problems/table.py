@@ -17,6 +17,7 @@ class Caused(NamedTuple):
     given: str = ""  # the standard input of the remedy's command
     before_remedy: object = None  # a coroutine function for what the owner does first, such as repairing a disk
     after_remedy: object = None  # one for the next step; it gets the output of the command, such as an invitation
+    in_dashboard: object = None  # a coroutine function that lists the problems, if only the dashboard knows them
 
 
 def row(kind, *advice):

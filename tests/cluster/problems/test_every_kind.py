@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from dfs_core.problems.kinds import HEALTH_KINDS, KINDS, MACHINE_KINDS, NODE_KINDS
+from dfs_core.problems.kinds import DASHBOARD_KINDS, HEALTH_KINDS, KINDS, MACHINE_KINDS, NODE_KINDS
 from dfs_core.problems.problem import ERROR, REMARK, Problem
 from dfs_core.server.api.metrics import Scrape, render_metrics
 from tests.cluster.problems.table import ADVICE, ROWS
@@ -27,7 +27,7 @@ def test_every_kind_has_a_row():
 @pytest.mark.parametrize("kind", ROWS)
 async def test_a_problem_is_shown_until_its_cause_is_gone(own_world, monkeypatch, kind):
     world = own_world
-    is_local = kind in MACHINE_KINDS or KINDS[kind].help.startswith("Only in `doctor`")
+    is_local = kind in MACHINE_KINDS | DASHBOARD_KINDS or KINDS[kind].help.startswith("Only in `doctor`")
 
     def observer():
         node = caused.seen_on or world.node
@@ -43,6 +43,8 @@ async def test_a_problem_is_shown_until_its_cause_is_gone(own_world, monkeypatch
         return [msgspec.convert(each, Problem) for _, each in found]
 
     async def shown():
+        if caused.in_dashboard:
+            return [each for each in await caused.in_dashboard() if each.kind == kind]
         if is_local:
             return await in_doctor()
         return [each for each in (await observer().status()).problems if each.kind == kind]

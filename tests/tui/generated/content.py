@@ -91,7 +91,8 @@ def random_failure(direction, rng, nodes):
     one, two = rng.sample(nodes, 2)
     if direction is Direction.STORE:
         return f"only 1 of 2 required copies could be made: {one}: no answer within 60 s; {two}: the disk is full"
-    return f"{one}: chunk {rng.getrandbits(48):012x} is on no reachable node ({one} no answer within 30 s)"
+    rng.getrandbits(48)  # the stored screens depend on the sequence of random numbers
+    return f"{one}: some data is on no reachable node ({one} no answer within 30 s)"
 
 
 def acknowledged(transfer, nodes):

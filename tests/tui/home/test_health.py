@@ -9,11 +9,16 @@ from dfs_core.client import FreeableFound, SpaceAccount
 from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
 from dfs_core.encoding.space_messages import Room
 from dfs_core.model.health import Totals, cluster_health
-from dfs_core.model.health_finding import HealthFinding
+from dfs_core.model.health_finding import HealthFinding, as_finding
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
-from dfs_core.released_texts import in_plain_words
+from dfs_core.problems import wordings
+from dfs_core.problems.cluster_kinds import UNREACHABLE
+from dfs_core.problems.health_kinds import FEW_COPIES, NO_MAJORITY
+from dfs_core.problems.node_kinds import GATEWAY_DOWN
+from dfs_core.problems.suggestion_kinds import NO_VAULT
+from dfs_core.server.problems.reported_problems import attributed
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.cluster.state import reduce
@@ -24,7 +29,7 @@ from dfs_tui.nodes.state import shared_disk_note
 from dfs_tui.repair.render import UnderReplicatedKeys
 from dfs_tui.space.render import summary_lines
 from dfs_tui.widgets.cells import ASCII, text_of
-from tests.tui.values import replace
+from tests.tui.values import replace, worker_of
 from tests.tui.worlds import IDS, healthy, local, picture_of, report, view_of
 
 COUNTED = {"keys": 20_101, "health_age_s": 0.1, "recovery_confirmed": True}
@@ -44,7 +49,56 @@ def health(view, width=78, most=3, now=1.0):
 
 def test_a_healthy_cluster_takes_one_line():
     assert health(reporting()) == ["* All files have 3 copies"]
-    assert health(reporting(recovery_confirmed=False))[0].endswith("Keep the recovery sheet safe (E).")
+    assert health(reporting(problems=[NO_VAULT("no vault")])) == ["* All files have 3 copies   1 suggestion (C)"]
+
+
+def test_a_problem_is_shown_below_healthy_files_and_cut_advice_points_to_the_list():
+    view = reporting(problems=[GATEWAY_DOWN("the drive is down", "advice " * 30)])
+    first, second, _ = health(view)
+    assert first == "* All files have 3 copies   more (C)"
+    assert second.startswith("! the drive is down → advice")
+
+
+def test_the_problems_of_an_outage_become_one_sentence_which_needs_a_current_count():
+    ids = {name: IDS[name][:12] for name in ("n2", "n3")}
+    down = [UNREACHABLE(f"{name} is offline", nodes=[node]) for name, node in ids.items()]
+    few = FEW_COPIES("some data has 2 of 3 copies")
+    view = reduce(
+        reporting(health="DEGRADED", problems=[few, down[0]], under_chunks=9), n2_is(ProcessState.KILLED), 1.0
+    )
+    assert health(view) == ["! n2 is down. All files are readable, but copies are missing"]
+    majority = replace(NO_MAJORITY("n2 and n3 are missing", nodes=ids.values()), in_health=True)
+    view = reporting(health="AT RISK", problems=[majority, few, *down], under_chunks=9)
+    assert health(view) == ["! n2 and n3 are missing", "! some data has 2 of 3 copies"]
+
+
+@pytest.mark.parametrize("problems", [None, []])
+def test_a_sleeping_laptop_is_named_although_it_is_no_problem(problems):
+    asleep = HealthFinding("offline", kind="unreachable", nodes=[IDS["n2"][:12]])
+    view = reporting(findings=[asleep], problems=problems, peers=report("n1", n2="down").peers)
+    assert health(view)[1:] == ["! n2 is offline, as expected"]
+
+
+@pytest.mark.parametrize("reaches_leader", [False, True])
+def test_what_a_connected_node_reports_about_itself_is_shown_once(reaches_leader):
+    own = [attributed(GATEWAY_DOWN("the drive is down"), NodeId.parse(IDS["n2"]))]
+    view = reporting(problems=own if reaches_leader else [])
+    view = reduce(view, events.NodeReported("n2", replace(report("n2"), problems=own)), 1.0)
+    assert health(view)[1:] == [f"! {own[0].summary}"]
+
+
+def test_the_alarms_of_an_older_node_are_shown_and_its_paused_worker_once():
+    view = reporting(alarms=["the drive is down", wordings.paused_worker("resync").text])
+    view = reduce(view, events.WorkersReported("n1", (worker_of("resync", "paused", paused=True),)), 1.0)
+    said = [line.partition(" →")[0] for line in health(view, 200, most=9)[1:]]
+    assert said == ["! the drive is down", "! on n1: the worker resync is paused"]
+
+
+def test_a_local_node_that_has_failed_is_a_problem_until_it_runs():
+    failed = replace(local("n2", ProcessState.FAILED), error="port in use")
+    view = reduce(reporting(), events.LocalNodesListed((local("n1"), failed, local("n3"))), 1.0)
+    assert health(view)[1:] == ["! n2 failed: port in use"]
+    assert health(reduce(view, n2_is(ProcessState.RUNNING), 1.0))[1:] == []
 
 
 def test_nothing_is_promised_before_the_copies_are_counted_or_while_no_node_answers():
@@ -62,13 +116,13 @@ def test_a_vault_does_not_say_that_nothing_is_stored():
 
 def test_problems_that_do_not_fit_are_counted():
     view = reporting(health="AT RISK", reasons=["no majority can be reached: start n2", "second", "third", "fourth"])
-    assert health(view, 30) == ["! no majority can be reached:", "  start n2", "! second  +2 more"]
+    assert health(view, 30) == ["! no majority can be reached:", "  start n2", "! second   +2 more (C)"]
 
 
 def test_a_node_that_was_killed_here_is_no_reason_to_check_the_network():
     view = reporting(health="DEGRADED", reasons=[with_advice("1 node cannot be reached: n2", START(it="it"))])
     assert "check the network" in health(view, 120)[0]
-    assert health(view, 40, most=1) == ["! 1 node cannot be reached: n2"]
+    assert health(view, 44, most=1) == ["! 1 node cannot be reached: n2   more (C)"]
     view = reduce(view, events.LocalNodesListed((local("n1"), local("n2", ProcessState.KILLED), local("n3"))), 1.0)
     assert health(view, 120) == ["! 1 node cannot be reached: n2"]
 
@@ -81,8 +135,8 @@ def test_nodes_that_are_starting_are_not_a_problem():
 
 def test_an_interrupted_folder_move_is_shown_with_its_command_and_a_running_one_is_not():
     moves = (UnfinishedMove("old name", "new", "n1", 0, False), UnfinishedMove("busy", "other", "n1", 0, True))
-    words = " ".join(" ".join(health(reporting(unfinished_moves=moves))).split())
-    assert "The move of old name/ was interrupted: finish it with" in words
+    words = " ".join(" ".join(health(reporting(unfinished_moves=moves), 118)).split())
+    assert "was interrupted → finish it with" in words
     assert "dfs-core mv -r 'old name' new" in words and "--give-up" in words
     assert "busy" not in words
 
@@ -113,7 +167,7 @@ def test_a_node_that_answers_is_not_called_down(liveness, up_s, said):
     assert health(view, 200) == [f"! n2 is {said}. All files are readable, but copies are missing"]
 
 
-@pytest.mark.parametrize(("up_s", "said"), [(1.0, ": Nodes are starting."), (60.0, "! Copies are being counted")])
+@pytest.mark.parametrize(("up_s", "said"), [(1.0, ": Nodes are starting."), (60.0, "! copies are being counted")])
 def test_a_new_cluster_is_starting_until_its_first_count(up_s, said):
     counting = HealthFinding("the leader has no list of stored chunks yet from n1", kind="counting")
     assert health(reporting(health="DEGRADED", findings=[counting], keys=0, up_s=up_s)) == [said]
@@ -129,21 +183,31 @@ def test_files_on_a_read_only_disk_are_not_called_unreadable():
 
 
 @pytest.mark.parametrize("uncounted", [0, 9])
-def test_the_findings_of_the_leader_have_plain_words(uncounted):
+@pytest.mark.parametrize("is_older", [False, True])
+def test_the_findings_of_the_leader_have_plain_words(uncounted, is_older):
     one, two, three = nodes = [NodeId(bytes([number]) * 32) for number in (1, 2, 3)]
     members = tuple(Member(node, b"cert", "full", "", 1 << 40, "joined", (), 0) for node in nodes)
     layout = Layout(1, members, 4)
-    totals = Totals(lost=3, lost_of_snapshots=1, absent=1200, by_shortfall={(2, 4): 1}, uncounted_partitions=uncounted)
+    totals = Totals(
+        lost=3,
+        lost_of_snapshots=0 if is_older else 1,
+        absent=1200,
+        by_shortfall={(2, 4): 1},
+        uncounted_partitions=uncounted,
+    )
     _, findings = cluster_health(totals, layout, [one, two], [one], [one], rejected=[three], chunk_bytes=1 << 20)
     original = "; ".join(each.text for each in findings)
-    assert original.count("chunk") > 8
-    assert not re.search("chunk|partition", in_plain_words(original))
+    assert original.count("chunk") > 5
+    sent = {"findings": [*map(as_finding, findings)]} if is_older else {"problems": findings}
+    lines = health(reporting(health="LOST", lost_chunks=3, **sent), 500, most=20)
+    assert len(lines) > 4
+    assert not re.search("chunk|partition", " ".join(lines))
 
 
 def test_files_are_not_called_readable_while_the_count_is_incomplete():
     reasons = ["copies are being counted: 9 of 4,096 partitions are done", "9 chunks have 2 of 3 copies"]
     view = reporting(health="DEGRADED", reasons=reasons, under_chunks=9)
-    assert health(view) == ["! Some files have too few copies", "! Copies are being counted"]
+    assert health(view) == ["! Some files have too few copies", "! copies are being counted"]
 
 
 def test_the_used_space_is_the_sum_of_the_cards_also_while_a_node_drains():

@@ -31,6 +31,7 @@ from dfs_tui.gateways import actions as sharing
 from dfs_tui.gateways.own_gateways import OwnGateways
 from dfs_tui.gateways.share_actions import make_link
 from dfs_tui.gateways.state import NewAccessKey, Permission, Route
+from dfs_tui.home.actions import dismiss_suggestion
 from dfs_tui.local_pane import tasks as local_tasks
 from dfs_tui.local_pane.state import Comparison
 from dfs_tui.peers import actions as peers
@@ -205,6 +206,7 @@ async def _synced_folders(user):
 
 
 async def _cluster(user):
+    await user.repeat(dismiss_suggestion(user.bridge, "no_vault"))
     await user.repeat(repair.limit_repair(user.bridge, 1 << 20))
     await user.repeat(space.free(user.bridge, ["deleted"], "0 B"))
     await user.world.join()

@@ -44,6 +44,7 @@ ROUTES = {
     "AskDialog": "4 G f2",
     "BrowseDialog": "1 s ctrl+o",
     "ClustersDialog": "w",
+    "ToDoDialog": "C",
     "ConfirmDialog": "4 G delete",
     "ConflictDialog": "3 g enter enter",
     "DeviceDialog": "7 L",

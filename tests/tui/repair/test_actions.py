@@ -30,7 +30,7 @@ async def test_a_ban_is_explained_shown_at_both_ends_and_on_the_home_screen_and_
     await on_link(drive, "n3", "n1")
     await drive.sees("n1 refuses n3: banned, 59 min")
     await drive.press("1")
-    await drive.sees("n1 refuses n3: banned, 59 min")
+    await drive.sees("on n1: n3 is banned on this node for another 59 min")
     await on_link(drive, "n1", "n3")
     assert "○ banned" in drive.text
     await drive.act("Ban")
@@ -94,7 +94,7 @@ async def test_a_worker_can_be_paused_and_resumed(drive):
     assert paused(drive) == {"n3/scrub"}
     await drive.until(lambda: drive.app.bridge.view.workers["n3"]["scrub"].paused)
     await drive.press("1")
-    await drive.sees("scrub is paused on n3")
+    await drive.sees("on n3: the worker scrub is paused")
     await on_worker(drive, "n3/scrub")
     assert "1 paused" in drive.text
     await drive.press("P")
@@ -203,7 +203,7 @@ async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
 async def test_the_recovery_sheet_is_confirmed_and_leaves_no_trace():
     async with dashboard(paints=True) as drive:
         drive.cluster.recovery_confirmed = False
-        await drive.sees("Keep the recovery sheet safe (E)")
+        await drive.sees("E shows it")
         await drive.press("E", "y")
         await drive.sees("demod emode")
         picture = drive.app.export_screenshot()
@@ -212,7 +212,7 @@ async def test_the_recovery_sheet_is_confirmed_and_leaves_no_trace():
         await drive.sees("demod emode")
         await drive.press("tab", "y")
         await drive.sees("Confirmed: the recovery sheet is in a safe place")
-        await drive.until(lambda: "Keep the recovery sheet" not in drive.text)
+        await drive.until(lambda: "E shows it" not in drive.text)
         await drive.press("at")
         assert "dfs-core recovery show" in drive.text
         for text in (drive.text, drive.app.bridge.log.text, repr(drive.app.bridge.activity.entries)):

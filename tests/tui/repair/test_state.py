@@ -8,7 +8,6 @@ from dfs_tui.repair.state import (
     WorkerAt,
     WorkerRequest,
     command_line_of,
-    describe_paused,
     pace_items,
     parse_worker_request,
     result_message,
@@ -48,10 +47,8 @@ def test_a_paused_worker_and_one_about_to_pause_look_different():
     assert worker_state(replace(paused, state="busy")) == "pausing"
     assert worker_state(replace(paused, state="stopped")) == "stopped"
     view = healthy()
-    assert describe_paused(view) == []
     for name in ("n1", "n2"):
         view = reduce(view, events.WorkersReported(name, (paused, BUSY)), 0.0)
-    assert describe_paused(view) == ["scrub is paused on n1 and n2"]
     assert worker_nodes(view) == [("n1", "n1"), ("n2", "n2")]
 
 

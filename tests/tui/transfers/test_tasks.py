@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from dfs_core.advice import Explanation
 from dfs_core.client import (
     Cancelled,
     ChunkCorrupt,
@@ -25,6 +26,7 @@ from dfs_core.client import (
 )
 from dfs_core.client import Found as FoundFile
 from dfs_core.client.exclusions.excludes import Excluded
+from dfs_core.client.progress.error_text import plain_message
 from dfs_core.client.progress.jobs import RunningJob
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.shared_value_types import TransferState
@@ -233,12 +235,12 @@ ID, CHUNK = "ab" * 32, "cd" * 32
         ),
         (
             DOWNLOAD_ADVICE,
-            PeerUnreachable(ID, f"chunk {CHUNK[:12]} is on no reachable node"),
+            PeerUnreachable(ID, Explanation(f"chunk {CHUNK[:12]} is missing", summary="some data is missing")),
             ("n2", "Downloaded data is kept"),
         ),
     ],
 )
 def test_a_failure_names_the_node_but_no_chunk_and_says_what_to_do(advice, error, said):
-    text = with_hint(with_names(str(error), {ID: "n2"}), hint_for(error, advice))
+    text = with_hint(with_names(plain_message(error), {ID: "n2"}), hint_for(error, advice))
     assert all(words in text for words in said), text
     assert CHUNK[:12] not in text and "chunk" not in text

@@ -255,7 +255,7 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
     await client.change_setting("chunk_bytes", 2 * MIB)
     await client.store("film", os.urandom(2 * MIB))
     store.set_capacity(0)
-    await recorded(watcher, "no space left for chunks")
+    await recorded(watcher, "no space left; new copies")
     (full,) = await after_a_look()
     assert full.startswith("no room for another chunk on ")
     await advance_until(client.status, lambda status: "(a chunk needs up to 2 MiB)" in " ".join(status.reasons))

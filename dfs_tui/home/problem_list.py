@@ -1,0 +1,84 @@
+"""Collect the problems that Home and the dialog "To do" show.
+
+They are the list of the reference node. In a local cluster, the dashboard also runs the processes, and hears from nodes
+whose reports do not reach that node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dfs_core.client import problems_of
+from dfs_core.problems import wordings
+from dfs_core.problems.cluster_kinds import SHEET_UNCONFIRMED, UNREACHABLE
+from dfs_core.problems.dashboard_kinds import LOCAL_NODE_FAILED
+from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY, UNCLASSIFIED
+from dfs_core.problems.kinds import NODE_KINDS, gravest_first
+from dfs_core.problems.problem import Problem
+from dfs_core.util.format import short_id
+from dfs_tui.cluster.source import with_names
+from dfs_tui.cluster.state import ClusterView, node_names
+from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, node_rows
+
+if TYPE_CHECKING:
+    from dfs_tui.app.view_model import ViewModel
+
+_KEY_HINTS = {LOCKED.name: "K unlocks it", SHEET_UNCONFIRMED.name: "E shows it"}
+_STOPPED_HERE = {NodeState.KILLED, NodeState.STOPPED, NodeState.FAILED, NodeState.STARTING}
+
+
+def all_problems(view: ClusterView) -> list[Problem]:
+    """Return the problems and suggestions of the cluster on screen, the gravest first."""
+    problems = problems_of(view.reference) if view.reference is not None else []
+    for link in filter(view.is_up, sorted(view.reports)):
+        problems = _with_own_report(problems, view, link)
+    return gravest_first([*problems, *_failed_processes(view)])
+
+
+def _with_own_report(problems: list[Problem], view: ClusterView, link: str) -> list[Problem]:
+    """Return `problems` with what the node at `link` reports about itself."""
+    report = view.reports[link].report
+    if report.problems is None:
+        own = list(_of_older_node(view, link))
+        # Some of them are also among its alarms, which have no kind.
+        remedies = {each.remedy.text for each in own}
+        return [each for each in problems if each.kind != UNCLASSIFIED.name or each.remedy.text not in remedies] + own
+
+    def is_own(problem: Problem) -> bool:
+        return problem.kind in NODE_KINDS and problem.nodes == [short_id(report.node)]
+
+    return [*(each for each in problems if not is_own(each)), *filter(is_own, report.problems)]
+
+
+def _of_older_node(view: ClusterView, link: str) -> Iterator[Problem]:
+    """Yield the pauses and bans of a node of dfs 0.13.0 or older, which reports them only as states."""
+    report = view.reports[link].report
+    node = short_id(report.node)
+    paused = [wordings.paused_worker(each.name) for each in view.workers.get(link, {}).values() if each.paused]
+    bans = [wordings.banned_peer(short_id(peer.node), peer.banned_s) for peer in report.peers if peer.banned_s > 0]
+    for problem in (*paused, *bans):
+        summary = with_names(f"on {node}: {problem.summary}", node_names(view))
+        yield replace(problem, summary=summary, nodes=[node])
+
+
+def _failed_processes(view: ClusterView) -> Iterator[Problem]:
+    for row in node_rows(view):
+        if row.state in (NodeState.FAILED, NodeState.UNMADE) and row.note:
+            yield LOCAL_NODE_FAILED(f"{row.name} {row.state}: {row.note}", subject=row.name)
+
+
+def key_hint(problem: Problem, view_model: ViewModel) -> str:
+    """Return the key of the dashboard that leads to the remedy for `problem`, as a phrase, or ""."""
+    return _KEY_HINTS.get(problem.kind, "") if view_model.changeable else ""
+
+
+def short_advice(problem: Problem, view_model: ViewModel) -> str:
+    """Return the advice for Home. Nodes that have ended on this machine are no reason to check the network."""
+    if problem.kind in (UNREACHABLE.name, NO_MAJORITY.name):
+        states = {row.state for row in node_rows(view_model.view)} & {*GONE, *UNRESPONSIVE, NodeState.STARTING}
+        if states and states <= _STOPPED_HERE:
+            return ""
+    return key_hint(problem, view_model) or problem.remedy.text

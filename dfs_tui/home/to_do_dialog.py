@@ -1,0 +1,137 @@
+"""The dialog "To do": all problems and suggestions of the cluster, with the whole text of the selected one."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, ClassVar
+
+from rich.cells import chop_cells
+from textual.binding import Binding, BindingType
+
+from dfs_core.problems.problem import ERROR, SUGGESTION, WARNING, Problem
+from dfs_tui.cluster.state import Connection
+from dfs_tui.home.problem_list import all_problems, key_hint
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Row, Tone, cell
+from dfs_tui.widgets.input_events import CursorMoved
+from dfs_tui.widgets.list_dialog import ListDialog
+from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import Lines
+
+if TYPE_CHECKING:
+    from dfs_tui.app.view_model import ViewModel
+
+_COLUMNS = (Column("severity", "", 10), Column("summary", "", 20, flex=1))
+_TONES: dict[str, Tone] = {ERROR: "bad", WARNING: "warn", SUGGESTION: "dim"}
+_TEXT_HEIGHT = 8  # enough for most texts, so that the dialog keeps its size while the cursor moves
+_LIST_HEIGHT_MIN = 4
+_FRAME_HEIGHT = 3  # with the gap above the text
+_FRAME_WIDTH = 6  # with the padding, and the indentation of the text
+_WIDTH_MAX = 120
+
+
+class ToDoDialog(ListDialog[None]):
+    """The list, which follows the cluster while it is open."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("delete", "dismiss_suggestion", show=False),
+        Binding("space", "turn_page", show=False),
+        Binding("q", "leave", show=False),
+    ]
+    kind = "-to-do"
+
+    def __init__(self, view_model: Callable[[], ViewModel], dismiss_kind: Callable[[str], object]) -> None:
+        self._text = Lines("to-do-text")
+        super().__init__("To do", VirtualTable("to-do", _COLUMNS), view_model().glyphs, below=self._text)
+        self._view_model = view_model
+        self._dismiss_kind = dismiss_kind
+        self._problems: dict[str, Problem] = {}
+        self._page = 0
+
+    def on_mount(self) -> None:
+        self.show()
+
+    def on_resize(self) -> None:
+        self.show()
+
+    def on_cursor_moved(self, message: CursorMoved) -> None:
+        message.stop()
+        self._page = 0
+        self.show()
+
+    def choose(self, row: str) -> None:
+        """Stay open: the details of the row are on screen already."""
+
+    def action_turn_page(self) -> None:
+        self._page += 1
+        self.show()
+
+    def action_dismiss_suggestion(self) -> None:
+        if kind := self._dismissible_kind(self._view_model()):
+            self._dismiss_kind(kind)
+
+    def _dismissible_kind(self, view_model: ViewModel) -> str:
+        problem = self._problems.get(self.table.cursor_id)
+        return problem.kind if problem and problem.severity == SUGGESTION and view_model.changeable else ""
+
+    def show(self) -> None:
+        """Draw the current list."""
+        view_model = self._view_model()
+        is_live = view_model.view.connection is Connection.LIVE
+        self._problems = _by_row(all_problems(view_model.view))
+        empty = "There is nothing to do." if is_live else "The problems are unknown until a node answers."
+        self.table.set_rows(list(self._problems), self._cells, empty=[cell(empty, "dim")])
+        age = view_model.age_note
+        self.set_frame_title(self.box, f"{self.heading} {self.glyphs.dot} {age}" if age else self.heading)
+        can_dismiss = self._dismissible_kind(view_model)
+        self.box.border_subtitle = f"del dismisses it for the cluster, {self.keys}" if can_dismiss else self.keys
+        self._show_text(view_model)
+
+    def _cells(self, row: str) -> Row:
+        problem = self._problems[row]
+        return {
+            "severity": cell(problem.severity, _TONES[problem.severity]),
+            "summary": cell(fmt.printable(problem.summary)),
+        }
+
+    def _show_text(self, view_model: ViewModel) -> None:
+        """Share the height between the list and the text. A text that is still too long gets pages."""
+        width = min(self.app.size.width - 2, _WIDTH_MAX)
+        height = self.app.size.height - _FRAME_HEIGHT - 4  # the headline and the message line stay visible
+        problem = self._problems.get(self.table.cursor_id)
+        lines = _full_text(problem, view_model, max(width - _FRAME_WIDTH, 2)) if problem else []
+        wanted = max(len(lines), _TEXT_HEIGHT) if problem else 0
+        text_height = min(wanted, max(height - _LIST_HEIGHT_MIN, 2))
+        if len(lines) > text_height:
+            starts = range(0, len(lines), text_height - 1)
+            page = self._page % len(starts)
+            lines = lines[starts[page] : starts[page] + starts.step]
+            lines.append(cell(f"page {page + 1} of {len(starts)}; space turns it", "accent"))
+        self.box.styles.width = width
+        self.table.styles.height = max(min(len(self._problems) + 1, height - text_height), 3)
+        self._text.styles.height = text_height
+        self._text.set_lines(lines)
+
+
+def _by_row(problems: Sequence[Problem]) -> dict[str, Problem]:
+    """Give each problem an id that outlasts changes of its text, so that the cursor stays on it."""
+    seen = Counter[str]()
+    rows = {}
+    for problem in problems:
+        identity = "/".join((problem.kind, *problem.nodes, problem.subject))
+        seen[identity] += 1
+        rows[f"{identity}/{seen[identity]}"] = problem
+    return rows
+
+
+def _full_text(problem: Problem, view_model: ViewModel, width: int) -> list[Cell]:
+    def wrapped(text: str, tone: Tone = "") -> list[Cell]:
+        return [cell(part, tone) for line in fmt.wrap(text, width) for part in chop_cells(line, width)]
+
+    lines = [*wrapped(problem.summary, "strong"), *wrapped(problem.details)]
+    if problem.remedy.text:
+        lines += [(), *wrapped(problem.remedy.text, "accent")]
+    if hint := key_hint(problem, view_model):
+        lines += wrapped(f"Or close this list: {hint}.", "dim")
+    return lines

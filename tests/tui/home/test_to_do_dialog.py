@@ -1,0 +1,57 @@
+"""The dialog "To do"."""
+
+from functools import partial
+
+import pytest
+
+from dfs_core.client import Client
+from dfs_core.problems.node_kinds import GATEWAY_DOWN, SCRUB_OVERDUE
+from dfs_tui.cluster import events
+from dfs_tui.cluster.live_source import LiveSource
+from dfs_tui.cluster.source import SystemClock
+from tests.tui.app_driver import dashboard
+from tests.tui.values import replace
+
+
+async def report(drive, *problems):
+    view = drive.app.bridge.view
+    drive.app.bridge.receive(events.NodeReported(view.reference_link, replace(view.reference, problems=problems)))
+    await drive.look()
+
+
+async def test_the_selected_problem_is_shown_whole_and_literally_while_the_list_changes():
+    problem = GATEWAY_DOWN("[red]down\x1b[2J", "remedy " * 100, details="§" * 900)
+    async with dashboard(size=(80, 24)) as drive:
+        await report(drive, problem)
+        await drive.press("C")
+        await report(drive, SCRUB_OVERDUE("overdue"), problem)
+        assert "overdue" in drive.text
+        assert "[red]down" in drive.text
+        assert "\x1b" not in drive.text
+        pages = ""
+        for number in (1, 2, 3):
+            assert f"page {number} of 3" in drive.text
+            pages += drive.text.partition("To do")[2]
+            await drive.press("space")
+        assert (pages.count("§"), pages.count("remedy")) == (900, 100)
+        await report(drive)
+        assert "There is nothing to do." in drive.text
+
+
+@pytest.mark.real_time
+async def test_delete_dismisses_a_suggestion_for_the_cluster_unless_read_only(own_world):
+    clock = SystemClock()
+    source = LiveSource(clock, "node", dial=partial(Client.connect, data_dir=own_world.node.data_dir))
+    async with dashboard(source=source, clock=clock) as drive:
+        await drive.sees("suggestions (C)")
+        await drive.sees("No vault")
+        drive.app.read_only = True
+        await drive.press("C", "G", "delete")
+        assert "del dismisses" not in drive.text
+        drive.app.read_only = False
+        await drive.click("there is no vault")
+        await drive.press("delete")
+        await drive.until(lambda: "there is no vault" not in drive.text)
+        assert await own_world.client.dismissed_suggestions() == ["no_vault"]
+        await drive.press("escape")
+        assert "No vault" not in drive.text
