@@ -44,7 +44,7 @@ from dfs_core.paths import record_node
 from dfs_core.rejection_mark import REJOINING_NAME, mark_rejected, why_rejected
 from dfs_core.replication.log import consensus, rollback_detection
 from dfs_core.replication.log.consensus import Consensus
-from dfs_core.replication.workers import catalog_snapshots
+from dfs_core.replication.workers import catalog_snapshots, scrub
 from dfs_core.server import Node, db_repair, open_data_dir
 from dfs_core.server.api import status
 from dfs_core.server.config import NodeConfig
@@ -848,6 +848,39 @@ async def test_a_vault_is_advised_about_its_deletion_hold_and_capacity(own_world
         invite, held = await until_advice(own_world, advice.SEE_HELD, "status", at=vault)
     await run_command(own_world, held, node=vault)
     await join_and_start(own_world, await run_command(own_world, invite))
+
+
+@covers(advice.MAKE_VAULT_SPACE)
+async def test_a_full_vault_says_itself_that_it_lacks_the_snapshot(own_world):
+    vault = await own_world.join("vault")
+    await own_world.put("a", data=FILES["file 1"])
+    await run_command(own_world, "dfs-core recovery snapshot")
+    await until_output(own_world, "yes, everything as of", "status")
+    await own_world.put("b", data=FILES["file 2"])
+    own_world.chunks[vault.node_id].set_capacity(1)
+    await until_advice(own_world, advice.FREE_SPACE, "doctor")
+    await own_world.run("recovery", "snapshot")
+    await until_advice(own_world, advice.MAKE_VAULT_SPACE, "doctor", at=vault)
+
+
+@covers(advice.REPLACE_DISK, advice.SCRUB_AGAIN, advice.SEE_WORKERS)
+async def test_a_second_scrub_costs_no_copies_and_an_overdue_one_is_found_paused(own_world, monkeypatch):
+    await own_world.join("vault")
+    await run_command(own_world, "dfs-core settings copies 2")
+    await own_world.put("a", data=FILES["file 1"])
+    await until_output(own_world, "HEALTHY")
+    chunks = own_world.chunks[own_world.node.node_id].chunks
+    address = min(chunks)
+    async with loses_no_copies(own_world):
+        chunks[address] = b"damaged"
+        await own_world.run("scrub", "--now")
+        await until_advice(own_world, advice.REPLACE_DISK)
+        await run_command(own_world, *await until_advice(own_world, advice.SCRUB_AGAIN))
+        await advance_until(lambda: address in chunks)
+    await run_command(own_world, "dfs-core workers pause scrub")
+    monkeypatch.setattr(scrub, "LATE", -1)
+    (workers,) = await until_advice(own_world, advice.SEE_WORKERS)
+    assert re.search("scrub .*paused", await run_command(own_world, workers))
 
 
 @covers(advice.WRITABLE)

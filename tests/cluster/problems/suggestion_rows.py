@@ -18,6 +18,7 @@ from dfs_core.model.ids import ClusterId
 from dfs_core.server import open_data_dir
 from dfs_core.server.api import status
 from dfs_core.server.members import surplus_copy_grace
+from dfs_core.server.members.port_mapping import PortMapping
 from dfs_core.server.problems import suggestions
 from tests.cluster.problems.machine_setup import (
     Systemd,
@@ -101,7 +102,7 @@ async def one_node_without_autolock(world, monkeypatch):
 @row("no_keeper", advice.FIND_KEEPER)
 async def autolock_on_the_only_node(world, monkeypatch):
     await turn_on_autolock(world)
-    yield Caused(about=world.node)  # any other full node would be a keeper
+    yield Caused()  # any other full node would be a keeper
     await world.join("full")
 
 
@@ -212,10 +213,11 @@ async def wrong_advertised_port(world, monkeypatch):
         await restart_with(world, vault, "advertise", None)
 
 
-class LoopbackMapping:
+class LoopbackMapping(PortMapping):
     """Stands for the port mapping of a router, whose public address a test must not dial."""
 
-    def __init__(self, port, *_):
+    def __init__(self, port, *arguments):
+        super().__init__(port, *arguments)
         self.addresses = (f"127.0.0.1:{port}",)
 
     async def run(self):
