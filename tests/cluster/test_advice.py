@@ -852,6 +852,7 @@ async def test_a_vault_is_advised_about_its_deletion_hold_and_capacity(own_world
 
 @covers(advice.MAKE_VAULT_SPACE)
 async def test_a_full_vault_says_itself_that_it_lacks_the_snapshot(own_world):
+    await own_world.join("full")
     vault = await own_world.join("vault")
     await own_world.put("a", data=FILES["file 1"])
     await run_command(own_world, "dfs-core recovery snapshot")
@@ -859,7 +860,8 @@ async def test_a_full_vault_says_itself_that_it_lacks_the_snapshot(own_world):
     await own_world.put("b", data=FILES["file 2"])
     own_world.chunks[vault.node_id].set_capacity(1)
     await until_advice(own_world, advice.FREE_SPACE, "doctor")
-    await own_world.run("recovery", "snapshot")
+    await own_world.node.full.recovery.snapshot_worker.take()
+    await until_output(own_world, "WRONG +snapshot ", "doctor", node=vault)
     await until_advice(own_world, advice.MAKE_VAULT_SPACE, "doctor", at=vault)
 
 
