@@ -4,8 +4,10 @@ from contextlib import asynccontextmanager
 from typing import NamedTuple
 
 from dfs_core.server import Node
+from tests.support.virtual_time import advance_until
 
 ROWS = {}
+MARKS = {}  # by kind: the marks of pytest for its row
 ADVICE = {}  # by kind: the pieces of advice that its row must see, which then need no test in `test_advice.py`
 
 
@@ -20,7 +22,7 @@ class Caused(NamedTuple):
     in_dashboard: object = None  # a coroutine function that lists the problems, if only the dashboard knows them
 
 
-def row(kind, *advice):
+def row(kind, *advice, marks=()):
     """Register an async generator that takes a `World` and `monkeypatch`, causes a problem, and yields `Caused`.
 
     If the problem has a command, that must end it. Otherwise the code after the `yield` removes the cause.
@@ -30,6 +32,15 @@ def row(kind, *advice):
         assert kind not in ROWS
         ROWS[kind] = asynccontextmanager(cause)
         ADVICE[kind] = advice
+        MARKS[kind] = marks
         return cause
 
     return register
+
+
+async def listed_on(node, kind):
+    return [each for each in (await node.status()).problems if each.kind == kind]
+
+
+async def until_gone(node, kind):
+    await advance_until(lambda: listed_on(node, kind), lambda found: not found)

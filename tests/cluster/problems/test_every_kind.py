@@ -1,5 +1,6 @@
 """Cause each kind of problem on real nodes, see it from another node, remove the cause, and see it go."""
 
+import asyncio
 import json
 import pkgutil
 from importlib import import_module
@@ -11,7 +12,7 @@ import pytest
 from dfs_core.problems.kinds import DASHBOARD_KINDS, HEALTH_KINDS, KINDS, MACHINE_KINDS, NODE_KINDS
 from dfs_core.problems.problem import ERROR, REMARK, Problem
 from dfs_core.server.api.metrics import Scrape, render_metrics
-from tests.cluster.problems.table import ADVICE, ROWS
+from tests.cluster.problems.table import ADVICE, MARKS, ROWS, listed_on
 from tests.support.advice_patterns import pattern_of
 from tests.support.virtual_time import advance_until
 
@@ -19,19 +20,27 @@ for module in pkgutil.iter_modules([str(Path(__file__).parent)]):
     if module.name.endswith("_rows"):
         import_module(f"tests.cluster.problems.{module.name}")
 
+SEEN_ON_ITS_NODE = {
+    "vault_isolated": "it reaches no full node; they show `unreachable`",
+    "refused": "the others take no report from it; they show `rejected`",
+    "log_split": "full nodes stop with this error, so only a vault is left to show it",
+    "no_leader": "each node says whether it can follow a leader; the others show `lagging`",
+}
+
 
 def test_every_kind_has_a_row():
     assert sorted(ROWS) == sorted(name for name, kind in KINDS.items() if kind.severity != REMARK)
 
 
-@pytest.mark.parametrize("kind", ROWS)
+@pytest.mark.parametrize("kind", [pytest.param(kind, marks=MARKS[kind]) for kind in ROWS])
 async def test_a_problem_is_shown_until_its_cause_is_gone(own_world, monkeypatch, kind):
     world = own_world
     is_local = kind in MACHINE_KINDS | DASHBOARD_KINDS or KINDS[kind].help.startswith("Only in `doctor`")
 
     def observer():
         node = caused.seen_on or world.node
-        return world.nodes.get(node.node_id, node)  # it may have restarted
+        running = (each for each in world.nodes.values() if each.data_dir == node.data_dir)
+        return next(running, node)  # it may have restarted or rejoined
 
     async def in_doctor():
         _, output = await world.run("doctor", "--json", node=observer())
@@ -47,13 +56,19 @@ async def test_a_problem_is_shown_until_its_cause_is_gone(own_world, monkeypatch
             return [each for each in await caused.in_dashboard() if each.kind == kind]
         if is_local:
             return await in_doctor()
-        return [each for each in (await observer().status()).problems if each.kind == kind]
+        return await listed_on(observer(), kind)
+
+    async def stays_gone():
+        await advance_until(shown, lambda found: not found)
+        if not is_local:
+            await asyncio.sleep(2)  # a node that has just restarted has not checked or reported yet
+            assert not await shown()
 
     async with ROWS[kind](world, monkeypatch) as caused:
         problem, *_ = await advance_until(shown)
         assert all(pattern_of(step).search(problem.remedy.text) for step in ADVICE[kind]), problem
         assert caused.about is None or caused.about.node_id.short in problem.nodes
-        if kind in NODE_KINDS and kind != "vault_isolated":
+        if (kind in NODE_KINDS or caused.about) and not is_local and kind not in SEEN_ON_ITS_NODE:
             assert observer().node_id.short not in problem.nodes, "the row must look from another node"
         if not is_local:
             assert f'kind="{kind}"' in render_metrics(Scrape(await observer().status(), [])).decode()
@@ -61,9 +76,9 @@ async def test_a_problem_is_shown_until_its_cause_is_gone(own_world, monkeypatch
         assert bool(problem.remedy.command) == bool(KINDS[kind].command)
         if problem.remedy.command:
             await follow(world, problem, caused, observer())
-            await advance_until(shown, lambda found: not found)
+            await stays_gone()
             return
-    await advance_until(shown, lambda found: not found)
+    await stays_gone()
 
 
 async def follow(world, problem, caused, observer):
