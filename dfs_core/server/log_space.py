@@ -85,11 +85,17 @@ class LogSpace:
             if not self._wanted.is_set():
                 self._released.set()
 
-    def adjust(self, capacity_bytes: int) -> int:
+    async def adjust(self, capacity_bytes: int) -> int:
         """Adapt to the free space, and return by how many bytes additions may grow the log and the catalog.
 
-        `capacity_bytes` is the node's capacity. Does blocking I/O. Raises StoreError if the disk is unusable.
+        `capacity_bytes` is the node's capacity. Raises StoreError if the disk is unusable.
         """
+        room = await asyncio.to_thread(self._adjust, capacity_bytes)
+        if self._is_stalled():  # a quota, or a snapshot that it needs first, may not show in the free space
+            return 0
+        return room
+
+    def _adjust(self, capacity_bytes: int) -> int:
         free_bytes, total_bytes = self._disk()
         reserve = reserve_bytes(min(capacity_bytes, total_bytes))
         self.is_short = self._applier.keeps_wal_short = free_bytes < reserve + SHORT_WAL_MARGIN_BYTES
@@ -104,8 +110,6 @@ class LogSpace:
         if UNCOPIED_BYTES_MAX < pages.uncopied_bytes < free_bytes:
             self._applier.checkpoint()
             pages = self._applier.page_usage()
-        if self._is_stalled():  # a quota, or a snapshot that it needs first, may not show in the free space
-            return 0
         return log_room(self._disk()[0] - pages.uncopied_bytes, reserve, pages.used_bytes, pages.unused_bytes)
 
     def _log_bytes_max(self, free_bytes: int, catalog_bytes: int) -> int:

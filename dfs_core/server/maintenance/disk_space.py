@@ -81,7 +81,7 @@ class DiskSpaceMonitor:
         self._info.crowded = not await asyncio.to_thread(self._reserve.adjust)
         usage = await self._store.usage()
         if self._log_space is not None:
-            self._info.log_room = await asyncio.to_thread(self._log_space.adjust, usage.capacity_bytes)
+            self._info.log_room = await self._log_space.adjust(usage.capacity_bytes)
             if not self._info.crowded:  # the other program would take the space
                 self._log_space.release_if_short()
         has_disk = not are_all_lost(self._info.added_disks())

@@ -2,7 +2,7 @@
 
 import os
 import re
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
@@ -22,7 +22,7 @@ def store(own_world):
 
 
 async def use_up_the_log_room(client, monkeypatch):
-    monkeypatch.setattr(LogSpace, "adjust", lambda *_: 0)
+    monkeypatch.setattr(LogSpace, "adjust", AsyncMock(return_value=0))
     await advance_until(client.status, lambda status: "no files can be added" in str(status.alarms))
 
 
@@ -57,7 +57,7 @@ async def test_only_a_majority_of_the_voters_needs_room(own_world, monkeypatch):
     clients = [await own_world.client_of(node) for node in (first, second, third)]
 
     async def leave_without_room(node):
-        monkeypatch.setattr(node.full.replica.space, "adjust", lambda _: 0)
+        monkeypatch.setattr(node.full.replica.space, "adjust", AsyncMock(return_value=0))
         others = [other for other in own_world.nodes.values() if other is not node]
         await advance_until(lambda: not any(other.context.reports[node.node_id].log_room for other in others))
 
