@@ -141,6 +141,10 @@ class Scrub:
 
     # -- control
 
+    async def load(self) -> None:
+        """Read the saved pass, which `problems` needs."""
+        await self._loaded()
+
     async def start_now(self) -> ScrubStatus:
         """Start a new scrub pass now, and return its status."""
         scrub_pass = await self._loaded()
@@ -194,7 +198,8 @@ class Scrub:
             yield SCRUB_INCOMPLETE("the last scrub could not read some copies", SCRUB_AGAIN(), details=details)
         if scrub_pass is not None and self._is_late(scrub_pass):
             days = self._elapsed_s(scrub_pass) / 86400
-            progress = f"{scrub_pass.checked:,} of {self._total:,} chunks checked in {days:.1f} days"
+            total = self._total or self._inventory.chunks  # a paused scrub has not counted them
+            progress = f"{scrub_pass.checked:,} of {total:,} chunks checked in {days:.1f} days"
             yield SCRUB_OVERDUE("the scrub is overdue", SEE_WORKERS(), details=f"the scrub is overdue: {progress}")
 
     # -- the worker

@@ -312,6 +312,7 @@ class WorkerPool:
         self._state, self._clock, self._events = state, context.clock, context.events
         self._runners: dict[str, WorkerRunner] = {}
         self._published: dict[str, WorkerStatus] = {}
+        self.if_paused_at_start: dict[str, Callable[[], Awaitable[object]]] = {}  # by worker: replaces its first step
         context.tasks.add_source(lambda: (runner.task for runner in self._runners.values()))
 
     def add(self, worker: Worker, *, pace: float = PACE_DEFAULT) -> None:
@@ -373,6 +374,8 @@ class WorkerPool:
                 settings = msgspec.msgpack.decode(kept, type=WorkerSettings)
                 runner.paused, runner.pace = settings.paused, settings.pace
                 runner.hours = Hours.parse(settings.hours)
+            if runner.paused and name in self.if_paused_at_start:
+                await self.if_paused_at_start[name]()
         watch = Watch(self._clock, REPORT_INTERVAL_S)
         async with asyncio.TaskGroup() as group:
             for name, runner in self._runners.items():

@@ -245,6 +245,7 @@ class ChunkService:
         )
         self.worker_pool.add(self.rebalance)
         self.worker_pool.add(self.scrub, pace=SCRUB_PACE)
+        self.worker_pool.if_paused_at_start[self.scrub.name] = self.scrub.load
 
     def _damaged_here(self, address: Address, text: str) -> None:
         self._damaged(self._info.node, address, text)
