@@ -125,6 +125,7 @@ LET_ANOTHER_VOTE = Advice(
     "to let another witness vote, run 'dfs-core layout set {node} --no-witness' on a full node, then 'dfs-core invite"
     " --role witness'"
 )
+STOP_CLONE = Advice("stop the copy, and never start it again")
 FOLLOW_HEALTH = Advice("do what 'dfs-core health' says, then try again")
 DRAIN = Advice("first run 'dfs-core drain {node}'")
 UNDO_DRAIN = Advice("or cancel the drain: 'dfs-core drain {node} --undo'")

@@ -232,6 +232,7 @@ async def build_node_parts(
     for part in (rollback_check, chunk_service.scrub, chunk_service.worker_pool, hold, role, links, key_file_check):
         if part is not None:
             problems.check_node(part.problems)
+    problems.check_node(screening.problems)
     register_checks(problems, context, info, chunk_service, full)
     status = _build_status(
         context, local, transfers, chunk_service, rollback_check, role, problems, keeper, slot_renewal

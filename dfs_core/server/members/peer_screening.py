@@ -21,11 +21,14 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
+from dfs_core.advice import STOP_CLONE
 from dfs_core.clock import Clock
 from dfs_core.errors import StoreError
-from dfs_core.limits import SUSPECT_AFTER_S
+from dfs_core.limits import DIAL_BACKOFF_S_MAX, SUSPECT_AFTER_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import KNOWN_LOSS, clone_refusal
+from dfs_core.problems.node_kinds import CLONED
+from dfs_core.problems.problem import Problem
 from dfs_core.released_texts import WAIT, decode_refusal
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.hello import Hello
@@ -35,6 +38,7 @@ _log = logging.getLogger(__name__)
 
 REJECTED_PEERS_NAME = "rejected peers"  # in state.sqlite
 CLONE_AFTER_S = 5.0  # far longer than the last bytes of a dead process can be under way
+CLONE_GONE_S = 3 * DIAL_BACKOFF_S_MAX  # a clone that has not dialled for so long has stopped
 STARTUP_S = 3.0  # how long this node takes after its start to connect to an original that is running
 NEWCOMERS_MAX = 256  # processes that are remembered; a forgotten one begins its wait again
 
@@ -59,7 +63,7 @@ class PeerScreening:
         self._state, self._clock, self._links, self._check = state, clock, links, check
         self._started_at = started_at
         self._appeared_at: dict[tuple[NodeId, bytes], float] = {}  # of each newcomer, by node and nonce
-        self._clones: set[tuple[NodeId, bytes]] = set()
+        self._clones: dict[tuple[NodeId, bytes], float] = {}  # when each was last refused
         self._rejected = msgspec.msgpack.decode(state.get(REJECTED_PEERS_NAME) or b"\x80", type=dict[bytes, str])
         self._saving = threading.Lock()
 
@@ -80,9 +84,19 @@ class PeerScreening:
         """Return why the last process of `node` was rejected permanently, or "" if it was not."""
         return self._rejected.get(node.digest, "")
 
+    def problems(self) -> list[Problem]:
+        """Return a problem for each node whose clone keeps dialling. The clone cannot report, since it is refused."""
+        now = self._clock.now()
+        nodes = {node.short for (node, _), refused_at in self._clones.items() if now - refused_at < CLONE_GONE_S}
+        return [
+            CLONED(f"refused a second process of {node}, which runs on a copy of its data", STOP_CLONE(), subject=node)
+            for node in sorted(nodes)
+        ]
+
     def _refuse_newcomer(self, node: NodeId, hello: Hello, original: Link | None) -> str:
         process, now = (node, hello.boot_nonce), self._clock.now()
         if process in self._clones:
+            self._clones[process] = now
             return clone_refusal()
         may_be_copy = hello.log_end == KNOWN_LOSS  # a full node that found its data directory copied says so
         if original is None:
@@ -93,10 +107,10 @@ class PeerScreening:
         if process not in self._appeared_at and len(self._appeared_at) >= NEWCOMERS_MAX:
             oldest = next(iter(self._appeared_at))
             del self._appeared_at[oldest]
-            self._clones.discard(oldest)
+            self._clones.pop(oldest, None)
         if now - silent_s < self._appeared_at.setdefault(process, now) + CLONE_AFTER_S:
             return WAIT
-        self._clones.add(process)
+        self._clones[process] = now
         _log.warning("rejected a second process of %s, which runs on a copy of that node's data directory", node.short)
         return clone_refusal()
 
