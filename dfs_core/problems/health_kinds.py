@@ -15,8 +15,9 @@ NO_MAJORITY = Kind(
     "no_majority",
     ERROR,
     "files",
-    "Storing needs a majority of the voting nodes, such as two of three. Start the machines that are off. If they"
-    " are lost permanently, follow the [steps for disasters](../emergencies.md#disasters).",
+    "Storing needs a majority of the voting nodes, such as two of three. Start the machines that are off, or check"
+    " the links between them. If they are lost permanently, follow the [steps for"
+    " disasters](../emergencies.md#disasters).",
     alert=Delay.WITH_STATE,
 )
 NO_LEADER = Kind(

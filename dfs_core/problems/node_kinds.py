@@ -14,13 +14,14 @@ LOG_SPLIT = Kind(
     "log_split",
     ERROR,
     "node",
-    "Two forced recoveries have each continued the cluster. Choose one, and let the machines of the other join again.",
+    "Two forced recoveries have each continued the cluster. Choose one, and let the machines of the other join again."
+    " Then restart the vaults that show this, which refuse all full nodes until then.",
 )
 CLONED = Kind(
     "cloned",
     ERROR,
     "node",
-    "Another process runs on a copy of the node's data directory. Stop one of the two, and never start it again.",
+    "Another process runs on a copy of a node's data directory. Stop one of the two, and never start it again.",
 )
 REFUSED = Kind(
     "refused",
@@ -136,7 +137,8 @@ WITNESS_FILLING = Kind(
     "witness_filling",
     ERROR,
     "node",
-    "The witness keeps the log for a full node that is offline, and is running out of room. Start that node.",
+    "The witness is running out of room for the log, which grows while a full node is offline. Start that node, or"
+    " make space on the witness's disk.",
 )
 MASS_DELETION = Kind(
     "mass_deletion",

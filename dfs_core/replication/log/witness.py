@@ -23,7 +23,7 @@ from random import Random
 
 import msgspec
 
-from dfs_core.advice import LET_ANOTHER_VOTE, START
+from dfs_core.advice import FREE_DISK, LET_ANOTHER_VOTE, START
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.log import LogStore
 from dfs_core.crypto.seal import open_log_entry, seal_log_entry
@@ -247,6 +247,9 @@ class Witness:
             return [self._error] if self._node in self._members.layout.witnesses else []
         if self._consensus is not None and self._consensus.leader is None:
             return []
+        if self._disk_free_bytes + self.log.size_bytes < SPARE_BYTES:  # even an empty log would not help
+            fact = "the disk of this witness is too full for its log: if a full node fails, nothing can be stored"
+            return [WITNESS_FILLING(fact, FREE_DISK())]
         if self._is_full or self.log.size_bytes > LOG_BYTES_MAX // 2:
             fact = (
                 f"this witness keeps {self.log.size_bytes >> 20} MiB of log for a full node that is offline. If this"

@@ -6,6 +6,8 @@ import msgspec
 
 from dfs_core.problems.problem import Problem, Remedy
 from dfs_core.server.problems.problem_list import ProblemList
+from tests.cluster.problems.cluster_setup import fill_disk, join_voters
+from tests.cluster.problems.table import listed_on
 from tests.support.virtual_time import advance, advance_until
 
 
@@ -59,6 +61,14 @@ async def test_a_lost_majority_hides_neither_missing_copies_nor_the_problem_of_a
     await own_world.end(other)
     kinds = await advance_until(lambda: kinds_on(own_world.node), lambda kinds: "no_majority" in kinds)
     assert {"few_copies", "gateway_down", "unreachable"} <= kinds
+
+
+async def test_a_witness_with_a_full_disk_does_not_blame_an_offline_node(own_world, monkeypatch):
+    _, witness = await join_voters(own_world, "full", "witness")
+    fill_disk(monkeypatch, witness)
+    await own_world.put("a")
+    (problem,) = await advance_until(lambda: listed_on(own_world.node, "witness_filling"))
+    assert "delete other files" in problem.text and "offline" not in problem.text
 
 
 async def test_health_names_other_problems_but_its_exit_code_describes_the_files(own_world):
