@@ -1,9 +1,9 @@
 """The rows for the problems that each full node derives by itself."""
 
-
 from dfs_core.limits import MIB
 from dfs_core.problems.kinds import KINDS
 from dfs_core.server.problems import vault_checks
+from dfs_core.server.recovery import restore_drill
 from tests.cluster.problems.cluster_setup import (
     back_up,
     fill_disk,
@@ -17,10 +17,10 @@ from tests.cluster.problems.cluster_setup import (
     store_everywhere,
     vault_with_restore_point,
 )
-from tests.cluster.problems.machine_setup import succeed
+from tests.cluster.problems.machine_setup import set_disk_usage, succeed
 from tests.cluster.problems.table import Caused, row, until_gone
 from tests.support.sync_machines import Machine
-from tests.support.virtual_time import advance, advance_until
+from tests.support.virtual_time import advance
 
 
 def show_sooner(monkeypatch, kind):
@@ -59,23 +59,23 @@ async def disk_filled_by_another_program(world, monkeypatch):
         yield Caused(about=vault)
 
 
-async def node_filled_with_a_removed_file(world, capacity):
+async def node_filled_with_a_purged_file(world, capacity):
     other = await world.join("full")
     await store_everywhere(world, chunks=64)
     await succeed(world, "layout", "set", other.node_id, "--capacity", capacity)
-    await world.client.remove("file")
+    await world.client.remove("file", purge=True)
     world.resume("collect", "expire")
     return other
 
 
 @row("node_full")
 async def full_node(world, monkeypatch):
-    yield Caused(about=await node_filled_with_a_removed_file(world, "4M"))
+    yield Caused(about=await node_filled_with_a_purged_file(world, "4M"))
 
 
 @row("nearly_full")
 async def nearly_full_node(world, monkeypatch):
-    yield Caused(about=await node_filled_with_a_removed_file(world, "4400K"))
+    yield Caused(about=await node_filled_with_a_purged_file(world, "4400K"))
 
 
 @row("files_abandoned")
@@ -114,19 +114,15 @@ async def snapshot_for_a_full_vault(world, monkeypatch):
 
 
 @row("drill_failed")
-async def drill_of_a_vault_that_has_lost_a_chunk(world, monkeypatch):
-    async def repair():
-        world.resume("resync")
-        await world.run("scrub", "--now", node=vault)
-        await advance_until(lambda: address in chunks)
-
+async def weekly_drill_without_space_for_the_catalog(world, monkeypatch):
     other = await world.join("full")
-    vault = await vault_with_restore_point(world)
-    chunks = world.chunks[vault.node_id].chunks
-    address = next(iter(chunks))
-    del chunks[address]
-    await world.run("recovery", "drill", given=world.founded.recovery_sheet)
-    yield Caused(seen_on=other, before_remedy=repair, given=world.founded.recovery_sheet)
+    await vault_with_restore_point(world)
+    with monkeypatch.context() as week:
+        set_disk_usage(week, world.node.data_dir, free=0)
+        week.setattr(restore_drill, "STARTUP_DELAY_S", 0.0)
+        world.node.chunk_service.worker_pool.run_now("drill")
+        await advance(2)
+    yield Caused(seen_on=other, given=world.founded.recovery_sheet)
 
 
 @row("backup_overdue")

@@ -13,7 +13,8 @@ from tests.world import CHUNK, back_up_running
 async def join_voters(world, *roles):
     """Add nodes with these roles, and return them once all vote."""
     nodes = [await world.join(role) for role in roles]
-    await advance_until(lambda: all(len(node.voters) == len(roles) + 1 for node in (world.node, *nodes)))
+    await advance_until(lambda: len(world.node.voters) == len(roles) + 1)
+    await advance(2)  # until each has the reports of the others
     return nodes
 
 

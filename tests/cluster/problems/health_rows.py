@@ -1,6 +1,7 @@
 """The rows for the reasons of the health state."""
 
 import asyncio
+from contextlib import contextmanager
 from random import Random
 from unittest.mock import patch
 
@@ -18,8 +19,12 @@ from tests.support.waiting_nodes import join_with_autolock, switch_off, waiting_
 from tests.world import CHUNK
 
 
+@contextmanager
 def full_log_disk(node):
-    return patch.object(node.full.log, "save", side_effect=StoreFull("the disk is full"))
+    log = node.full.log
+    with patch.object(log, "save", wraps=log.save, side_effect=StoreFull("the disk is full")) as save:
+        yield
+        save.side_effect = None  # the waiting write keeps calling the mock
 
 
 @row("data_lost")

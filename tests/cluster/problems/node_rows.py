@@ -6,14 +6,16 @@ from random import Random
 from unittest.mock import AsyncMock, patch
 
 import pytest
-from dfs_core.server.s3_process import GatewayProcess
 
+from dfs_core import advice
 from dfs_core.catalog.log import LogStore
 from dfs_core.errors import StoreError
 from dfs_core.limits import KIB
 from dfs_core.replication.log import witness
-from dfs_core.server import NodeConfig, db_repair
+from dfs_core.replication.workers import scrub
+from dfs_core.server import Node, NodeConfig, db_repair
 from dfs_core.server.maintenance import alerts, vault_hold
+from dfs_core.server.s3_process import GatewayProcess
 from tests.cluster.problems.cluster_setup import (
     back_up,
     fill_disk,
@@ -28,8 +30,10 @@ from tests.cluster.problems.cluster_setup import (
 )
 from tests.cluster.problems.machine_setup import succeed
 from tests.cluster.problems.table import Caused, row, until_gone
+from tests.support.damaged_files import unlistable
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance, advance_until
+from tests.world import back_up_running
 
 # -- the log and the catalog
 
@@ -75,6 +79,16 @@ async def two_forced_recoveries(world, monkeypatch):
     await advance_until(lambda: vault.node_id in world.node.context.peers.alive())
 
 
+@row("cloned", advice.STOP_CLONE)
+async def copy_of_a_running_vault(world, monkeypatch):
+    other = await world.join("full")
+    vault = await world.join("vault")
+    await advance(2)
+    back_up_running(vault.data_dir, world.place / "copy")
+    async with Node(NodeConfig.load(world.place / "copy")):
+        yield Caused(about=other)
+
+
 @row("refused")
 async def restored_disk_image(world, monkeypatch):
     other = await node_on_old_disk_image(world, monkeypatch)
@@ -104,7 +118,7 @@ async def long_absence_and_a_full_disk(world, monkeypatch):
     await world.end(other)
     await world.put("a", "b")
     for node in world.nodes.values():  # as they do once their logs are large
-        await node.full.replica.compactor.compact(node.full.consensus.applied_index)
+        await node.full.replica.compact_log(node.full.consensus.applied_index)
     with monkeypatch.context() as disk:
         fill_disk(disk, other)
         yield Caused(about=await start_again(world, other))
@@ -123,10 +137,10 @@ async def witness_without_its_log(world, monkeypatch):
 @row("witness_filling")
 async def uploads_while_a_full_node_is_off(world, monkeypatch):
     other, voter = await join_voters(world, "full", "witness")
-    monkeypatch.setattr(witness, "LOG_BYTES_MAX", 64 * KIB)
+    monkeypatch.setattr(witness, "LOG_BYTES_MAX", 32 * KIB)
     monkeypatch.setattr(witness, "SPARE_BYTES", 0)
     await world.end(other)
-    while voter.witness.log.size_bytes <= 32 * KIB:
+    while voter.witness.log.size_bytes <= 16 * KIB:
         await world.put("a", data=Random(voter.witness.log.size_bytes).randbytes(1000))
     yield Caused(about=voter)
     await start_again(world, other)
@@ -166,8 +180,10 @@ async def unreadable_chunk(world, monkeypatch):
 async def forgotten_pause_of_the_scrub(world, monkeypatch):
     vault = await world.join("vault")
     await succeed(world, "workers", "pause", "scrub", node=vault)
+    await world.end(vault)
+    vault = await start_again(world, vault)
     await succeed(world, "settings", "scrub_ms", "1m")
-    await advance(70)
+    monkeypatch.setattr(scrub, "LATE", 0.6)  # just after the first pass is due
     yield Caused(about=vault)
     await succeed(world, "workers", "resume", "scrub", node=vault)
 
@@ -262,8 +278,9 @@ async def paused_worker(world, monkeypatch):
 
 @row("peer_banned")
 async def banned_vault(world, monkeypatch):
-    other = await world.join("full")
     vault = await world.join("vault")
+    other = await world.join("full")
+    await advance(2)
     await succeed(world, "peers", "ban", vault.node_id, "--for", "1h", node=other)
     yield Caused(about=other)
 
@@ -282,14 +299,15 @@ async def webhook_that_is_down(world, monkeypatch):
 
 
 @row("folder_failing")
-async def unmounted_folder(world, monkeypatch):
+async def unreadable_directory(world, monkeypatch):
     other = await world.join("full")
     folder = world.place / "letters"
     machine = Machine(world, world.place / "laptop")
     machine.add(folder)
-    (folder / "a").write_text("a")
+    (folder / "private").mkdir()
     async with machine.running(lambda state: state.state == "same"):
-        unmounted = folder.rename(world.place / "unmounted")
-        yield Caused(about=world.node, seen_on=other)
-        unmounted.rename(folder)
+        with unlistable(folder / "private"):
+            machine.wish("run")
+            yield Caused(about=world.node, seen_on=other)
+        machine.wish("run")
         await until_gone(other, "folder_failing")  # before the daemon stops, which would end it too

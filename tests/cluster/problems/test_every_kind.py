@@ -32,9 +32,24 @@ def test_every_kind_has_a_row():
     assert sorted(ROWS) == sorted(name for name, kind in KINDS.items() if kind.severity != REMARK)
 
 
-@pytest.mark.parametrize("kind", [pytest.param(kind, marks=MARKS[kind]) for kind in ROWS])
+def rows(*, real_time):
+    """Select the rows for one test function, whose cases all get the same kind of event loop."""
+    kinds = [kind for kind in ROWS if (pytest.mark.real_time in MARKS[kind]) == real_time]
+    return [pytest.param(kind, marks=MARKS[kind]) for kind in kinds]
+
+
+@pytest.mark.parametrize("kind", rows(real_time=False))
 async def test_a_problem_is_shown_until_its_cause_is_gone(own_world, monkeypatch, kind):
-    world = own_world
+    await check_row(own_world, monkeypatch, kind)
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("kind", rows(real_time=True))
+async def test_the_problem_of_a_child_process_is_shown_until_its_cause_is_gone(own_world, monkeypatch, kind):
+    await check_row(own_world, monkeypatch, kind)
+
+
+async def check_row(world, monkeypatch, kind):
     is_local = kind in MACHINE_KINDS | DASHBOARD_KINDS or KINDS[kind].help.startswith("Only in `doctor`")
 
     def observer():
@@ -58,6 +73,9 @@ async def test_a_problem_is_shown_until_its_cause_is_gone(own_world, monkeypatch
             return await in_doctor()
         return await listed_on(observer(), kind)
 
+    async def shown_about_the_node():
+        return [each for each in await shown() if caused.about is None or caused.about.node_id.short in each.nodes]
+
     async def stays_gone():
         await advance_until(shown, lambda found: not found)
         if not is_local:
@@ -65,9 +83,8 @@ async def test_a_problem_is_shown_until_its_cause_is_gone(own_world, monkeypatch
             assert not await shown()
 
     async with ROWS[kind](world, monkeypatch) as caused:
-        problem, *_ = await advance_until(shown)
+        problem, *_ = await advance_until(shown_about_the_node)
         assert all(pattern_of(step).search(problem.remedy.text) for step in ADVICE[kind]), problem
-        assert caused.about is None or caused.about.node_id.short in problem.nodes
         if (kind in NODE_KINDS or caused.about) and not is_local and kind not in SEEN_ON_ITS_NODE:
             assert observer().node_id.short not in problem.nodes, "the row must look from another node"
         if not is_local:
