@@ -636,7 +636,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     activity: ClientActivity | None = None  # None from an older node; never sent to vaults
     autolock: AutolockSetup | None = None  # None without autolock; never sent to vaults
     unlock_refusals: list[UnlockRefusal] = []  # the locked nodes that are asking it in vain
-    disk_losses: int = 0  # how often it has lost a disk since it started, even if that disk is removed or back
+    disk_losses: int = 0  # rises whenever it may have lost copies; up to 0.13.0, only with a whole disk
     is_rewriting: bool = False  # it is erasing purged files, which any new log entry can interrupt
 
 
@@ -699,6 +699,7 @@ class InventoryKnown(Message, frozen=True, tag="inventory_known"):
     sequence: int
     counted: bool
     buckets: bytes
+    recounting: bool = False  # the node may have lost copies that its summaries still include
 
 
 class AskInventory(Message, frozen=True, tag="ask_inventory"):

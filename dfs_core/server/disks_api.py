@@ -33,7 +33,8 @@ class DisksApi:
         """Watch the disks and move chunks between them until cancelled."""
         if self._disks is not None:
             self._disks.listen(self._chunks_changed)
-            self._notice_lost_disks(self._disks)
+            if not all(disk.works for disk in self._disks.store.disks):
+                self._chunks_changed()
             await self._disks.run(self._capacity_in_layout)
 
     def _capacity_in_layout(self) -> int:
@@ -50,7 +51,6 @@ class DisksApi:
         events = self._context.events
         for disk in disks.store.disks:
             if not disk.works and disk.path not in self._lost:
-                self._local.info.disk_losses += 1
                 events.record("error", f"the disk {disk.path} cannot be used: {disk.storage.reason}")
             elif disk.works and disk.path in self._lost:
                 events.record("info", f"the disk {disk.path} works again")

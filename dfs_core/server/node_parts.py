@@ -260,7 +260,7 @@ async def build_node_parts(
             context,
             info=info,
             store=local.watched_store,
-            recount=local.chunk_store.recount,
+            recount=local.chunk_store.recount_after_loss,
             on_recovered=chunk_service.hurry,
         ),
         disks=DisksApi(context, local, hold),

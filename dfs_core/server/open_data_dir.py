@@ -114,6 +114,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
         chunk_store=chunk_store,
         members=members,
         info=NodeInfo(
+            losses=lambda: inventory.losses,
             node=identity.node_id,
             cluster=data_dir.marker.cluster,
             role=role,

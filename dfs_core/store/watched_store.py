@@ -29,6 +29,8 @@ class WatchedStore(ChunkStore):
         self._store, self._watch = store, watch
         self.is_in_service = True  # false while the cluster does without this store
         self.was_used = False  # chunks were read or written since this was last reset, or the store asks for a check
+        self.asks_for_check = False  # the store has just begun to ask, so it may have found a loss
+        self._checks_due = 0
         self.refused_bytes = 0  # the size of the last write for which there was no room
         self._sample: dict[Address, None] = {}  # some chunks that must be in the store, oldest first
         self._removals = self._removing = 0  # calls that have begun, and those in progress
@@ -199,6 +201,8 @@ class WatchedStore(ChunkStore):
         with self._watching(self._watch.reads):
             usage = await self._store.usage()
         self.was_used |= usage.checks_due > 0
+        self.asks_for_check |= usage.checks_due > self._checks_due
+        self._checks_due = usage.checks_due
         return usage
 
     async def reclaim(self) -> None:

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from random import Random
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 import pytest_asyncio
@@ -287,6 +287,44 @@ async def test_chunks_of_a_vanished_partition_are_no_longer_counted(cluster):
     await store.put(Address.of(large), large)
     shutil.rmtree(world.place / "n1" / "chunks" / str(Address.of(large))[:3])
     await advance_until(store.usage, lambda usage: usage.chunks == before, within_s=15)
+
+
+@pytest.mark.parametrize("loss", ["disk", "pack", "chunk", "damage"])
+async def test_no_node_is_healthy_from_a_known_loss_until_its_repair_however_slow_the_recount(own_world, loss):
+    world, sick = own_world, await own_world.join("full")
+    await world.client.change_setting("copies", 2)
+    await world.client.store("file", Random(1).randbytes(CHUNK))
+    await advance_until(lambda: sick.health.state == "HEALTHY" and sick.health.report.chunks)
+    disk, store, may_count = world.chunks[sick.node_id], sick.chunk_service.store, asyncio.Event()
+    address, summarize = next(iter(disk.chunks)), disk.summarize
+
+    async def summarize_slowly(*arguments, **named):
+        await may_count.wait()
+        return await summarize(*arguments, **named)
+
+    del disk.chunks[address]
+    if loss == "disk":
+        disk.summarize = summarize_slowly
+        store.report_unknown_changes()
+    elif loss == "pack":
+        disk.recount = AsyncMock(side_effect=may_count.wait)
+        await store.get_many([address])  # an idle disk is not examined
+        await advance_until(lambda: disk.recount.called)
+    elif loss == "chunk":
+        await store.recount()  # as at the end of a scrub
+        await advance_until(lambda: not sick.chunk_service.inventory.sum_of(address.partition).chunks)
+    else:
+        disk.chunks[address] = b"rotten"
+        await store.quarantine(address)
+    for second in range(20):
+        assert sick.health.state != "HEALTHY"
+        assert world.node.health.state != "HEALTHY" or second < 2  # until the next report of `sick`
+        await advance(1)
+        if second == 12:
+            may_count.set()
+    world.resume("resync")
+    await advance_until(lambda: sick.health.state == "HEALTHY")
+    assert address in disk.chunks
 
 
 @pytest.mark.model

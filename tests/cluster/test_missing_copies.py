@@ -217,7 +217,7 @@ async def test_a_missing_copy_is_shown_and_repaired_whichever_part_finds_it(clus
 
         await finder.find(loss)
         if fault not in finder.mends:
-            found = await advance_until(cluster.client.health, lambda found: found.state != "HEALTHY")
+            found = await advance_until(cluster.client.health, lambda found: found.report.under_chunks)
             assert (found.state, found.reasons) == ("DEGRADED", ["1 chunk has 2 of 3 copies"])
             assert not loss.is_mended()
     finally:

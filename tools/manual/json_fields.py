@@ -527,7 +527,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "unknown_chunks": "number of orphans: stored chunks that nothing refers to",
         "unknown_bytes": "size of the orphans, counting one copy of each",
         "behind_s": "seconds by which the oldest counts are older than the report; 0 from an older node",
-        "basis": "what the counts include: the setting `copies`, the `lost_disks`, and the log up to `log_index`",
+        "basis": "what the counts include: `copies`, losses of copies (`lost_disks`), and the log up to `log_index`",
         "uncounted_buckets": (
             "the leader counts the chunks in 4,096 groups (partitions); this is the number of groups that it has not"
             " counted yet"

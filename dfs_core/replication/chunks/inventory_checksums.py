@@ -11,6 +11,10 @@ overlapped, or another program deleted files. A suspect partition is recounted s
 scrub or the audit gives another checksum, or in which a chunk was not found (`missing_copies.py`). A wrong checksum is
 harmless, because holders are queried for the chunk itself before anything is deleted.
 
+HEALTHY must not rest on checksums that this node knows to be wrong. `Inventory.losses` therefore rises whenever copies
+may be gone that the node has not deleted, and the inventory reports `recounting` until it knows which ones
+(`model/count_basis.py`). The earlier checksums stay in use for repair, because a slow disk may need an hour for this.
+
 A chunk that is listed with an impossible size is damaged, for example by a power failure. It is examined immediately,
 because its node would otherwise count as a holder until the next scrub pass.
 """
@@ -67,11 +71,14 @@ class Inventory:
         """Create an inventory in which nothing is counted yet. `nonce` must be different each time the node starts."""
         self._nonce = nonce
         self.operations = 0  # those that have ended; each may have added or deleted one chunk
+        self.losses = 0  # how often copies were, or may have been, lost
         self._sums: dict[int, PartitionSum] = {}  # empty partitions are omitted
         self._changed: dict[int, int] = {}  # partition → sequence number of its last change, oldest first
         self._sequence = 0
         self._uncounted = set(range(PARTITION_COUNT))
         self._outdated = set(self._uncounted)  # partitions to get from `ChunkStore.summarize`
+        self._distrusted: set[int] = set()  # those of them that may have lost copies
+        self._loss_searches = 0  # the open blocks of `searching_for_losses`
         self._suspect: dict[int, None] = {}
         self._doubted: dict[int, set[Address]] = {}  # the chunks that were not found, by partition
         self._changing: dict[Address, int] = {}  # the number of changes in progress, by chunk
@@ -114,7 +121,8 @@ class Inventory:
             if found == EMPTY_SUM and self.counted and not since:
                 continue
             changed.append(PARTITION_SUM.pack(partition, found.digest.to_bytes(DIGEST_BYTES, "big"), found.chunks))
-        return InventoryKnown(self._nonce, self._sequence, self.counted, b"".join(changed))
+        recounting = bool(self._distrusted or self._loss_searches)
+        return InventoryKnown(self._nonce, self._sequence, self.counted, b"".join(changed), recounting)
 
     async def list_partition(self, store: ChunkStore, request: AskBucket) -> BucketListed:
         """Return one page of the chunks in the partition `request.bucket`, with their sizes.
@@ -224,6 +232,23 @@ class Inventory:
             self._touch(partition)
         self._recount_requested.set()
 
+    def distrust_all(self) -> None:
+        """Count all partitions again, because any of them may have lost copies."""
+        self.losses += 1
+        self._distrusted.update(range(PARTITION_COUNT))
+        self.refresh(range(PARTITION_COUNT))
+
+    @contextmanager
+    def searching_for_losses(self) -> Iterator[None]:
+        """Wrap the chunk store's own recount after a loss. Until it ends, the store's summaries are wrong, too."""
+        self.losses += 1
+        self._loss_searches += 1
+        try:
+            yield
+        finally:
+            self._loss_searches -= 1
+            self.distrust_all()
+
     def _set(self, partition: int, found: PartitionSum) -> None:
         if found == self.sum_of(partition):
             return
@@ -306,8 +331,12 @@ class Inventory:
     def _accept(self, partitions: set[int], sums: Mapping[int, PartitionSum]) -> None:
         """Record the checksums of `partitions`. Those that `sums` omits are empty."""
         for partition in sorted(each for each in partitions if each in sums or each in self._sums):
-            self._set(partition, sums.get(partition, EMPTY_SUM))
+            found = sums.get(partition, EMPTY_SUM)
+            if found.chunks < self.sum_of(partition).chunks and partition not in self._distrusted:
+                self.losses += 1
+            self._set(partition, found)
         self._outdated -= partitions
+        self._distrusted -= partitions
         if new := self._uncounted & partitions:
             self._uncounted -= new
             self._sequence += 1  # finishing the count is a change to report, too
@@ -392,6 +421,8 @@ class InventoriedStore(ChunkStore):
         with self._inventory.changing(address) as change:
             quarantined = await self._store.quarantine(address)
             change.delta, change.certain = -int(quarantined), True
+        if quarantined:
+            self._inventory.losses += 1
         return quarantined
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
@@ -458,6 +489,7 @@ class InventoryReport:
 
     def __init__(self) -> None:
         self.nonce, self.sequence, self.counted = b"", 0, False
+        self.recounting = False  # as in InventoryKnown
         self.chunks = 0  # the total over all partitions
         self.nonempty: set[int] = set()  # partitions that are not empty
         self._sums = bytearray(PARTITION_COUNT * _SUM_BYTES)
@@ -491,6 +523,7 @@ class InventoryReport:
             self._known[partition] = 1
             changed.add(partition)
         self.nonce, self.sequence, self.counted = response.nonce, response.sequence, response.counted
+        self.recounting = response.recounting
         return sorted(changed)
 
 
@@ -521,6 +554,15 @@ class InventoryReports:
     def all_counted(self, nodes: Collection[NodeId]) -> bool:
         """Return whether each of `nodes` has counted and reported all its partitions."""
         return all((report := self._reports.get(node)) is not None and report.counted for node in nodes)
+
+    def recounting(self, nodes: Iterable[NodeId]) -> list[NodeId]:
+        """Return those of `nodes` whose checksums may include copies that they have lost."""
+        return [node for node in nodes if (report := self._reports.get(node)) is not None and report.recounting]
+
+    def discard_recounting(self) -> None:
+        """Discard the reports of the nodes that are recounting, so that only their listings can prove a copy."""
+        for node in self.recounting(self._reports):
+            del self._reports[node]
 
     def nonempty(self, nodes: Collection[NodeId]) -> set[int]:
         """Return the partitions in which at least one of `nodes` has chunks."""

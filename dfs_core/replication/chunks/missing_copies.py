@@ -60,11 +60,20 @@ class ReportingStore(InventoriedStore):
 
     async def recount(self) -> None:
         await super().recount()
-        self.report_unknown_changes()
+        self._inventory.refresh(range(PARTITION_COUNT))
+        self._doubt_held_chunks()
+
+    async def recount_after_loss(self) -> None:
+        """Recount like `recount`, when copies are known to have vanished or come back."""
+        with self._inventory.searching_for_losses():
+            await self.recount()
 
     def report_unknown_changes(self) -> None:
-        """Report that any chunk may have vanished or come back, as when a disk fails or compaction finds damage."""
-        self._inventory.refresh(range(PARTITION_COUNT))
+        """Report that any chunk may have vanished or come back, as when a disk fails or returns."""
+        self._inventory.distrust_all()
+        self._doubt_held_chunks()
+
+    def _doubt_held_chunks(self) -> None:
         if isinstance(self._store, DeletionHoldStore):
             self._store.doubt_all()
 

@@ -222,10 +222,11 @@ class Audit:
         self._layout = self._members.layout  # as of the last pull; all results refer to it
         self._next_pull = 0.0
         self._idle_until = 0.0
-        self._pulled_usage: dict[NodeId, tuple[int, int, int]] = {}
+        self._pulled_usage: dict[NodeId, tuple[int, ...]] = {}
         self._cursor = 0
         self._copies_in_use: Mapping[str, int] = {}
-        self.basis = self._current_basis()  # all results include it
+        # All results include this basis. Only a pull shows which nodes have counted their losses.
+        self.basis = self._current_basis().without_losses_of(each.node for each in self._layout.members)
         # The bases of later pulls, each with the time by which all that its pull has scheduled is due.
         self._next_bases: deque[tuple[float, CountBasis]] = deque(maxlen=NEXT_BASES_MAX)
         self._reports.clear()
@@ -276,12 +277,15 @@ class Audit:
         """Sleep until it is time to pull the next inventory reports. That needs a change, once all is in order."""
         if not self._term:
             await self._watch.wait()
-        elif self._due or self._unchecked or self._next_bases or self._unlisted or self._awaits_repair():
+        elif self._due or self._unchecked or self._next_bases or self._unlisted or self._awaits_nodes():
             await self._clock.sleep(max(0.05, self._next_pull - self._clock.now()))
         else:
             await self._watch.wait(self._step_by)
 
-    def _awaits_repair(self) -> bool:
+    def _awaits_nodes(self) -> bool:
+        """Return whether a node is counting or repairing its copies."""
+        if self._reports.recounting(self._counting):
+            return True
         return self._advised.has_uncompared or any(finding.missing_on for finding in self._findings.values())
 
     def _reachable_holders(self, layout: Layout) -> list[NodeId]:
@@ -312,7 +316,7 @@ class Audit:
         self._copies_in_use = await asyncio.to_thread(self._catalog.copies_in_use)
         # A folder's new number of copies reaches its chunks only with later log entries.
         if not (self._backlog.has_folder_copies() and await asyncio.to_thread(self._catalog.is_recounting)):
-            self._add_basis(basis, now)
+            self._add_basis(basis.without_losses_of(self._reports.recounting(counting)), now)
         if counting != self._counting or layout.revision != self._layout.revision or self._unchecked == _ALL:
             self._counting, self._layout = counting, layout
             self.recheck_all()
@@ -338,10 +342,10 @@ class Audit:
                 self._schedule(partition, now + SETTLE_S)
 
     def _add_basis(self, basis: CountBasis, now: float) -> None:
-        """Remember the basis of a pull, and have all partitions checked again if more copies may be missing on it."""
+        """Remember the basis of a pull, and have all partitions checked again if it asks for more copies."""
         last = self._next_bases[-1][1] if self._next_bases else self.basis
-        if not last.covers(basis):
-            for partition in range(PARTITION_COUNT):  # a node that has lost a disk first corrects its inventory
+        if last.copies < basis.copies:
+            for partition in range(PARTITION_COUNT):
                 self._schedule(partition, now + SETTLE_S)
         if basis != last:
             self._next_bases.append((now + SETTLE_S, basis))
@@ -365,11 +369,11 @@ class Audit:
     async def _pull_changes(self, nodes: Sequence[NodeId], now: float) -> dict[NodeId, Sequence[int]]:
         """Return the changed partitions of each node that responds. An idle cluster's peers are queried rarely."""
         usage = {
-            node: (report.boot, report.chunks, report.bytes)
+            node: (report.boot, report.chunks, report.bytes, report.disk_losses)
             for node in nodes
             if node != self._node and (report := self._node_reports.get(node)) is not None
         }
-        busy = self._due or self._unchecked or not self._reports.all_counted(nodes)
+        busy = self._due or self._unchecked or not self._reports.all_counted(nodes) or self._reports.recounting(nodes)
         if not busy and now < self._idle_until and usage == self._pulled_usage:
             unchanged: dict[NodeId, Sequence[int]] = dict.fromkeys(usage, ())
             return unchanged | await self._reports.pull([node for node in nodes if node not in usage])
@@ -825,6 +829,7 @@ class Audit:
         layout, reports = self._members.layout, self._reports.empty_copy()
         others = [node for node in self._reachable_holders(layout) if node not in nodes]
         await reports.pull(others)
+        reports.discard_recounting()
         began, paused = self._clock.now(), self._searches.pop(frozenset(nodes), None)
         first, found = paused[1:3] if paused and paused.others == others and began < paused.until else (0, [])
         while first < PARTITION_COUNT and len(found) < limit:

@@ -107,7 +107,7 @@ class NodeInfo:
     gateway_alarm: str = ""  # why the services of the settings `s3` and `drive` are not running
     past_ms: int = 0  # as in NodeReport
     restore_points: int = 0  # as in NodeReport
-    disk_losses: int = 0  # as in NodeReport
+    losses: Callable[[], int] = int  # returns `Inventory.losses`
     is_rewriting: bool = False  # as in NodeReport
     alerts: str = ""  # as in NodeReport
     operators: dict[NodeId, float] = field(default_factory=dict)  # wall-clock time of each one's last request
@@ -343,7 +343,7 @@ class StatusSource:
             wanted_capacity=info.disks.wanted_capacity if info.disks else 0,
             autolock=self._autolock(),
             unlock_refusals=self._unlock_refusals(),
-            disk_losses=info.disk_losses,
+            disk_losses=info.losses(),
             is_rewriting=info.is_rewriting,
         )
         return info.own_report

@@ -366,7 +366,7 @@ class ChunkService:
     def count_basis(self) -> CountBasis:
         """Return the circumstances that this node knows of, which the leader's count of the copies must include."""
         losses = {node: (report.boot, report.disk_losses) for node, report in self.reachable_reports().items()}
-        losses[self._info.node] = (self._info.boot, self._info.disk_losses)  # its own report may be a second old
+        losses[self._info.node] = (self._info.boot, self.inventory.losses)  # its own report may be a second old
         lost = [f"{node}:{boot}:{count}" for node, (boot, count) in sorted(losses.items()) if count]
         return CountBasis(self._members.layout.copies, lost, self._applier.applied_index if self._applier else 0)
 

@@ -114,8 +114,8 @@ class HealthBoard:
             report.state, findings_of(report), age_s, leaderless=self._leaderless_finding(silent_s)
         )
         state, reasons = with_storage_reasons(state, reasons, self._context.failed_nodes(), self._slow_nodes())
-        if state == HEALTHY and self._is_overtaken(report):
-            state, reasons = DEGRADED, [finding("copies are being counted again", kind=COUNTING), *reasons]
+        if report.chunks:
+            state, reasons = self.with_later_changes(state, reasons, report.basis)
         reasons += [each for found in self._lost_disks().values() for each in found]
         if locked := self._locked():
             reasons = with_locked_nodes(reasons, list(locked.values()))
@@ -136,9 +136,13 @@ class HealthBoard:
             report = msgspec.structs.replace(report, repair=msgspec.structs.replace(report.repair, waits_for=waits_for))
         return HealthFound(report, state, [each.text for each in reasons], age_s if has_report else -1.0, reasons)
 
-    def _is_overtaken(self, report: HealthReport) -> bool:
-        """Return whether this node knows of a change that may have cost copies, and that `report` does not include."""
-        return bool(report.chunks and report.basis.copies) and not report.basis.covers(self._basis())
+    def with_later_changes(
+        self, state: str, reasons: list[HealthFinding], basis: CountBasis
+    ) -> tuple[str, list[HealthFinding]]:
+        """Lower HEALTHY if this node knows of a change that may have cost copies, and that `basis` does not include."""
+        if state == HEALTHY and basis.copies and not basis.covers(self._basis()):
+            return DEGRADED, [finding("copies are being counted again", kind=COUNTING), *reasons]
+        return state, reasons
 
     def _slow_nodes(self) -> list[NodeId]:
         context = self._context
@@ -305,6 +309,8 @@ class HealthSharer:
             self._crowded(),
             self._chunk_bytes(),
         )
+        if totals.chunks:  # other nodes may not hear from the node that has lost copies
+            state, reasons = self._board.with_later_changes(state, reasons, audit.basis)
         return HealthReport(
             state=state,
             reasons=[each.text for each in reasons],

@@ -37,7 +37,7 @@ class StorageMonitor:
         recount: Callable[[], Awaitable[None]],
         on_recovered: Callable[[], Awaitable[None]],
     ) -> None:
-        """`recount` is that of `ReportingStore`. `on_recovered` is called when failed storage works again."""
+        """`recount` is `ReportingStore.recount_after_loss`. `on_recovered` is called when failed storage recovers."""
         self._context, self._clock, self._on_recovered = context, context.clock, on_recovered
         self._watch, self._store = context.storage, store
         self._recount, self._info = recount, info
@@ -98,6 +98,8 @@ class StorageMonitor:
         return bool(others) and all(context.storage_of(node).state == SLOW for node in others)
 
     def _is_check_due(self) -> bool:
+        if self._store.asks_for_check:
+            return True
         waited_s = self._watch.now - self._checked_at
         if self._store.was_used:
             return waited_s >= CHECK_INTERVAL_S
@@ -122,6 +124,7 @@ class StorageMonitor:
     async def _look_for_vanished_chunks(self) -> None:
         """Count the chunks again if some have vanished, so that the audit has them replaced."""
         self._checked_at, self._store.was_used = self._watch.now, False
+        self._store.asks_for_check = False
         vanished = await self._store.count_vanished()
         if vanished >= FAILED_CHUNKS and not self._info.has_added_disks:  # the other disks may be sound
             self._watch.fail("chunks that it had stored have vanished")
