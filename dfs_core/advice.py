@@ -125,6 +125,11 @@ FOLLOW_HEALTH = Advice("do what 'dfs-core health' says, then try again")
 DRAIN = Advice("first run 'dfs-core drain {node}'")
 UNDO_DRAIN = Advice("or cancel the drain: 'dfs-core drain {node} --undo'")
 FORCE_REMOVE = Advice("if you cannot bring {it} back, these files are already lost; --force removes the node anyway")
+REPLACE_OR_GIVE_UP = Advice(
+    "store the originals again, or give the files up: 'dfs-core rm KEY' if the version is the current one, and"
+    " 'dfs-core lost --give-up'. 'dfs-core lost' lists all of them, and other ways to repair them"
+)
+REMOVE_AFTERWARDS = Advice("then run 'dfs-core remove {node}' (with --force, it ignores these files)")
 RETRY_SOON = Advice("try again in a moment")
 SEE_HEALTH_ITEMS = Advice("'dfs-core health --items' lists the files")
 SEE_STATUS = Advice("go to that node: 'dfs-core status' there says why")

@@ -23,6 +23,7 @@ from dfs_core.client import (
 )
 from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.texts.change_preview_text import drain_needs, drain_targets
+from dfs_core.client.texts.drain_result import describe_unmoved_files
 from dfs_core.local import LocalCluster
 from dfs_core.util.format import short_id
 from dfs_tui.cluster import events
@@ -45,20 +46,27 @@ from dfs_tui.cluster.state import SAFE
 from dfs_tui.cluster.work_connection import WorkConnection, connect_to_any
 
 DRAIN_POLL_S = 1.0
+UNMOVED_POLL_S = 15.0  # the search for these files reads the whole catalog
 R = TypeVar("R")
 GetLayout = Callable[[], Awaitable[LayoutFound]]
+GetUnmoved = Callable[[str], Awaitable[str | None]]
 
 
 class DrainMonitor:
     """Reports the progress of draining nodes by polling the cluster layout while any node drains.
 
-    `get_layout` fetches the layout. `resolve_names` replaces the node ids in a text with names.
+    `get_layout` fetches the layout, and `get_unmoved` is `describe_unmoved_files`. `resolve_names` replaces the node
+    ids in a text with names.
     """
 
-    def __init__(self, get_layout: GetLayout, clock: Clock, resolve_names: Callable[[str], str]) -> None:
+    def __init__(
+        self, get_layout: GetLayout, get_unmoved: GetUnmoved, clock: Clock, resolve_names: Callable[[str], str]
+    ) -> None:
         self._get_layout, self._clock, self._resolve_names = get_layout, clock, resolve_names
         self._poll_due = asyncio.Event()
-        self._reported_empty: set[str] = set()  # nodes that were reported as empty
+        self._get_unmoved = get_unmoved
+        self._unmoved: dict[str, str] = {}  # what was reported about each empty node
+        self._checked_at: dict[str, float] = {}
 
     def poll_now(self) -> None:
         """Trigger a poll now, because a drain may have started or ended."""
@@ -79,26 +87,50 @@ class DrainMonitor:
             self._poll_due.clear()
             again = True
             with suppress(SourceError):
-                layout = await self._get_layout()
-                blocked = drain_targets(layout) < drain_needs(layout)
-                drains = tuple(
-                    DrainReport(node.node, node.held_chunks if node.held_chunks >= 0 else node.chunks, blocked)
-                    for node in layout.nodes
-                    if node.state == "draining"
-                )
+                drains = await self._poll(emit)
                 if drains or was_draining:
                     emit(events.DrainsReported(drains))
                 again = was_draining = bool(drains)
-                self._report_empty(drains, emit)
             if again:
                 await self._clock.sleep(DRAIN_POLL_S)
                 self._poll_due.set()
 
-    def _report_empty(self, drains: tuple[DrainReport, ...], emit: Emit) -> None:
-        empty = {drain.node for drain in drains if drain.left == 0}
-        for node in sorted(empty - self._reported_empty):
+    async def _poll(self, emit: Emit) -> tuple[DrainReport, ...]:
+        layout = await self._get_layout()
+        blocked = drain_targets(layout) < drain_needs(layout)
+        left = {
+            node.node: node.held_chunks if node.held_chunks >= 0 else node.chunks
+            for node in layout.nodes
+            if node.state == "draining"
+        }
+        empty = [node for node in left if left[node] == 0]
+        self._unmoved = {node: text for node, text in self._unmoved.items() if node in empty}
+        for node in empty:
+            if self._is_check_due(node):
+                await self._check_empty(node, emit)
+            if node not in self._unmoved:
+                left[node] = -1
+        return tuple(DrainReport(node, left[node], blocked, self._unmoved.get(node, "")) for node in left)
+
+    def _is_check_due(self, node: str) -> bool:
+        if node not in self._unmoved:
+            return True
+        return bool(self._unmoved[node]) and self._clock.now() - self._checked_at[node] >= UNMOVED_POLL_S
+
+    async def _check_empty(self, node: str, emit: Emit) -> None:
+        """Find out whether all files of the empty `node` were moved, and report the result if it is new."""
+        unmoved = await self._get_unmoved(node)
+        if unmoved is None:
+            return
+        self._checked_at[node] = self._clock.now()
+        unmoved = self._resolve_names(unmoved)
+        if unmoved == self._unmoved.get(node):
+            return
+        self._unmoved[node] = unmoved
+        if unmoved:
+            emit(events.Noted(Level.WARNING, unmoved))
+        else:
             emit(events.Noted(Level.INFO, f"{self._resolve_names(short_id(node))} is {SAFE}"))
-        self._reported_empty = empty
 
 
 POLL_S = 0.5  # interval for polling the local node processes
@@ -147,7 +179,12 @@ class LiveSource(Source):
         self._targets_due = asyncio.Event()
         self._applied_index = 0  # the highest position in the log that a node has reported
         self._folder_copies: dict[str, int] = {}
-        self._drains = DrainMonitor(lambda: self.call(lambda client: client.layout()), clock, self._resolve_names)
+        self._drains = DrainMonitor(
+            lambda: self.call(lambda client: client.layout()),
+            lambda node: self.call(lambda client: describe_unmoved_files(client, node)),
+            clock,
+            self._resolve_names,
+        )
 
     # -- watching
 

@@ -138,12 +138,14 @@ class Level(StrEnum):
 class DrainReport(msgspec.Struct, frozen=True):
     """A draining node. `left` is the number of chunks that still have to move to other nodes, or -1 if unknown.
 
-    `blocked` is set if too few other nodes remain to take them over.
+    `blocked` is set if too few other nodes remain to take them over. `unmoved` describes the files that keep an empty
+    node from being removed.
     """
 
     node: str
     left: int
     blocked: bool = False
+    unmoved: str = ""
 
 
 @dataclass(frozen=True, slots=True)

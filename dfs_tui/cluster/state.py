@@ -38,11 +38,12 @@ class Drain(msgspec.Struct, frozen=True):
     began_at: float
     blocked: bool = False
     copying: bool = False
+    unmoved: str = ""  # as in DrainReport
 
     @property
     def safe(self) -> bool:
         """True if the other nodes have all of this node's chunks, so that it can be removed."""
-        return self.left == 0
+        return self.left == 0 and not self.unmoved
 
     @property
     def text(self) -> str:
@@ -51,6 +52,8 @@ class Drain(msgspec.Struct, frozen=True):
             return "counting what is left"
         if self.safe:
             return SAFE
+        if self.unmoved:
+            return "some files cannot be moved"
         if self.blocked:
             return "too few nodes to take its files"
         if self.copying:
@@ -69,9 +72,9 @@ def drains_after(
     for each in reports:
         known = before.get(each.node)
         if known is None or known.began_left <= each.left or known.copying or copying:  # restart the estimate
-            found[each.node] = Drain(each.left, now, each.left, now, each.blocked, copying)
+            found[each.node] = Drain(each.left, now, each.left, now, each.blocked, copying, each.unmoved)
         else:
-            found[each.node] = replace(known, left=each.left, at=now, blocked=each.blocked)
+            found[each.node] = replace(known, left=each.left, at=now, blocked=each.blocked, unmoved=each.unmoved)
     return found
 
 

@@ -420,6 +420,8 @@ class NodeActions(Controller):
         text: Text = [f"{row.name} leaves the cluster permanently: {ends}.", "", *preview, ""]
         if row.safe:
             text.append(cell(f"It is {SAFE}.", "good"))
+        elif (drain := self.bridge.view.drains.get(row.node)) and drain.unmoved:
+            text.append(cell(drain.unmoved, "bad"))
         elif row.state is NodeState.DRAINING:
             # The progress is left to the node's row, because the text of a dialog does not change.
             text.append(f"{row.name} is draining: wait until its row says '{SAFE}'.")

@@ -692,6 +692,31 @@ async def test_a_node_with_the_only_copies_is_drained_before_it_is_removed(own_w
     await own_world.end(witness)
 
 
+@pytest.mark.parametrize("way", ["store again", "give up", "force"])
+@covers(advice.REPLACE_OR_GIVE_UP, advice.REMOVE_AFTERWARDS)
+async def test_a_node_whose_last_copy_has_rotted_can_be_removed(own_world, way):
+    old = await own_world.join()
+    await run_command(own_world, "dfs-core settings copies 1")
+    await own_world.client.store("rotten", FILES["file 0"])
+    chunks = own_world.chunks[old.node_id].chunks
+    chunks[next(iter(chunks))] = b"rot"
+    await own_world.client.store("sound", FILES["file 1"])
+    code, output = await own_world.run("drain", old.node_id.short, "--yes")
+    assert (code, "can be removed" in output, "sound" in output) == (1, False, False)
+    assert "'rotten' (version 1) cannot be moved" in output
+    rm, give_up, _ = await until_advice(own_world, advice.REPLACE_OR_GIVE_UP, "drain", old.node_id.short)
+    (remove,) = await until_advice(own_world, advice.REMOVE_AFTERWARDS, "remove", old.node_id.short)
+    if way == "store again":
+        await own_world.client.store("rotten", FILES["file 0"])
+    elif way == "give up":
+        await run_command(own_world, rm.replace("KEY", "rotten"))
+        await run_command(own_world, give_up)
+    else:
+        remove += " --force"
+    await run_command(own_world, remove)
+    assert await own_world.client.retrieve("sound") == FILES["file 1"]
+
+
 @covers(advice.ALLOW_OFFLINE)
 async def test_a_machine_that_is_often_offline_keeps_its_copies(own_world, monkeypatch):
     other, _ = await two_nodes_and_a_witness(own_world)

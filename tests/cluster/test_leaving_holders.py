@@ -115,5 +115,5 @@ async def test_a_node_that_gets_a_file_just_after_the_check_of_its_removal_is_no
         await own_world.client.store("film", FILM)
 
     (patched := patch.object(removal, "check", overtaken)).start()
-    with pytest.raises(Refused, match="film"):
+    with pytest.raises(Refused, match=r"film.* would be lost.* is left draining.* --undo"):
         await remove(own_world, old)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 import msgspec
 
-from dfs_core.advice import ADD, ADD_OR_FEWER, ADD_OR_FEWER_IN, ARROW, KEEP_SHEET, with_advice
+from dfs_core.advice import ADD, ADD_OR_FEWER, ADD_OR_FEWER_IN, ARROW, KEEP_SHEET, with_advice, with_labels
 from dfs_core.cli.command_hints import retyped, with_commands
 from dfs_core.cli.commands.maintenance import format_repair
 from dfs_core.cli.key_lookup import file_entry, is_folder
@@ -39,7 +39,7 @@ from dfs_core.cli.options import (
 )
 from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
-from dfs_core.cli.run import NodeSelector, with_client
+from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, printable, say
 from dfs_core.client.texts.change_preview_text import (
     changed_shares,
@@ -483,11 +483,13 @@ async def groups(client: Client, yes: bool, as_json: bool) -> None:
 @click.option("--no-wait", is_flag=True, help="Do not wait until all chunks are moved.")
 @yes_option
 @with_node
-async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool) -> None:
+async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool) -> int:
     """Move all chunks off NODE (a name or an id prefix), and report when it can be removed.
 
     The node keeps its copies until other nodes have them, so nothing is lost if it stops early. Draining continues if
     you interrupt this command: run it again to watch the progress, or with --undo to cancel draining.
+
+    If files have no intact copy that could be moved, they are named, and the exit code is 1.
     """
     found = await with_wait_notice(client, client.layout())
     chosen = find_node(found.nodes, node, "dfs-core layout", await client.operators())
@@ -495,26 +497,32 @@ async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool)
     if chosen.state != target_state and not await confirm_change(
         client, [_member_change(chosen.node, state=target_state)], yes=yes, as_json=False
     ):
-        return
+        return OK
     if undo:
         out(f"{label_of(chosen)} stores chunks again")
-        return
+        return OK
     if no_wait:
         if problem := _why_not_removable(await client.layout()):
             say(problem)
         out(with_sudo(f"{label_of(chosen)} is draining; 'dfs-core layout' shows the progress"))
+    elif unmoved := await _watch_drain(client, chosen.node):
+        labels = {short_id(each.node): label_of(each) for each in found.nodes}
+        say(with_labels(unmoved, labels.get))
+        return PARTIAL
     else:
-        await _watch_drain(client, chosen.node)
         elsewhere = " on another full node" if chosen.node == (await client.status()).node else ""
         remove = with_sudo(f"'dfs-core remove {short_id(chosen.node)}'")
         out(f"{label_of(chosen)} is empty and can be removed: {remove}{elsewhere}")
+    return OK
 
 
-async def _watch_drain(client: Client, node: str) -> None:
-    """Print the progress of a drain until the node holds no referenced chunks.
+async def _watch_drain(client: Client, node: str) -> str:
+    """Print the progress of a drain until the node holds no referenced chunks. Return `describe_unmoved_files`.
 
     Raises InvalidInput if another command cancels the drain or removes the node.
     """
+    from dfs_core.client.texts.drain_result import describe_unmoved_files
+
     progress, status = DrainRate(), StatusLine()
     empty_since = math.inf
     while True:
@@ -526,7 +534,10 @@ async def _watch_drain(client: Client, node: str) -> None:
         now = time.monotonic()
         empty_since = min(empty_since, now) if left == 0 else math.inf
         if now - empty_since >= REPORT_DELAY_S:
-            return
+            unmoved = await with_wait_notice(client, describe_unmoved_files(client, node))
+            if unmoved is not None:
+                return unmoved
+            status.show("no chunks left; waiting for the other nodes to confirm their copies")
         if left:
             problem = _why_not_removable(layout)
             status.show(progress.line(left, now) + (f"; {problem}" if problem else progress.stuck))

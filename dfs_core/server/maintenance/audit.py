@@ -13,9 +13,9 @@ from dfs_core.encoding.admin_messages import AskItems, ItemsListed, ListItems
 from dfs_core.encoding.control_messages import Drilled
 from dfs_core.encoding.peer_messages import AskRepairs
 from dfs_core.errors import InvalidInput, NotLeader
-from dfs_core.limits import LIST_PAGE_MAX
+from dfs_core.limits import ASK_CHUNKS_MAX, LIST_PAGE_MAX
 from dfs_core.model.health import LatestSnapshot
-from dfs_core.model.ids import NodeId
+from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.surplus_copies import GracePeriod
 from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
@@ -64,6 +64,7 @@ class AuditService:
         """
         self._consensus, self._catalog = context.consensus, context.catalog
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
+        self._chunks = chunk_service.chunks
         self._without_space = chunk_service.without_space
         reports = InventoryReports(
             node=context.node, inventory=chunk_service.inventory, store=chunk_service.store, peers=context.peers
@@ -161,13 +162,20 @@ class AuditService:
         """
         await catch_up_or_fail(self._consensus)  # a new leader may not have applied all uploads yet
         deadline = self._clock.now() + ONLY_ON_SEARCH_S
-        chunks = await self.audit.only_on({NodeId.parse(request.only_on)}, ONLY_ON_CHUNKS_MAX)
-        copies = {address.digest: 1 for address in chunks}
+        node = NodeId.parse(request.only_on)
+        chunks = await self.audit.only_on({node}, ONLY_ON_CHUNKS_MAX)
+        absent = await self._absent_on(node, chunks[:ASK_CHUNKS_MAX])
+        copies = {address.digest: 0 if address in absent else 1 for address in chunks}
         found = await self._page(request, copies)
         while found.key and len(found.items) < request.limit and self._clock.now() < deadline:
             page = await self._page(AskItems(found.key, found.version, request.limit - len(found.items)), copies)
             found = ItemsListed([*found.items, *page.items], page.key, page.version, page.wanted)
         return found
+
+    async def _absent_on(self, node: NodeId, chunks: list[Address]) -> set[Address]:
+        """Return those of `chunks` that `node` lacks, so that a drain cannot move them, or none if it is silent."""
+        held = await self._chunks.held_by(chunks, [node], 0, settle=True)
+        return set(chunks) - held[node] if node in held else set()
 
     async def _page(self, request: AskItems, copies: Mapping[bytes, int], lost: Collection[bytes] = ()) -> ItemsListed:
         return await asyncio.to_thread(

@@ -217,7 +217,8 @@ class LayoutApi:
         If the files that would be `lost` are not known, only the reasons that force does not override are checked.
         """
         try:
-            await self._removal.check(node, lost is None, lost)
+            async with self._removal.mentioning_drain(node):
+                await self._removal.check(node, lost is None, lost)
         except Refused as error:
             return self._info.names.in_text(str(error)), error.reason
         return "", ""

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 
-from dfs_core.advice import ADD, DRAIN, FORCE_REMOVE, RETRY_SOON, START, explained
-from dfs_core.encoding.admin_messages import ItemsListed
+from dfs_core.advice import ADD, DRAIN, FORCE_REMOVE, RETRY_SOON, START, UNDO_DRAIN, Explanation, explained
+from dfs_core.encoding.admin_messages import SEARCHING, ItemsListed
 from dfs_core.encoding.commands import SetMember
 from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
 from dfs_core.encoding.peer_messages import AskLogPlace
@@ -15,6 +16,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PERMISSIONS
 from dfs_core.model.member import Member, split_host_port
 from dfs_core.model.single_copies import findings_before_join
+from dfs_core.model.unmovable_files import NAMED_MAX, explain_unmovable, name_files
 from dfs_core.name_lists import some_names
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_admission import WITNESS, Admission
@@ -25,8 +27,6 @@ from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.addresses import own_addresses
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.format import escaped
-
-NAMED_MAX = 5
 
 
 class RemovalCheck:
@@ -96,7 +96,7 @@ class RemovalCheck:
                 ),
             ) from error
         if found.items or found.key:
-            raise Refused("last_copies", explained(_lost_files_text(name, found), *self._ways_to_keep_files(node)))
+            raise Refused("last_copies", self._explain_last_copies(node, found))
         if not self._leaves_one(member):
             return
         in_use = await asyncio.to_thread(self._catalog.copies_in_use)
@@ -125,18 +125,36 @@ class RemovalCheck:
         await self._consensus.propose(SetMember(self._token(16), node.digest, state="draining"))
         await self.check(node, force)
 
-    def _ways_to_keep_files(self, node: NodeId) -> tuple[str, ...]:
-        """Return advice for a user who wants to remove `node`, which has the only known copies of some files.
+    @asynccontextmanager
+    async def mentioning_drain(self, node: NodeId) -> AsyncIterator[None]:
+        """Add to a refusal in the block that `node` stays draining, if it does. `prepare` may have caused that."""
+        try:
+            yield
+        except Refused as error:
+            member = (await asyncio.to_thread(self._catalog.layout)).member(node)
+            if member is not None and member.state == "draining" and error.reason not in (SEARCHING, "self"):
+                problem = f"{error.problem}. {node.short} is left draining, and gets no new copies"
+                error.reword(explained(problem, error.explanation.advice, UNDO_DRAIN(node=node.short)))
+            raise
 
-        If `node` is unreachable, the advice also names the other unreachable nodes, since they may have copies too.
+    def _explain_last_copies(self, node: NodeId, found: ItemsListed) -> Explanation:
+        """Explain that no reachable node other than `node` has the files in `found`, and how to keep them.
+
+        If `node` cannot supply them, the advice names the other unreachable nodes, since they may have copies too.
         """
         reachable = self._peers.alive() | {self._me}
-        if node in reachable:
-            return (DRAIN(node=node.short),)
         storing = [each.node for each in self._members.layout.members if each.listed and each.stores_chunks]
-        if others := [each.short for each in storing if each != node and each not in reachable]:
-            return START(it=f"it or the other unreachable nodes ({some_names(others)})"), FORCE_REMOVE(it="them")
-        return START(it="it"), FORCE_REMOVE(it="it")
+        others = [each.short for each in storing if each != node and each not in reachable]
+        files = name_files(found.items, has_more=bool(found.key))
+        if found.items and not any(item.copies for item in found.items):
+            return explain_unmovable(node.short, files, others)
+        problem = f"no other reachable node has all chunks of {files}: they would be lost with {node.short}"
+        if node in reachable:
+            return explained(problem, DRAIN(node=node.short))
+        if others:
+            start = START(it=f"it or the other unreachable nodes ({some_names(others)})")
+            return explained(problem, start, FORCE_REMOVE(it="them"))
+        return explained(problem, START(it="it"), FORCE_REMOVE(it="it"))
 
     def _leaves_one(self, member: Member) -> bool:
         """Return whether removing `member` would leave a single storage node.
@@ -146,13 +164,6 @@ class RemovalCheck:
         layout = self._members.layout
         storing = [each for each in layout.members if each.stores_chunks and each.state == "joined"]
         return member in storing and len(storing) == 2
-
-
-def _lost_files_text(name: str, found: ItemsListed) -> str:
-    named = [f"{item.key!r} (version {item.version})" for item in found.items[:NAMED_MAX]]
-    more = " and more" if found.key or len(found.items) > NAMED_MAX else ""
-    files = ", ".join(named) if named else "some files"
-    return f"no other reachable node has all chunks of {files}{more}: they would be lost with {name}"
 
 
 class ClusterApi:
@@ -197,9 +208,10 @@ class ClusterApi:
     async def _remove_member(self, exchange: Exchange, request: RemoveMember) -> None:
         await self._consensus.catch_up()
         node = self._removal.resolve(request.node)
-        await self._removal.prepare(node, request.force)
         text = self._events.name_nodes(f"node {node.short} was removed from the cluster")  # the name is gone afterwards
-        await self._admission.remove(node)
+        async with self._removal.mentioning_drain(node):
+            await self._removal.prepare(node, request.force)
+            await self._admission.remove(node)
         self._events.record("warning", text)
 
     @answers(AskLogPlace)

@@ -4,12 +4,13 @@ import asyncio
 import os
 from contextlib import asynccontextmanager
 from functools import partial
+from random import Random
 
 import msgspec
 import pytest
 
 from dfs_core.client import Client, LayoutFound, LayoutNode, NoMajority, OutcomeUnknown
-from dfs_core.encoding.admin_messages import GetLayout
+from dfs_core.encoding.admin_messages import GetLayout, MemberChange
 from dfs_core.encoding.control_messages import (
     CopyKey,
     EventsDropped,
@@ -26,6 +27,7 @@ from dfs_tui.cluster.events import DrainsReported, NodeReported, Noted
 from dfs_tui.cluster.live_source import DRAIN_POLL_S, DrainMonitor, LiveSource
 from dfs_tui.cluster.shared_value_types import DrainReport
 from dfs_tui.cluster.source import SourceError, SystemClock
+from dfs_tui.cluster.state import drains_after
 from dfs_tui.transfers.upload_plan import Conflict
 from tests.support.virtual_time import advance, advance_until, settle
 from tests.tui.cluster.watched import hearing
@@ -177,6 +179,29 @@ async def test_without_any_node_every_request_fails_immediately(tmp_path, world)
         await source.close(stop_nodes=True)
 
 
+async def test_a_drained_node_is_not_safe_to_remove_while_a_file_cannot_be_moved(own_world):
+    old = await own_world.join()
+    await own_world.client.change_setting("copies", 1)
+    await advance(2)
+    await own_world.client.store("rotten", Random(1).randbytes(100_000))
+    chunks = own_world.chunks[old.node_id].chunks
+    chunks.update(dict.fromkeys(chunks, b"rot"))
+    own_world.resume("resync", "rebalance")
+    async with watched(own_world) as (source, heard, _):
+
+        def drain():
+            reports = [each for event in heard.of(DrainsReported) for each in event.drains]
+            return drains_after({}, reports, 0.0).get(str(old.node_id))
+
+        await source.call(lambda client: client.change_layout(MemberChange(str(old.node_id), state="draining")))
+        found = await advance_until(drain, lambda found: found and found.unmoved)
+        assert (found.safe, found.text) == (False, "some files cannot be moved")
+        assert any("'rotten' (version 1) cannot be moved" in event.text for event in heard.of(Noted))
+        await own_world.client.remove("rotten")
+        await own_world.run("lost", "--give-up", "--yes")
+        await advance_until(lambda: drain().safe)
+
+
 async def test_the_progress_of_a_drain_is_reported(world):
     async with watched(world) as (source, heard, _):
         draining = LayoutNode(str(world.node.node_id), "full", "", 1, "draining", True, 9, 9, 9)
@@ -232,7 +257,9 @@ class Layout:
 @asynccontextmanager
 async def watching():
     layout = Layout()
-    watch = DrainMonitor(layout.ask, SystemClock(), lambda text: text.replace(N2[:12], "n2"))
+    watch = DrainMonitor(
+        layout.ask, lambda _: asyncio.sleep(0, ""), SystemClock(), lambda text: text.replace(N2[:12], "n2")
+    )
     async with hearing(watch.run) as heard:
         yield watch, layout, heard
 

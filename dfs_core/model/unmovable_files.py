@@ -1,0 +1,35 @@
+"""Explain the files that keep a node from being removed, although it has no copy of them that it could give away.
+
+`drain`, `remove` and the dashboard all show this text, so that none of them refers the user to another.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from dfs_core.advice import REMOVE_AFTERWARDS, REPLACE_OR_GIVE_UP, START, Explanation, explained
+from dfs_core.name_lists import some_names
+
+if TYPE_CHECKING:
+    from dfs_core.encoding.admin_messages import HealthItem
+
+NAMED_MAX = 5
+
+
+def name_files(items: Sequence[HealthItem], *, has_more: bool) -> str:
+    """Name the first few of `items`. `has_more` is true if the search for them has ended early."""
+    named = ", ".join(f"{item.key!r} (version {item.version})" for item in items[:NAMED_MAX])
+    more = " and more" if has_more or len(items) > NAMED_MAX else ""
+    return f"{named or 'some files'}{more}"
+
+
+def explain_unmovable(node: str, files: str, unreachable: Sequence[str]) -> Explanation:
+    """Explain that `files` cannot be moved off `node`. `unreachable` are the other nodes that may have copies.
+
+    Nodes are given by their short ids.
+    """
+    problem = f"{files} cannot be moved: neither {node} nor another reachable node has an intact copy"
+    # Nobody should give up a file that an offline node may still have.
+    first_step = START(it=some_names(unreachable)) if unreachable else REPLACE_OR_GIVE_UP()
+    return explained(problem, first_step, REMOVE_AFTERWARDS(node=node))
