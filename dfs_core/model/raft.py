@@ -39,6 +39,9 @@ Liveness:
 - A leader steps down if no majority has responded for the longest election timeout.
 - All these timeouts grow with the measured round trips (`delay_s`), by a factor of up to TIMEOUT_FACTOR_MAX: on a busy
   network, a late heartbeat is not a failure. The nodes need not agree on the timeouts.
+- An election takes as long as the disks need to store the votes. A node does not campaign while its vote is being
+  written, and then waits longer the slower that write was and the more elections have failed (`_back_off`). This ends
+  when a leader is known, so it never delays the detection of a dead one.
 - Learners and nodes outside the configuration never campaign. A voter that is being removed does campaign until its
   removal is committed, since the others may need its entries.
 - A node responds to vote requests even if its own configuration does not list it as a voter, since the candidate's log
@@ -128,6 +131,7 @@ from dfs_core.model.raft_vote_guard import PeerLogEnds
 _NOTHING = Ready(0)
 _ROUND_TRIPS = 3  # slow round trips that fit into the shortest election timeout
 TIMEOUT_FACTOR_MAX = 4  # limit for stretching election timeouts: a dead leader must be replaced before uploads time out
+_BACKOFF_MAX = 40  # the same limit during an election: 30 to 60 s, after which a disk counts as hanging
 
 
 class Raft:
@@ -177,6 +181,8 @@ class Raft:
         self._lead: LeaderState | None = None
         self._leader_seen_at = now
         self._election_at = now
+        self._backoff = 0.0  # stretches the election timeout; 0 if this node has not voted since it last knew a leader
+        self._voting_since: float | None = None  # when this node cast the vote that is not on disk yet
         if self._membership.current.voters != (node,):  # a single voter starts its election immediately
             self._reset_election_timer(now)
         self._votes: set[bytes] = set()  # never iterated, so its order cannot affect a simulation
@@ -335,6 +341,9 @@ class Raft:
         elif now >= self._election_at:
             if self._leader_is_alive(now):  # round trips have become slower since the last heartbeat
                 self._reset_election_timer(self._leader_seen_at)
+                return
+            if self._leader is None and self._voting_since is not None:
+                self._reset_election_timer(now)
                 return
             self._leader = None
             self._role = Role.FOLLOWER
@@ -522,6 +531,9 @@ class Raft:
             self._durable_term = ready.hard_state.term
         if ready.snapshot is self._installing:
             self._installing = None
+        if self._voting_since is not None and ready.hard_state == self._hard_state:
+            self._back_off(now - self._voting_since, now)
+            self._voting_since = None
         if self._role is Role.CANDIDATE and ready.hard_state == self._hard_state:
             self._count_vote(self.node, now)
         if self._lead is not None:
@@ -560,7 +572,24 @@ class Raft:
     def _reset_election_timer(self, now: float) -> None:
         spread = self._settings
         timeout_s = self._random.uniform(spread.election_timeout_s_min, spread.election_timeout_s_max)
-        self._election_at = now + timeout_s * self._timeout_factor() + spread.election_delay_s
+        self._election_at = now + timeout_s * max(self._timeout_factor(), self._backoff) + spread.election_delay_s
+
+    def _vote(self, term: int, candidate: bytes, now: float) -> None:
+        voted = replace(self._hard_state, term=term, vote=candidate)
+        if voted != self._hard_state:  # a repeated request causes no write
+            self._hard_state = voted
+            self._voting_since = now
+        self._reset_election_timer(now)
+
+    def _back_off(self, write_s: float, now: float) -> None:
+        """Give the other voters time to store their votes, now that this node has stored its own in `write_s`.
+
+        Their disks are probably like this one. If they are slower, the election fails, and the next gets twice as long.
+        """
+        if self._leader is None:
+            for_disk = 2 * write_s / self._settings.election_timeout_s_min
+            self._backoff = min(max(1.0, for_disk, 2 * self._backoff), _BACKOFF_MAX)
+            self._reset_election_timer(now)
 
     def _timeout_factor(self) -> float:
         """Return the factor by which timeouts grow, given the latency to the leader or to a majority of the voters."""
@@ -577,8 +606,7 @@ class Raft:
         self._role, self._leader, self._votes = role, None, set()
         self._incomplete_voters = set(self._known_incomplete())
         if role is Role.CANDIDATE:
-            self._hard_state = replace(self._hard_state, term=self.term + 1, vote=self.node)
-            self._reset_election_timer(now)
+            self._vote(self.term + 1, self.node, now)
         pre_vote = role is Role.PRE_CANDIDATE
         term = self.term + 1 if pre_vote else self.term
         request = RequestVote(term, self._log.last_index, self._log.last_term, pre_vote, transfer, not self.is_whole)
@@ -616,8 +644,7 @@ class Raft:
             self._follow(request.term, None, now)
         grant = grant and self._hard_state.vote in (None, sender)
         if grant:
-            self._hard_state = replace(self._hard_state, vote=sender)
-            self._reset_election_timer(now)
+            self._vote(self.term, sender, now)
         self._answer_vote(sender, self.term, grant, request)
 
     def _answer_vote(self, candidate: bytes, term: int, grant: bool, request: RequestVote) -> None:
@@ -742,6 +769,7 @@ class Raft:
         """Follow `leader` and reset the election timer, after a message from it in the current or a newer `term`."""
         if term == self.term and self._lead is not None:
             raise AssertionError(f"internal error: two leaders in term {self.term}: this node and {leader.hex()}")
+        self._backoff = 0.0
         self._follow(term, leader, now)
         self._leader_seen_at = now
         self._reset_election_timer(now)
@@ -809,6 +837,7 @@ class Raft:
 
     def _begin_leading(self, now: float) -> None:
         self._role, self._leader = Role.LEADER, self.node
+        self._backoff = 0.0
         self._lead = LeaderState(self.node, self.term, self._log, self._membership, self._settings, now, self._chain)
         self._append_own(*self._first_entry())
 
