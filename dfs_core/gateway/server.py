@@ -47,6 +47,7 @@ from dfs_core.gateway.s3_xml import to_xml
 from dfs_core.gateway.signing import V2_RESOURCE, Claim, SignedRequest, read_claim
 from dfs_core.gateway.socket_reader import READ_BYTES_MAX
 from dfs_core.gateway.transfer_buffers import is_crowded
+from dfs_core.limits import OTHER_NODES_S
 from dfs_core.util.shield import shield
 
 REQUESTS_MAX = 256
@@ -190,7 +191,7 @@ class S3Gateway:
         path, query = _target(request)
         may_be_stale = stale_reads.is_allowed(request.method, query, every_read=self._allow_stale_reads)
         quick = may_be_stale or path.startswith(_HEALTH)
-        with confirmed_reads(stale_reads.SHORT_WAIT_S if quick else stale_reads.WAIT_S):
+        with confirmed_reads(OTHER_NODES_S) if quick else confirmed_reads():
             try:
                 result = await self._confirmed.respond(request, content, common)
             except NoMajority as error:

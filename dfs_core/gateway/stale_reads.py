@@ -15,8 +15,6 @@ from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import s3_error, subresources
 
 MARK = {"x-dfs-stale": "true"}  # the response header
-WAIT_S = 4.0  # how long a request waits for a leader: longer than an election, shorter than the timeouts of clients
-SHORT_WAIT_S = 0.5  # for a health check, and for a read that is served even if no leader is found
 _READS = ("GET", "HEAD", "OPTIONS")
 _OF_VERSION = {"versionId", "acl", "attributes", "tagging"}  # unlike its object lock, these are fixed for a version
 

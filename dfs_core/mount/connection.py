@@ -34,6 +34,7 @@ from dfs_core.client import (
     confirmed_reads,
 )
 from dfs_core.client.connections.connection import is_node_unreachable
+from dfs_core.limits import OTHER_NODES_S
 
 _log = logging.getLogger(__name__)
 
@@ -162,7 +163,7 @@ def _may_pass(error: DfsError) -> bool:
 async def _finds_leader(client: Client) -> bool:
     """Move the client to a node that has a leader, if it can reach one. A node without a leader misses all changes."""
     try:
-        with confirmed_reads(wait_s=1.0):
+        with confirmed_reads(OTHER_NODES_S):
             await client.list_level(limit=1)
     except NoMajority:
         return False

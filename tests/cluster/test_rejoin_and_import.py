@@ -258,7 +258,7 @@ async def test_recovery_files_waits_for_an_election(own_world, monkeypatch, name
     _, listing = await world.run("recovery", "files", "sheet.txt", "--from", "old")
     source = ["--from", str(world.node.ready_line["listen"])] * names_node
     with world.without_leader() as has_leader:
-        has_leader.side_effect = lambda leader_wait_s=0.0: leader_wait_s >= 2.0  # the election takes that long
+        has_leader.side_effect = lambda patient=False: patient  # the election takes that long
         code, output = await world.run(*shlex.split(listing.splitlines()[-1])[1:], *source, folder="old" * names_node)
     assert code == 0 and "no running cluster" not in output and not Path("back/kept").exists(), output
 

@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 from dfs_core.errors import NoMajority
-from dfs_core.server.api.catching_up import catch_up_with_retries
 from tests.simulation.cluster import NodeDied, SimCluster
 from tests.simulation.loop import OWNER, Deadlock, Livelock, RealWorldRefused, VirtualLoop
 from tests.simulation.scenarios import run_scenario
@@ -76,7 +75,7 @@ def test_a_read_waits_for_the_next_leader_if_the_last_one_loses_power(tmp_path):
         (leader,) = (node for node in cluster.nodes if node.ready.full.consensus.leads)
         reader = next(node for node in cluster.nodes if node is not leader)
         await cluster.kill(leader, silently=True)
-        assert await cluster.ask(reader, catch_up_with_retries(reader.ready.full.consensus))
+        assert await cluster.ask(reader, reader.ready.full.consensus.catch_up())
 
     run_scenario(5, tmp_path, work)
 

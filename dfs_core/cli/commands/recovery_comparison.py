@@ -17,8 +17,9 @@ from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import release_of
 from dfs_core.encoding.control_messages import KeyPage, ListKeys
 from dfs_core.errors import DfsError, KeyNotFound, NoMajority
+from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S
 from dfs_core.model.ids import ClusterId, to_nfc
-from dfs_core.server.recovery.surviving_nodes import REQUEST_TIMEOUT_S, Survivor
+from dfs_core.server.recovery.surviving_nodes import Survivor
 
 _LISTS_FOR_SHEET = (0, 9)  # the first release that lists its keys for the holder of the recovery sheet
 
@@ -68,7 +69,7 @@ async def compare_with_cluster(
 
 
 async def _list_on_survivor(node: Survivor, request: ListKeys) -> KeyPage:
-    page = await node.link.call(request, timeout_s=REQUEST_TIMEOUT_S)
+    page = await node.link.call(request, timeout_s=CLIENT_REPLY_TIMEOUT_S)
     assert isinstance(page, KeyPage)
     return page
 

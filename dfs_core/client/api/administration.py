@@ -330,7 +330,7 @@ class AdministrationCalls(Calls):
         Raises KeyNotFound if there is no such key.
         """
         request = messages.FindAccess(access_key_id, limits=True, rules=True)
-        return await self._call(request, messages.AccessKey, timeout_s=REQUEST_TIMEOUT_S)
+        return await self._call(request, messages.AccessKey)
 
     async def create_link(self, issuer_id: str, path: str, valid_s: int) -> LinkFound:
         """Create a link of the drive for the access key `issuer_id`. Only programs on the node's machine may call this.
@@ -345,7 +345,7 @@ class AdministrationCalls(Calls):
 
         Raises KeyNotFound if the link has ended.
         """
-        return await self._call(link_messages.FindLink(link_id), link_messages.LinkFound, timeout_s=REQUEST_TIMEOUT_S)
+        return await self._call(link_messages.FindLink(link_id), link_messages.LinkFound)
 
     async def list_links(self, issuer_id: str = "") -> list[LinkEntry]:
         """Return the drive's links, or those of the access key `issuer_id`, newest first and without their secrets."""

@@ -941,8 +941,8 @@ class Client(HistoryCalls, AdministrationCalls):
 
         With `removed`, list removed keys instead; the old names of renamed files have `renamed_to`. With `copies`,
         count the copies of each file. With `folders`, include folder entries (the special keys that represent
-        directories). With `hashes`, include hashes and attributes, unless the node is too old. If the cluster has no
-        leader, the page is marked as stale; with `patient`, the node first waits a few seconds for a leader.
+        directories). With `hashes`, include hashes and attributes, unless the node is too old. If the node reaches no
+        majority, the page is marked as stale; with `patient`, the node first waits a few seconds for one to return.
 
         With `at`, list the versions that were current at that time (see `version_at`). Versions that have expired since
         then are missing (see `kept_since`). Raises Refused if the node's release does not support `at`.

@@ -2,43 +2,30 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.encoding.control_messages import KeyPage
-from dfs_core.limits import COMMIT_TIMEOUT_S
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
 
-LEADER_WAIT_S = COMMIT_TIMEOUT_S  # as long as an upload waits for a leader
-_STALE_RETRY_S = 0.2
-
 
 class PageRetry:
-    """Retries the request for a page of keys until a leader confirms it, since a leader election takes seconds.
+    """Asks the node to retry the confirmation of each page of keys, since a lost majority may soon return.
 
-    A page that no leader has confirmed is "stale". Once the retries have timed out, later pages are requested without
-    retries, so that a long listing does not wait at every page. Retrying resumes after the next confirmed page.
+    A page that no leader has confirmed is "stale". The pages after it are requested without retries, so that a long
+    listing does not wait at every page. Retrying resumes after the next confirmed page.
     """
 
     def __init__(self) -> None:
         self._waits = True
 
     async def page(self, fetch: Callable[..., Awaitable[KeyPage]]) -> KeyPage:
-        """Fetch one page of keys, retrying while no leader confirms that it is current.
-
-        `fetch` is `Client.page_keys` with its arguments bound.
-        """
-        deadline = time.monotonic() + LEADER_WAIT_S
+        """Fetch one page of keys. `fetch` is `Client.page_keys` with its arguments bound."""
         page = await fetch(patient=self._waits)
-        while page.stale and time.monotonic() < deadline and self._waits:
-            await asyncio.sleep(_STALE_RETRY_S)
-            page = await fetch(patient=True)
         self._waits = not page.stale
         return page
 

@@ -43,9 +43,10 @@ _trackers: ContextVar[tuple[TrackedReads, ...]] = ContextVar("trackers", default
 def confirmed_reads(wait_s: float = COMMIT_TIMEOUT_S) -> Iterator[None]:
     """Make every read in the `with` block return a result that a majority has confirmed, or raise NoMajority.
 
-    If the client's node cannot confirm a result, the read waits up to `wait_s` for a leader. Meanwhile the client tries
-    the other nodes that it may use, and moves to the first that has a leader. A NotFound error also needs a majority's
-    confirmation. Reading a version by its number needs no confirmation, because a version never changes.
+    Like every read, it waits for a slow cluster while the client's node is connected to a majority. If the node gives
+    up, the read waits up to `wait_s` more for a leader. Meanwhile the client tries the other nodes that it may use, and
+    moves to the first that has a leader. A NotFound error also needs a majority's confirmation. Reading a version by
+    its number needs no confirmation, because a version never changes.
     """
     token = _demand.set(Demand(wait_s))
     try:

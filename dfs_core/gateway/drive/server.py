@@ -15,7 +15,6 @@ from aiohttp import web
 
 from dfs_core.client import Client, DfsError, confirmed_reads
 from dfs_core.gateway import server as s3_server
-from dfs_core.gateway import stale_reads
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.drive import link_routes, link_visits, login, page_routes, properties, webdav
 from dfs_core.gateway.drive.drive_request import DriveRequest
@@ -93,7 +92,7 @@ class Drive:
         """Handle one HTTP request and return its response. A client that disconnects is not treated as an error."""
         self._in_flight += 1
         try:
-            with self._failed_uploads.watching(request), confirmed_reads(stale_reads.WAIT_S):
+            with self._failed_uploads.watching(request), confirmed_reads():
                 if self._in_flight > s3_server.REQUESTS_MAX:
                     raise DriveError(503, "The drive is busy. Try again in a moment.", {"retry-after": "1"})
                 response = await self._respond(request)

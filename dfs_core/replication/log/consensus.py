@@ -7,8 +7,8 @@ It proposes commands, applies committed entries and serves linearizable reads (R
   the messages that depend on it.
 - The *applier* applies committed entries to the catalog.
 
-`Proposals` submits this node's commands to the leader. `voters.py` decides who votes, and `catalog.apply` defines what
-the commands do.
+`Proposals` submits this node's commands to the leader, and `ReadBarrier` holds its reads. `voters.py` decides who
+votes, and `catalog.apply` defines what the commands do.
 """
 
 from __future__ import annotations
@@ -91,10 +91,10 @@ from dfs_core.released_texts import decode_refusal
 from dfs_core.replication.log.follower_relay import EntryCipher, EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox
 from dfs_core.replication.log.proposals import EXTRA_SUBMITTERS, Proposals
+from dfs_core.replication.log.read_barrier import ReadBarrier
 from dfs_core.replication.log.read_index import ReadConfirmer
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.mesh import Mesh
-from dfs_core.util.batcher import Batcher
 
 
 def demotion_for_removal(commands: Sequence[bytes], current: Configuration) -> Configuration | None:
@@ -134,11 +134,7 @@ TICK_S = 60.0  # the most that one entry can advance log time
 # most half of the idle time.
 IDLE_DIVISOR, TICK_INTERVAL_S_MAX = 2, 6 * 3600.0
 
-LEADER_WAIT_S = 0.3  # if no leader responds in this time, a read uses the local catalog and is marked stale
-
-READ_INDEX_CONCURRENCY = 2  # batches of reads in flight; with one, two alternating clients would wait for each other
-
-CATCH_UP_S = 5.0  # how long a read waits until this node has applied the leader's commit index
+BUSY_S_MAX = COMMIT_TIMEOUT_S - 0.5  # the longest silence of a busy node; a cut-off node knows by its first timeout
 
 BACKLOG_MAX = 4096  # outputs of Raft that wait for a write: the heartbeats of at least ten minutes
 
@@ -247,7 +243,7 @@ class Consensus:
         self._last_invalid_error = ""
         self._electable_since = clock.now()  # the last time at which a leader was known, or no majority was reachable
         self._waiting_for_space: set[Callable[[], object]] = set()  # the writes that found the disk full
-        self._reset_read_batcher()
+        self._read_barrier = ReadBarrier(self)
         self._last_entry_at, self._last_entry_term = clock.now(), 0
         self._busy_at = clock.now()  # when a command was last appended
         self.removal_index = 0  # the newest entry that may remove a member; promotions wait until it is applied
@@ -386,6 +382,25 @@ class Consensus:
         if without is not None and not voters:  # the only voter: a learner is promoted first (`VoterManager`)
             return any(NodeId(learner) in reachable for learner in current.learners)
         return 2 * len(reachable.intersection(voters)) > len(voters)
+
+    def expects_commits(self) -> bool:
+        """Return whether a majority of the voters is connected and has or may elect a leader, however slowly."""
+        voters = [NodeId(voter) for voter in self.configuration.voters]
+        if 2 * len(self._connected().intersection(voters)) <= len(voters):
+            return False
+        return self.leader is not None or not self._why_voters_wait(self.awaited_voters(), voters)
+
+    def can_catch_up(self) -> bool:
+        """Return whether this node can expect to get the leader's commit index, and to apply the log up to it."""
+        if self.waits_for_space or self._log_writes.hangs or self.has_other_history:
+            return False
+        return self.expects_commits() or (not self.leads and self.leader in self._connected())
+
+    def _connected(self) -> frozenset[NodeId]:
+        """Return the reachable nodes, and those that have a link and may be silent only because they are busy."""
+        silent = [node for node, silent_s in self._peers.silences().items() if silent_s < BUSY_S_MAX]
+        busy = {node for node in silent if self._peers.link(node) is not None}
+        return self._peers.alive() | busy | {self._node}
 
     @property
     def has_distant_voters(self) -> bool:
@@ -562,55 +577,32 @@ class Consensus:
         """
         return await self.propose(Settle(command_id, target), timeout_s=timeout_s)
 
-    async def catch_up(self, *, leader_wait_s: float = LEADER_WAIT_S) -> bool:
+    async def catch_up(self, *, patient: bool = False) -> bool:
         """Wait until this node has applied every write that was acknowledged before the call.
 
-        Returns False if no leader responds or this node does not catch up in time; local reads may then be stale.
+        Returns False if it cannot (`read_barrier.py`); local reads may then be stale. A `patient` call gives a lost
+        majority as long to return as a write does.
         """
-        deadline = self._clock.now() + CATCH_UP_S
-        if self.leads and len(self.configuration.voters) == 1:  # no other node is asked, so a delay proves nothing
-            leader_wait_s = max(leader_wait_s, CATCH_UP_S)
-        leader_deadline = self._clock.now() + leader_wait_s
-        while True:
-            with suppress(DfsError, TimeoutError):  # no read index yet: retry until the deadline
-                async with asyncio.timeout(max(leader_wait_s, 0.05)):
-                    index = await self._read_batcher.submit(None)
-                break
-            if self._clock.now() >= leader_deadline:
-                return False
-            await self._clock.sleep(0.02)
-        while self.applied_index < index:
-            if self._clock.now() >= deadline or self._log_writes.hangs:
-                return False
-            await self._wait_for_apply(deadline)
-        return True
+        return await self._read_barrier.wait(patient=patient)
 
-    def _reset_read_batcher(self) -> None:
-        """Start a new batcher for reads, so that new reads do not wait for requests to the previous leader."""
-        self._read_batcher: Batcher[None, int] = Batcher(self._fetch_read_index, concurrency=READ_INDEX_CONCURRENCY)
-
-    async def _fetch_read_index(self, reads: Sequence[None]) -> Sequence[int]:
-        """Get one read index from the leader for a whole batch of reads, and return it once per read.
+    async def fetch_read_index(self) -> int:
+        """Get a commit index that covers every acknowledged write from the leader.
 
         Raises NotLeader if there is no leader, and PeerError if the leader does not respond.
         """
         if self.leads:
-            index = (await self.answer_read_index()).index
-        elif (leader := self.leader) is None:
+            return (await self.answer_read_index()).index
+        if (leader := self.leader) is None:
             raise NotLeader
-        else:
-            term = self.reported_term if self._peers.supports(leader, ReadIndex, "term") else 0
-            answer = await self._peers.call(leader, ReadIndex(term), timeout_s=COMMIT_TIMEOUT_S)
-            assert isinstance(answer, CommitIndex)
-            index = answer.index
-        return [index] * len(reads)
+        term = self.reported_term if self._peers.supports(leader, ReadIndex, "term") else 0
+        answer = await self._peers.call(leader, ReadIndex(term), timeout_s=COMMIT_TIMEOUT_S)
+        assert isinstance(answer, CommitIndex)
+        return answer.index
 
-    async def _wait_for_apply(self, deadline: float) -> None:
-        """Wait until more entries have been applied, or until `deadline`."""
-        async with self._progress:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(max(0.0, deadline - self._clock.now())):
-                    await self._progress.wait()
+    async def wait_until_applied(self, index: int) -> None:
+        if self.applied_index < index:
+            async with self._progress:
+                await self._progress.wait_for(lambda: self.applied_index >= index)
 
     # -- tasks
 
@@ -649,7 +641,7 @@ class Consensus:
                     self._fail_read(context)
                 if ready.leadership is not None:
                     self._outbox.clear()
-                    self._reset_read_batcher()
+                    self._read_barrier.leader_changed()
                     self._proposals.leader_changed()
                     if ready.leadership.role is Role.LEADER:
                         self.removal_index = self._raft.last_index  # earlier entries may remove members

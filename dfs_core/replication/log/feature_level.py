@@ -11,6 +11,7 @@ from contextlib import suppress
 from dfs_core.advice import START, UPGRADE, it, with_advice
 from dfs_core.encoding.commands import PlaceGroups, RaiseLevel
 from dfs_core.errors import NoMajority, OutcomeUnknown, Refused
+from dfs_core.limits import SLOW_WAIT_S_MAX
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_PLACEMENT_GROUPS, Layout, members_below
 from dfs_core.name_lists import some_names
@@ -88,18 +89,26 @@ class FeatureLevels:
         OutcomeUnknown if the change cannot be committed.
         """
         clock = self._context.clock
-        deadline = clock.now() + REPORT_WAIT_S
+        began = clock.now()
         while self._known_level < level:
             layout, self._known_level = await self.read()
             if self._known_level >= level:
                 return
-            levels, why = self.member_levels(), self.why_blocked(layout, level)
+            why = self.why_blocked(layout, level)
             if not why:
                 await self._context.consensus.propose(self.raise_command(layout, level))
-            elif clock.now() < deadline and not any(node in levels for node in members_below(layout, level, levels)):
+            elif clock.now() - began < self._report_wait_s(layout, level):
                 await clock.sleep(POLL_S)
             else:
                 raise Refused("level", why)
+
+    def _report_wait_s(self, layout: Layout, level: int) -> float:
+        """Return how long to wait for the members that are not known to support `level`."""
+        levels = self.member_levels()
+        blocking = members_below(layout, level, levels)
+        if any(node in levels for node in blocking):
+            return 0.0
+        return SLOW_WAIT_S_MAX if self._context.peers.alive().issuperset(blocking) else REPORT_WAIT_S
 
     async def place_groups(self) -> None:
         """Turn on placement groups, unless they are on already. Raises the same errors as `require`."""

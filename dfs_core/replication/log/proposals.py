@@ -19,6 +19,7 @@ from dfs_core.encoding.peer_messages import Propose, Proposed
 from dfs_core.errors import DfsError, NoMajority, NotLeader, OutcomeUnknown, PeerError
 from dfs_core.limits import (
     COMMIT_TIMEOUT_S,
+    COMMIT_TIMEOUTS_MAX,
     ENTRY_BYTES_MAX,
     ENTRY_COMMANDS_MAX,
     PROPOSALS_PENDING_MAX,
@@ -32,8 +33,6 @@ from dfs_core.util.shield import shield
 _log = logging.getLogger(__name__)
 
 RESUBMIT_S = 2.0  # a lost command is resubmitted after this time; its id prevents applying it twice
-
-TIMEOUTS_MAX = 4  # timeouts that a caller waits in all on a slow network, or while disks spin up
 
 EXTRA_SUBMITTERS = 3  # additional Propose requests that may be in flight to a distant leader
 
@@ -55,8 +54,7 @@ class Log(Protocol):
     def leads(self) -> bool: ...
     @property
     def has_distant_voters(self) -> bool: ...
-    @property
-    def commit_index(self) -> int: ...
+    def expects_commits(self) -> bool: ...
     def is_in_flight(self, place: Proposed | None) -> bool: ...
     def majority_alive(self) -> bool: ...
     def no_majority(self, detail: str = "") -> NoMajority: ...
@@ -127,22 +125,22 @@ class Proposals:
         command, so they are applied with it or not at all. Raises NoMajority if no command was submitted, in which case
         none ever will be. Raises OutcomeUnknown if some may still be applied, as they also may after a cancellation;
         `Consensus.settle` then determines the outcome.
+
+        While a majority is connected, the timeout is renewed, up to `COMMIT_TIMEOUTS_MAX` timeouts in all.
         """
-        deadline = self._clock.now() + timeout_s
+        began = self._clock.now()
         while len(self._waiting) >= PROPOSALS_PENDING_MAX:
-            if self._clock.now() >= deadline:
+            timeouts = COMMIT_TIMEOUTS_MAX if self._consensus.expects_commits() else 1
+            if self._clock.now() - began >= timeouts * timeout_s:
                 raise self._consensus.no_majority(" (too many proposals are pending)")
             await self._clock.sleep(FULL_POLL_S)
         proposals = [(command.id, self._register(command, before, after)) for command in commands]
         try:
-            for _ in range(TIMEOUTS_MAX):
-                committed = self._consensus.commit_index
+            for _ in range(COMMIT_TIMEOUTS_MAX):
                 with suppress(TimeoutError):
                     async with awake_timeout(timeout_s):
                         return [await shield(proposal.future) for _, proposal in proposals]
-                is_accepted = self._consensus.leader is not None and any(each.place for _, each in proposals)
-                is_moving = is_accepted or committed != self._consensus.commit_index
-                if not (is_moving and self._consensus.majority_alive()):
+                if not self._consensus.expects_commits():
                     break
             for command_id, proposal in proposals:
                 if proposal.submitted or proposal.waiting > 1:  # another caller may still get it submitted

@@ -52,7 +52,7 @@ from dfs_core.model.ids import (
     is_hidden,
     known_normal_form,
 )
-from dfs_core.server.api.catching_up import LogProgress, catch_up_with_retries
+from dfs_core.server.api.catching_up import LogProgress
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.key_describer import KeyDescriber, ListedHead
 from dfs_core.server.api.key_lookup import Lookup
@@ -90,7 +90,7 @@ class KeyListings:
     @answers(ListKeys)
     async def _list_keys(self, exchange: Exchange, request: ListKeys) -> None:
         _check_limit(request.limit)
-        stale = not await (catch_up_with_retries(self._log) if request.patient else self._log.catch_up())
+        stale = not await self._log.catch_up(patient=request.patient)
         if request.names:
             names, after = await asyncio.to_thread(self._names, request)
             await exchange.respond(KeyPage([], after, stale, names))

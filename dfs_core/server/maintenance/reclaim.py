@@ -14,7 +14,7 @@ from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.space_messages import CompactPacks, ErasePurged, FreeableFound, FreeSpace
 from dfs_core.errors import InvalidInput, PeerTooOld, Refused
-from dfs_core.limits import COMMIT_TIMEOUT_S, ENTRY_COMMANDS_MAX
+from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.layout import LEVEL_S3
 from dfs_core.model.space_account import COPIES, KINDS, REMOVED, UNFINISHED, VERSIONS
 from dfs_core.replication.chunks.condemnation import ID_BYTES
@@ -81,7 +81,7 @@ class ReclaimApi:
             raise Refused("held", why)
         if not request.kinds:
             await consensus.catch_up()
-        elif not await consensus.catch_up(leader_wait_s=COMMIT_TIMEOUT_S):  # as patient as any other deletion
+        elif not await consensus.catch_up(patient=True):  # as patient as any other deletion
             raise consensus.no_majority()  # a deposed leader may take a current version for old
         found = FreeableFound([], [])
         if request.report:

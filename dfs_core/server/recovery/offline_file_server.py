@@ -30,7 +30,7 @@ from dfs_core.transport.listener import ControlListener
 class _StaticCluster:
     """A stand-in for the log and the chunk holders: always caught up, and with no reachable nodes."""
 
-    async def catch_up(self, *, leader_wait_s: float = 0.0) -> bool:
+    async def catch_up(self, *, patient: bool = False) -> bool:
         return True
 
     def no_majority(self) -> NoMajority:

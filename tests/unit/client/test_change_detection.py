@@ -3,7 +3,6 @@
 import errno
 import os
 from functools import partial
-from itertools import chain, repeat
 from pathlib import Path
 from unicodedata import normalize
 from unittest.mock import MagicMock, patch
@@ -226,7 +225,7 @@ async def test_an_election_is_waited_for(world, folder, run):
     await run(world.client, folder, world.key("k"))
     world.requests.clear()
     with world.without_leader() as is_confirmed:
-        is_confirmed.side_effect = chain([False], repeat(True))
+        is_confirmed.side_effect = lambda patient=False: patient
         await run(world.client, folder, world.key("k"))
     assert not world.asked(StoreFiles) + world.asked(StoreFile)
 

@@ -20,7 +20,6 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from dfs_core.client import Client, FileUnusable, KeyNotFound, NoMajority, tree
-from dfs_core.client.connections import paged_listing
 from dfs_core.client.filename_key_mapping import FOLDER_PART
 from dfs_core.client.folders import store
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
@@ -792,9 +791,8 @@ async def test_a_file_that_another_computer_edits_while_its_key_is_removed_stays
     assert on_disk(folder) == await in_store(world) == {"edited": b"new", "other": b"other"}
 
 
-async def test_nothing_is_decided_without_a_leader(world, folder, monkeypatch):
+async def test_nothing_is_decided_without_a_leader(world, folder):
     """Keys that were changed wait for it only once, however many they are."""
-    monkeypatch.setattr(paged_listing, "LEADER_WAIT_S", 0.0)  # so that each wait is a single request
     await put(world, "a", b"a")
     await put(world, "c", b"replaced in the meantime")
     write(folder / "b", "b")

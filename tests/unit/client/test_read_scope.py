@@ -65,7 +65,7 @@ async def test_every_read_is_tracked_and_can_be_confirmed(world, tmp_path):
                     with pytest.raises(NoMajority, match="overloaded"):  # the node knows a leader, which is silent
                         await read()
                 assert await client.retrieve(key, version=version) == b"x"
-                catch_up.side_effect = lambda leader_wait_s=0.0: leader_wait_s > 0.5  # a distant leader
+                catch_up.side_effect = lambda patient=False: patient  # the majority returns
                 assert await are_stale() == {False}
 
 

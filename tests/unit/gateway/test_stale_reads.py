@@ -85,10 +85,10 @@ async def test_a_refused_read_names_the_option_that_allows_it(own_world):
     )
 
 
-async def test_a_read_waits_for_a_new_or_distant_leader(own_world, expired_caches):
+async def test_a_read_waits_for_a_majority_to_return(own_world, expired_caches):
     async with gateway(own_world) as send:
         with own_world.without_leader() as catch_up:
-            catch_up.side_effect = lambda leader_wait_s=0.0: leader_wait_s > 1.0
+            catch_up.side_effect = lambda patient=False: patient
             assert await send("GET", "/box/a") == (200, None, b"Monday")
             assert (await send("GET", "/box/new"))[:2] == (404, None)
 

@@ -59,6 +59,9 @@ class DirectPeers:
     def alive(self) -> frozenset[NodeId]:
         return frozenset(node for node in self._seats if node != self.me and self._reaches(node))
 
+    def silences(self) -> dict[NodeId, float]:
+        return {}
+
     def without_address(self, node: NodeId, why: str) -> str:
         return why
 

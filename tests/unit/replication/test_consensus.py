@@ -62,7 +62,7 @@ async def test_proposals_continue_after_a_lost_leader_is_replaced(seats):
         await lost.consensus.propose(commit(3, "never"), timeout_s=0.5)
     assert caught.value.missing == [str(seat.peers.me) for seat in rest]
     lost.peers.cut = set()
-    assert await lost.consensus.catch_up(leader_wait_s=5)
+    assert await lost.consensus.catch_up(patient=True)
     assert lost.catalog.current("after") is not None
     assert lost.catalog.current("never") is None
 
@@ -96,7 +96,7 @@ async def test_a_read_sees_what_another_node_has_acknowledged(seats):
     for number in range(1, 13):
         writer, reader = seats[number % 3], seats[(number + 1) % 3]
         await writer.consensus.propose(commit(number, f"key{number}"))
-        assert await reader.consensus.catch_up(leader_wait_s=5)
+        assert await reader.consensus.catch_up(patient=True)
         assert reader.catalog.current(f"key{number}") is not None
 
 
@@ -104,7 +104,7 @@ async def test_concurrent_reads_share_one_request_to_the_leader_and_to_the_voter
     await seats[0].consensus.propose(commit(1, "key"))
     for seat in await leader_of(seats), await follower_of(seats):
         monkeypatch.setattr(seat.peers, "call", asked := AsyncMock(side_effect=seat.peers.call))
-        assert all(await asyncio.gather(*(seat.consensus.catch_up(leader_wait_s=5) for _ in range(50))))
+        assert all(await asyncio.gather(*(seat.consensus.catch_up(patient=True) for _ in range(50))))
         assert 1 <= asked.await_count <= 3
 
 
@@ -113,7 +113,7 @@ async def test_the_read_fast_path_skips_a_voter_that_did_not_respond(seats, monk
     await leader.consensus.propose(commit(1, "key"))
     monkeypatch.setattr(leader.peers, "call", asked := AsyncMock(side_effect=PeerTimeout("node", "silent")))
     for _ in range(5):
-        assert await leader.consensus.catch_up(leader_wait_s=5)
+        assert await leader.consensus.catch_up(patient=True)
     assert len({call.args[0] for call in asked.await_args_list}) == asked.await_count == 2
 
 
@@ -135,9 +135,9 @@ async def test_a_read_that_the_leader_refuses_for_now_can_be_repeated(seats):
     await seats[0].consensus.propose(commit(1, "before"))
     follower = await follower_of(seats)
     follower.peers.answer = StaleLayout("this node has read less than you")
-    assert not await follower.consensus.catch_up(leader_wait_s=0.05)
+    assert not await follower.consensus.catch_up()
     follower.peers.answer = None
-    assert await follower.consensus.catch_up(leader_wait_s=5)
+    assert await follower.consensus.catch_up(patient=True)
 
 
 async def test_cancelling_one_caller_does_not_cancel_another_with_the_same_command(seats):
@@ -212,7 +212,7 @@ class World:
         self.leads = False
         self.leader: NodeId | None = LEADER
         self.majority = True
-        self.has_distant_voters, self.commit_index = False, 0
+        self.has_distant_voters = False
         self.in_log = False  # whether what was handed over will be applied later
         self.answer: DfsError | None = None
         self.handed: list[list[bytes]] = []  # each time, which commands
@@ -221,6 +221,8 @@ class World:
 
     def majority_alive(self):
         return self.majority
+
+    expects_commits = majority_alive
 
     def is_in_flight(self, place):
         return self.in_log and place is not None
@@ -360,18 +362,6 @@ async def test_a_caller_waits_for_disks_to_spin_up_as_long_as_a_majority_respond
         assert (await waiting).version == 1
 
 
-async def test_a_caller_waits_longer_while_other_entries_are_committed(world):
-    world.answer = PeerTimeout(str(LEADER), "late")
-    waiting = world.propose(1, timeout_s=0.1)
-    await world.handed_over(1)
-    for _ in range(3):
-        world.commit_index += 1
-        await advance(0.08)
-    assert not waiting.done()
-    with pytest.raises(OutcomeUnknown):  # nothing is committed any more
-        await waiting
-
-
 async def test_a_cancelled_command_is_not_sent(world):
     world.leader = None
     gone, stays = world.propose(1), world.propose(2)
@@ -389,7 +379,7 @@ async def test_proposals_beyond_the_limit_wait_and_then_fail(world, monkeypatch)
     monkeypatch.setattr(proposals_module, "PROPOSALS_PENDING_MAX", 1)
     first = world.propose(1)
     await world.handed_over(1)
-    late, patient = world.propose(2, timeout_s=1.0), world.propose(3, timeout_s=100.0)
+    late, patient = world.propose(2, timeout_s=0.25), world.propose(3, timeout_s=100.0)
     await world.clock.sleeping(2)
     world.clock.advance(1.0)
     with pytest.raises(NoMajority, match="too many"):
@@ -465,10 +455,9 @@ class Line(World):
     def _arrive(self, commands, answer):
         ids = [decode_command(data).id for data in commands]
         self.arrived += ids
-        self.commit_index += 1
         if not answer.done():
-            answer.set_result(Proposed(1, self.commit_index))
-        self.proposals.applied([ApplyResult(self.commit_index, each, Outcome(version=1)) for each in ids])
+            answer.set_result(Proposed(1, len(self.arrived)))
+        self.proposals.applied([ApplyResult(len(self.arrived), each, Outcome(version=1)) for each in ids])
 
 
 def in_virtual_time(work):

@@ -15,7 +15,6 @@ from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.control_messages import ChunkHolders, FileVersion, KeyDetail, KeyEntry
 from dfs_core.errors import InvalidInput, KeyNotFound, NoMajority, Refused
 from dfs_core.limits import (
-    COMMIT_TIMEOUT_S,
     COPIES_MAX,
     INLINE_BYTES_MAX,
     KEY_BYTES_MAX,
@@ -23,7 +22,7 @@ from dfs_core.limits import (
     MESSAGE_BYTES_MAX,
     PAGE_CHUNKS_MAX,
 )
-from dfs_core.replication.log.consensus import LEADER_WAIT_S
+from dfs_core.replication.log.read_barrier import CHECK_S
 from dfs_core.server.api import file_transfers as files_api
 from dfs_core.server.api import key_describer, key_listings, key_operations, prepared_pages
 from dfs_core.server.api.key_describer import CHUNKS_LISTED_MAX, HISTORY_MAX, UNKNOWN
@@ -293,10 +292,10 @@ async def test_without_a_leader_answers_are_marked_as_stale(world, tmp_path):
         assert await stale() == [True] * 7
 
 
-async def test_a_patient_listing_waits_for_a_new_or_high_latency_leader(world):
+async def test_a_patient_listing_waits_for_a_majority_to_return(world):
     with world.without_leader() as asked:
+        asked.side_effect = lambda patient=False: patient
         for patient in (False, True):
-            asked.side_effect = [False, False, True]
             assert (await world.client.page_keys(world.key(), patient=patient)).stale is not patient
 
 
@@ -307,7 +306,7 @@ async def test_without_a_leader_nothing_is_copied_and_no_folder_removed(world):
     with world.without_leader() as asked:
         with pytest.raises(NoMajority):
             await world.client.copy(a, c)
-        assert sum(call.kwargs["leader_wait_s"] for call in asked.await_args_list) == COMMIT_TIMEOUT_S
+        asked.assert_awaited_once_with(patient=True)
         with pytest.raises(NoMajority):
             await world.client.remove(world.key("a"), prefix=True)
         assert await world.names() == ["a/b"]
@@ -427,5 +426,5 @@ async def test_keys_are_found_although_a_content_is_slow_to_arrive(world, monkey
 
 
 async def test_the_only_voter_confirms_a_read_although_its_process_was_held_up(world):
-    asyncio.get_running_loop().call_soon(time.sleep, 2 * LEADER_WAIT_S)  # as a long garbage collection does
+    asyncio.get_running_loop().call_soon(time.sleep, 2 * CHECK_S)  # as a long garbage collection does
     assert await world.node.full.consensus.catch_up()

@@ -84,7 +84,7 @@ async def test_a_long_search_for_last_copies_shows_its_progress_in_the_preview_a
 async def test_the_search_for_files_that_only_one_node_holds_waits_for_a_slow_majority(own_world):
     vault = await own_world.join()
     with own_world.without_leader() as catch_up:
-        catch_up.side_effect = lambda leader_wait_s=0.0: leader_wait_s >= 1.0
+        catch_up.side_effect = lambda patient=False: patient
         assert not (await own_world.node.full.audit.only_on(vault.node_id, 1)).items
 
 

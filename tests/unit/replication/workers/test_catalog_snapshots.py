@@ -51,7 +51,7 @@ async def node(tmp_path):
 
 
 async def taken(node):
-    assert await node.full.consensus.catch_up(leader_wait_s=10.0)
+    assert await node.full.consensus.catch_up(patient=True)
     return await node.full.recovery.snapshot_worker.maker.take()
 
 
