@@ -52,7 +52,8 @@ from tests.simulation.cluster import NodeDied, SimCluster, SimNode, has_groups, 
 from tests.simulation.departures import Departure
 from tests.simulation.faults import FaultInjector
 from tests.simulation.read_errors import pass_read_errors
-from tests.simulation.storage_failures import StorageFailures, fast_storage_clock
+from tests.simulation.slow_disks import SlowDisks
+from tests.simulation.storage_failures import StorageFailures, fast_storage_clock, real_storage_clock
 from tests.support.real_disks import in_simulation
 
 WITHIN_S = 180.0
@@ -235,6 +236,8 @@ class Simulation:
         self.bounds = MemoryBounds()
         self.faults = FaultInjector(self.cluster, Random(f"luck {seed}"))
         self.storage_failures = StorageFailures(self.cluster, Random(f"storage {seed}"))
+        self._slow_disks = SlowDisks(self.cluster, Random(f"slow disks {seed}"))
+        self._checks_slow_disks = seed % 3 == 1
         self._read_errors = Random(f"read errors {seed}") if seed % 2 else None
         self._departure = Departure(self.cluster, Random(f"departure {seed}"))
         self.history = History()
@@ -258,6 +261,7 @@ class Simulation:
                 if self._switches_to_groups:
                     group.create_task(self._switch_to_groups(), name="groups")
                 group.create_task(self.storage_failures.inject(self._fault_phase_s), name="storage")
+                group.create_task(self._slow_disks.inject(self._fault_phase_s), name="slow disks")
                 await self._inject_faults()
                 for client in self.clients:
                     client.stopping = True
@@ -269,6 +273,8 @@ class Simulation:
         await self._check()
         if await self.storage_failures.check_one():
             await self.cluster.until(self._is_healed, "the cluster has healed after failed storage", HEALED_WITHIN_S)
+        if self._checks_slow_disks:
+            await self._check_slow_disks()
         await self._lose_all_full_nodes()
         if self._read_errors is None:
             await self._departure.run()
@@ -285,6 +291,7 @@ class Simulation:
             "cut_logs": sum(node.ready.full.log.first_index > 1 for node in self.cluster.full_nodes),
             "virtual_s": self.cluster.loop.time(),
             "storage_failures": self.storage_failures.count,
+            "delayed_writes": self._slow_disks.delayed_writes,
             **self.faults.stats,
             **self._encodings,
             **self._departure.stats,
@@ -441,6 +448,13 @@ class Simulation:
             assert full.writer.window.used == 0 == full.reader.memory.held.used, "a memory window was not released"
         await self.cluster.until(self._windows_are_free, "the peer windows are released", SETTLE_WITHIN_S)
         self.cluster.check_failures()
+
+    async def _check_slow_disks(self) -> None:
+        with real_storage_clock():  # the fast one would take a slow disk for a hanging one
+            await self._slow_disks.check_stall()
+            await self._slow_disks.check_failover()
+            await self.cluster.until(self._is_caught_up, "the old leader has caught up", SETTLE_WITHIN_S)
+        await self._until_healed()
 
     async def _until_healed(self) -> None:
         try:

@@ -17,6 +17,7 @@ from tests.simulation.cluster import STORAGE_FAILURES, SimCluster, SimNode
 
 NAMED_WITHIN_S = 120.0
 _SPEED = 20
+_REAL_TICK = StorageWatch.tick
 
 
 @contextmanager
@@ -27,6 +28,13 @@ def fast_storage_clock() -> Iterator[None]:
         patch.object(storage_monitor, "TICK_S", 2 * TICK_S / _SPEED),
         patch.object(StorageWatch, "tick", lambda watch, elapsed_s, **named: tick(watch, _SPEED * elapsed_s, **named)),
     ):
+        yield
+
+
+@contextmanager
+def real_storage_clock() -> Iterator[None]:
+    """Suspend `fast_storage_clock`."""
+    with patch.object(storage_monitor, "TICK_S", TICK_S), patch.object(StorageWatch, "tick", _REAL_TICK):
         yield
 
 
