@@ -19,6 +19,7 @@ from dfs_core.client import Client, DfsError, KeyNotFound, NoMajority, NotEnough
 from dfs_core.limits import KIB, MIB
 from dfs_core.model.ids import UPLOADS
 from tests.thrash.nodes import NODES, ThrashCluster, ThrashNode
+from tests.thrash.overload import overload
 from tests.thrash.s3_clients import BUCKET, S3Workload
 from tests.thrash.skewed import CONDEMNED, DELAYING
 
@@ -26,6 +27,7 @@ KILLED, PAUSED, PARTITIONED, CUT, FILLED = "killed", "paused", "partitioned", "c
 SKEWED, DELAYED, COLLECTED = "skewed clocks", "delayed commits", "copies collected"
 REUSED, COMMIT_REFUSED = "uploads that reused purged chunks", "commits refused for condemned chunks"
 LARGE_UPLOADS = "large uploads"
+SHORT_PAUSES = "short pauses"
 OUT, OLD_COPIES = "marked out", "restarts with copies that the others had deleted"
 REQUIRED_EVENTS = (
     KILLED,
@@ -126,6 +128,7 @@ class Timing:
     sizes: tuple[int, ...]
     large_one_in: int  # one in this many uploads is large, in addition to the first
     s3_pause_s: float
+    overload_s: float = 0.0  # how long all nodes are busy after the other faults
 
     @classmethod
     def for_duration(cls, fault_phase_s: float):
@@ -134,7 +137,7 @@ class Timing:
         A short run uses small files, to leave CPU time for tests that run in parallel.
         """
         if fault_phase_s >= 60.0:
-            return cls(15.0, 5.0, 1.25, _SIZES, 40, 0.1)
+            return cls(15.0, 5.0, 1.25, _SIZES, 40, 0.1, overload_s=fault_phase_s / 3)
         return cls(4.0, 1.0, 0.6, _SIZES[:4], 1000, 0.5)
 
     @property
@@ -351,6 +354,8 @@ class Thrash:
             await self._at_any_node(lambda client: client.store(DOOMED, content))
             await self._inject_faults(fault_phase_s, timing)
             await self._end_faults()
+            if timing.overload_s:
+                stats.happened[SHORT_PAUSES] = await overload(self.cluster, self._seed, timing.overload_s)
             for client in (*clients, s3):
                 client.stopping = True
         stats.acknowledged = sum(client.acknowledged for client in clients)
