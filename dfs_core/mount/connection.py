@@ -2,7 +2,8 @@
 
 A program that waits for a file system cannot be interrupted, and keeps a laptop from going to sleep. No request
 therefore waits longer than PATIENCE_S without progress. The time counts from the node's last sign of life, so that
-requests fail at once during a longer outage.
+requests fail at once during a longer outage. The exception is a node that reports a slow election or disk: it holds
+reads for up to SLOW_WAIT_S_MAX, and the mount waits for its answer.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from dfs_core.client import (
     confirmed_reads,
 )
 from dfs_core.client.connections.connection import is_node_unreachable
-from dfs_core.limits import OTHER_NODES_S
+from dfs_core.limits import OTHER_NODES_S, SLOW_WAIT_S_MAX
 
 _log = logging.getLogger(__name__)
 
@@ -43,6 +44,7 @@ Connect = Callable[[], Awaitable[Client]]
 
 PATIENCE_S = 12.0  # long enough for the client to give up a silent node and to reach another
 _REPORT_INTERVAL_S = 2.0  # the node's status reports are its signs of life
+_FIND_LEADER_S = 0.75 * _REPORT_INTERVAL_S  # the search holds up the events, so it ends before the next report
 _RETRY_S = 0.25
 
 
@@ -71,7 +73,7 @@ class Connection:
         self._connect = connect
         self._client: Client | None = None
         self._heard_at = float("-inf")
-        self._deadlines: set[asyncio.Timeout] = set()
+        self._deadlines: dict[asyncio.Timeout, float] = {}  # with the time at which each request began
 
     async def open(self) -> Client:
         """Connect for the first time. Raises DfsError if no node responds."""
@@ -91,11 +93,11 @@ class Connection:
             raise os_error(errno.EHOSTDOWN)
         try:
             async with asyncio.timeout(PATIENCE_S - silent_s) as deadline:
-                self._deadlines.add(deadline)
+                self._deadlines[deadline] = asyncio.get_running_loop().time()
                 try:
                     return await _until_answered(request, self._client)
                 finally:
-                    self._deadlines.remove(deadline)
+                    del self._deadlines[deadline]
         except TimeoutError:
             raise os_error(errno.EHOSTDOWN) from None
         except (KeyNotFound, VersionNotFound) as error:
@@ -110,6 +112,13 @@ class Connection:
         for deadline in self._deadlines:
             if not deadline.expired():
                 deadline.reschedule(asyncio.get_running_loop().time() + PATIENCE_S)
+
+    def _extend_held_requests(self) -> None:
+        """Restart the deadlines of the requests that the node may still be holding until it has caught up."""
+        now = asyncio.get_running_loop().time()
+        for deadline, began in self._deadlines.items():
+            if now - began < SLOW_WAIT_S_MAX and not deadline.expired():
+                deadline.reschedule(now + PATIENCE_S)
 
     async def watch(self) -> None:
         """Pass on the cluster's events, and reconnect when necessary, until cancelled."""
@@ -136,6 +145,8 @@ class Connection:
                     self.on_change(event.entry)
                 elif isinstance(event, StatusReported):
                     self._record(event.status)
+                    if _is_catching_up(event.status):
+                        self._extend_held_requests()
                     if not event.status.leader and await _finds_leader(client):
                         return
 
@@ -160,11 +171,19 @@ def _may_pass(error: DfsError) -> bool:
     return not isinstance(error, NotAdmitted) and (isinstance(error, PeerError) or is_node_unreachable(error))
 
 
+def _is_catching_up(status: NodeStatus) -> bool:
+    """Return whether the node waits for an election or for its disk, although it reaches a majority."""
+    up = {peer.node for peer in status.peers if peer.liveness in ("self", "up")}
+    has_majority = 2 * len(up.intersection(status.voters)) > len(status.voters)
+    return has_majority and (not status.leader or status.applied_index < status.commit_index)
+
+
 async def _finds_leader(client: Client) -> bool:
     """Move the client to a node that has a leader, if it can reach one. A node without a leader misses all changes."""
     try:
         with confirmed_reads(OTHER_NODES_S):
-            await client.list_level(limit=1)
-    except NoMajority:
+            async with asyncio.timeout(_FIND_LEADER_S):
+                await client.list_level(limit=1)
+    except (NoMajority, TimeoutError):
         return False
     return True
