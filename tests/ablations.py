@@ -50,6 +50,10 @@ tests/cluster/test_raft_scenarios.py::test_without_the_2015_correction_two_major
     no change of voters before the leader has committed an entry of its term
 tests/cluster/test_raft_scenarios.py::test_two_changes_at_once_lose_a_committed_entry
     one change of voters at a time
+tests/cluster/test_raft_scenarios.py::test_acknowledging_the_whole_log_loses_a_committed_entry
+    a follower acknowledges only up to the end of the leader's message, not its whole log
+tests/cluster/test_raft_scenarios.py::test_a_voter_in_a_later_term_does_not_confirm_reads
+    a voter confirms reads only if it is in the leader's term
 tests/cluster/test_raft_scenarios.py::test_a_voter_that_has_lost_its_log_does_not_confirm_reads
     a voter that lost entries confirms no reads
 tests/cluster/test_raft_scenarios.py::test_without_pre_votes_a_returning_node_deposes_the_leader

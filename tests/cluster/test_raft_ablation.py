@@ -8,7 +8,6 @@ search must be repeated. Rules that matter only in a particular situation have a
 
 import re
 from collections.abc import Sequence
-from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
 import pytest
@@ -29,7 +28,7 @@ from dfs_core.model.raft_types import (
 from tests.ablations import RAFT, seeds
 from tests.simulation.raft_chaos import run
 
-UNSYNCED_SEED = 13
+UNSYNCED_SEED = 15
 _LOST = "leader completeness|state-machine safety|acknowledged .* was replaced|was acknowledged"
 _STALE = "misses the command acknowledged"
 
@@ -95,20 +94,6 @@ class TruncatesOnAnOldMessage(Raft):
         super()._take_entries(entries)
 
 
-class AcceptsMoreThanItWasSent(Raft):
-    """Without: a follower acknowledges only up to the end of the leader's message, not its whole log."""
-
-    def _answer(self, to: bytes, message: RaftMessage) -> None:
-        if isinstance(message, AppendAnswer) and message.accepted:
-            message = AppendAnswer(message.term, True, self._log.last_index, round=message.round)
-        super()._answer(to, message)
-
-    def _append_answer(self, sender: bytes, answer: AppendAnswer, now: float) -> None:
-        if answer.accepted and answer.index > self._log.last_index:
-            answer = AppendAnswer(answer.term, True, self._log.last_index, round=answer.round)
-        super()._append_answer(sender, answer, now)
-
-
 class CommitsUnverifiedEntries(Raft):
     """Without: a follower advances its commit index only up to the end of the leader's message."""
 
@@ -130,13 +115,6 @@ class ConfirmsReadsWithoutARound(Raft):
 
     def _confirm_reads(self, lead: LeaderState) -> None:
         self._reads += lead.reads.confirm(lead.reads.round)
-
-
-class BelievesVotersOfAnyTerm(Raft):
-    """Without: a voter confirms reads only if it is in the leader's term."""
-
-    def read_index_if(self, agree: AbstractSet[bytes], term: int) -> int | None:
-        return super().read_index_if(agree, self.term)
 
 
 class ReadsBeforeItsTermIsSettled(Raft):
@@ -191,11 +169,9 @@ RULES: dict[type[Raft], str] = {
     CountsItsOwnEntriesBeforeTheyAreDurable: _LOST,
     CountsLateWritesOfTruncatedEntries: "applied before it was durable|" + _LOST,
     TruncatesOnAnOldMessage: _LOST,
-    AcceptsMoreThanItWasSent: _LOST,
     CommitsUnverifiedEntries: "state-machine safety|committed entry",
     SkipsTheConsistencyCheck: "log matching",
     ConfirmsReadsWithoutARound: _STALE,
-    BelievesVotersOfAnyTerm: _STALE,
     ReadsBeforeItsTermIsSettled: _STALE,
     NeverCampaignsWhileBeingRemoved: "no progress",
     ForgetsTheTermOfCompactedEntries: "leader completeness",

@@ -258,6 +258,32 @@ def test_a_voter_to_be_removed_that_never_leads_blocks_the_others():
     assert [table.core(number).leader for number in (1, 2)] == [None, None]
 
 
+# -- a follower acknowledges only what it has compared
+
+
+class AcceptsMoreThanItWasSent(Raft):
+    def _accept(self, leader: bytes, index: int, read_round: int = 0) -> None:
+        super()._accept(leader, self.last_index, read_round)
+
+
+def play_a_heartbeat_to_a_follower_with_another_entry(raft: type[Raft]) -> None:
+    table = RaftTable(raft=raft, terms={1: [1, 1], 2: [1], 3: [1]})
+    table.time_out(2)
+    while table.deliver(to=3, kind=RequestVote):
+        table.deliver(kind=VoteAnswer)
+    table.drop()  # only the new leader has its first entry
+    table.beat(2)
+    table.deliver(to=1)
+    table.deliver(to=2)
+    table.elect(1, among=[1, 3])
+
+
+def test_acknowledging_the_whole_log_loses_a_committed_entry():
+    play_a_heartbeat_to_a_follower_with_another_entry(Raft)
+    with pytest.raises(RaftViolation, match="leader completeness"):
+        play_a_heartbeat_to_a_follower_with_another_entry(AcceptsMoreThanItWasSent)
+
+
 # -- reads
 
 
@@ -279,6 +305,15 @@ def test_a_read_without_a_heartbeat_round_is_stale():
     assert table.seats[1].reads_failed == [7]
     table, index = play_a_read_at_a_leader_that_was_left_behind(ConfirmsReadsWithoutARound)
     assert table.seats[1].reads[7] < index
+
+
+def test_a_voter_in_a_later_term_does_not_confirm_reads():
+    table, index = play_a_read_at_a_leader_that_was_left_behind(Raft)
+    leader, voter = table.core(1), table.core(3)
+    assert leader.read_index_if({voter.node}, voter.reported_term) is None
+    stale = leader.read_index_if({voter.node}, leader.term)
+    assert stale is not None
+    assert stale < index
 
 
 def test_a_voter_that_has_lost_its_log_does_not_confirm_reads():
