@@ -125,7 +125,6 @@ CONDEMN_CHUNKS_MAX = 1024  # in one command: every holder must delete them all b
 COMMIT_TIMEOUT_S = 8.0  # without a majority, an upload fails within the 10 s that a user is willing to wait
 COMMIT_TIMEOUTS_MAX = 4  # with a majority, a request waits so many timeouts: enough for a disk to spin up
 SLOW_WAIT_S_MAX = COMMIT_TIMEOUTS_MAX * COMMIT_TIMEOUT_S
-OTHER_NODES_S = 1.0  # for asking the other nodes, if a read need not wait for a lost majority to return
 
 # -- the control API
 LIST_PAGE_MAX = 10_000

@@ -22,6 +22,7 @@ from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
 from dfs_core.client import AccessKey, Client, DfsError, KeyNotFound, NoMajority, confirmed_reads
+from dfs_core.client.connections.read_scope import OTHER_NODES_S
 from dfs_core.gateway import own_cluster, stale_reads
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.checksums import HEADERS
@@ -47,7 +48,6 @@ from dfs_core.gateway.s3_xml import to_xml
 from dfs_core.gateway.signing import V2_RESOURCE, Claim, SignedRequest, read_claim
 from dfs_core.gateway.socket_reader import READ_BYTES_MAX
 from dfs_core.gateway.transfer_buffers import is_crowded
-from dfs_core.limits import OTHER_NODES_S
 from dfs_core.util.shield import shield
 
 REQUESTS_MAX = 256

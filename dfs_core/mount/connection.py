@@ -35,7 +35,8 @@ from dfs_core.client import (
     confirmed_reads,
 )
 from dfs_core.client.connections.connection import is_node_unreachable
-from dfs_core.limits import OTHER_NODES_S, SLOW_WAIT_S_MAX
+from dfs_core.client.connections.read_scope import OTHER_NODES_S
+from dfs_core.limits import SLOW_WAIT_S_MAX
 
 _log = logging.getLogger(__name__)
 

@@ -14,6 +14,8 @@ from contextvars import ContextVar
 
 from dfs_core.limits import COMMIT_TIMEOUT_S
 
+OTHER_NODES_S = 1.0  # for asking the other nodes, if a read need not wait for a lost majority to return
+
 
 class TrackedReads:
     """The result of `track_reads`. `stale` becomes true as soon as a read in the block returns a stale result."""
