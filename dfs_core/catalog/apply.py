@@ -26,6 +26,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import apsw
+
 from dfs_core.catalog import (
     apply_cluster,
     apply_files,
@@ -57,7 +59,6 @@ from dfs_core.catalog.schema import (
 )
 from dfs_core.db.connection import (
     checkpoint,
-    close_writable,
     fsync_committed,
     replace_content,
     transaction,
@@ -65,6 +66,7 @@ from dfs_core.db.connection import (
 )
 from dfs_core.db.page_usage import PageUsage, page_usage
 from dfs_core.db.unused_space import UnusedSpace
+from dfs_core.db.writer import Writer
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.commands import (
     Abandon,
@@ -219,15 +221,17 @@ class Applier:
         self.keeps_wal_short = False  # set while the disk is nearly full
         self._results: list[ApplyResult] = []  # not returned yet
         self.last_compared = (0, b"")  # the newest (index, digest) at a multiple of COMPARED_EVERY
-        self._connection = open_catalog_for_writing(self._path, durable=False)
-        self.unused_space = UnusedSpace(self._connection, self._path, self._applying)
-        with translate_errors(self._path):
-            self._connection.execute(f"PRAGMA cache_size = -{CACHE_BYTES // 1024}")
-            self._connection.set_wal_hook(self._on_wal_commit)  # replaces SQLite's automatic checkpoints
-            self._connection.execute(f"PRAGMA journal_size_limit = {CHECKPOINT_PAGES * PAGE_BYTES}")
+        connection = open_catalog_for_writing(self._path, durable=False)
+        self._connection = Writer(connection, self._path, durable=False, configure=self._configure)
+        self.unused_space = UnusedSpace(self._connection, self._applying)
         self._reload()
         self.durable_index = self.applied_index  # opening the file has fsynced its content
         self.reference_journal.skip_to(self.applied_index)
+
+    def _configure(self, connection: apsw.Connection) -> None:
+        connection.pragma("cache_size", -CACHE_BYTES // 1024)
+        connection.set_wal_hook(self._on_wal_commit)  # replaces SQLite's automatic checkpoints
+        connection.pragma("journal_size_limit", CHECKPOINT_PAGES * PAGE_BYTES)
 
     def _reload(self) -> None:
         """Load the in-memory state from the database, after opening it and after a rollback."""
@@ -540,7 +544,7 @@ class Applier:
                 )
             if deleted != self.deleted_versions:  # a snapshot does not tell why they were deleted
                 self.last_purge = LogMoment(index, log_ms)
-            replace_content(self._connection, snapshot)
+            replace_content(self._connection.connected(), snapshot)
             self._reload()
             self.reference_journal.skip_to(self.applied_index)
             with self._touched_lock:
@@ -570,4 +574,4 @@ class Applier:
     def close(self) -> None:
         """Wait for the current transaction, then close the file. Idempotent."""
         with self._applying, translate_errors(self._path):
-            close_writable(self._connection, self._path)
+            self._connection.close()

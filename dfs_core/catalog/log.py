@@ -34,7 +34,6 @@ from dfs_core.catalog.log_end_marker import EndMarker, LogEndMarker, LogPosition
 from dfs_core.db.connection import (
     Connection,
     check_pages,
-    close_writable,
     open_readonly,
     open_writable,
     record_damage,
@@ -44,6 +43,7 @@ from dfs_core.db.connection import (
 )
 from dfs_core.db.page_usage import page_usage
 from dfs_core.db.unused_space import UnusedSpace
+from dfs_core.db.writer import Writer
 from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import StoreError, StoreFull
@@ -134,10 +134,12 @@ class LogStore:
         own_marker = LogEndMarker(self._path.with_suffix(".end"))
         self._end_markers: list[EndMarker] = [own_marker]
         is_new = not presence.exists(self._path)
-        self._writer = open_log_for_writing(self._path)
-        self._reader = open_readonly(self._path, marker=MARKER, schema_version=SCHEMA_VERSION)
+        self._wal_pages = _WAL_PAGES
+        self._writer = Writer(open_log_for_writing(self._path), self._path, durable=True, configure=self._configure)
+        self._open_reader: Connection | None = self._connect_reader()
+        self._is_closed = False
         self._writing, self._reading = threading.Lock(), threading.Lock()
-        self.unused_space = UnusedSpace(self._writer, self._path, self._writing)
+        self.unused_space = UnusedSpace(self._writer, self._writing)
         with translate_errors(self._path):
             if not self._writer.execute("SELECT 1 FROM sqlite_schema WHERE name = 'seal'").fetchall():
                 with transaction(self._writer):  # the file is from an older release
@@ -157,6 +159,33 @@ class LogStore:
         self.lost_term = before.term if before is not None and is_new else 0  # the last term of a previous, lost log
         if before is None:
             self._write_end_markers(reached)
+
+    def _configure(self, writer: Connection) -> None:
+        writer.execute(f"PRAGMA wal_autocheckpoint = {self._wal_pages}").fetchall()
+
+    def _connect_reader(self) -> Connection:
+        return open_readonly(self._path, marker=MARKER, schema_version=SCHEMA_VERSION)
+
+    @property
+    def _reader(self) -> Connection:
+        if self._open_reader is None:
+            if self._is_closed:
+                raise StoreError(f"cannot read {self._path}: the log was already closed")
+            self._open_reader = self._connect_reader()
+        return self._open_reader
+
+    def disconnect_reader(self, wait_s: float) -> None:
+        """Close the reading connection until its next use, unless it stays busy for `wait_s`."""
+        if self._reading.acquire(timeout=wait_s):
+            try:
+                self._close_reader()
+            finally:
+                self._reading.release()
+
+    def _close_reader(self) -> None:
+        if self._open_reader is not None:
+            self._open_reader.close()
+            self._open_reader = None
 
     @property
     def reached(self) -> LogPosition:
@@ -407,9 +436,9 @@ class LogStore:
 
     def keep_wal_short(self, is_short: bool) -> None:
         """Set whether the write-ahead log is checkpointed early, which is slower but needs less disk space."""
-        pages = _SHORT_WAL_PAGES if is_short else _WAL_PAGES
+        self._wal_pages = _SHORT_WAL_PAGES if is_short else _WAL_PAGES
         with self._writing, translate_errors(self._path):
-            self._writer.execute(f"PRAGMA wal_autocheckpoint = {pages}").fetchall()
+            self._configure(self._writer)
 
     def tail_start(self, bytes_kept: int) -> int:
         """Return the first index of the longest tail of the log that fits in `bytes_kept` bytes."""
@@ -515,7 +544,7 @@ class LogStore:
 
         Raises FileDamaged if one is damaged, and StoreError if the file is unusable.
         """
-        with closing(open_readonly(self._path, marker=MARKER, schema_version=SCHEMA_VERSION)) as connection:
+        with closing(self._connect_reader()) as connection:
             check_pages(connection, self._path)
         at = self.first_index
         while entries := self.read(at, self._last_index, _CHECKED_BYTES):
@@ -536,8 +565,9 @@ class LogStore:
     def close(self) -> None:
         """Close the file. Idempotent."""
         with self._reading, self._writing, translate_errors(self._path):
-            self._reader.close()
-            close_writable(self._writer, self._path)
+            self._is_closed = True
+            self._close_reader()
+            self._writer.close()
             for end in self._end_markers:
                 end.close()
 

@@ -112,8 +112,10 @@ class CatalogReader:
     def __init__(self, path: Path | str) -> None:
         """Open an existing catalog. Raises StoreError if it is missing or cannot be read."""
         self._path = Path(path)
-        self._lock = threading.Lock()
+        self._lock = threading.Condition(threading.Lock())
         self._closed = False
+        self._is_disconnecting = False
+        self._borrowed_count = 0
         self._searching, self._recent_tokens = threading.Lock(), content_token_index.RecentTokens()
         self._checking: set[Connection] = set()
         self._idle: list[Connection] = [self._open()]
@@ -130,16 +132,28 @@ class CatalogReader:
             connection = self._idle.pop() if self._idle else None
         if connection is None:
             connection = self._open()
+        with self._lock:
+            self._borrowed_count += 1
         try:
             with translate_errors(self._path), snapshot(connection):
                 yield connection
         finally:
             with self._lock:
-                keep = not self._closed
-                if keep:
+                self._borrowed_count -= 1
+                if self._closed or self._is_disconnecting:
+                    connection.close()
+                    self._lock.notify()
+                else:
                     self._idle.append(connection)
-            if not keep:
-                connection.close()
+
+    def disconnect(self, wait_s: float) -> None:
+        """Close all connections whose queries end within `wait_s`. Later queries open new ones."""
+        with self._lock:
+            while self._idle:
+                self._idle.pop().close()
+            self._is_disconnecting = True
+            self._lock.wait_for(lambda: not self._borrowed_count, wait_s)
+            self._is_disconnecting = False
 
     def close(self) -> None:
         """Close the reader. Running queries are allowed to finish, except `check`, which is interrupted."""

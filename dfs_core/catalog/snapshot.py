@@ -39,6 +39,7 @@ from dfs_core.db.connection import (
     translate_errors,
 )
 from dfs_core.db.page_usage import page_usage
+from dfs_core.db.rewrite import Rewrite
 from dfs_core.encoding.commands import BeginGeneration, KeepSnapshot
 from dfs_core.errors import IntegrityError, StoreError, StoreFull
 from dfs_core.model.raft_types import Configuration, HardState, LogEntry, SnapshotPlace
@@ -139,8 +140,8 @@ def erase_deleted_rows(catalog: Path) -> None:
     """
     with closing(Applier(catalog)) as applier, suppress(StoreFull):
         applier.forget_refused_keys(applier.applied_index)
-        applier.unused_space.rewrite(lambda: None)
-        applier.unused_space.empty_wal()
+        with closing(Rewrite(applier.unused_space)) as rewrite:
+            rewrite.advance()
 
 
 def _read_info(connection: Connection, path: Path) -> SnapshotInfo:

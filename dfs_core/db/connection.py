@@ -44,7 +44,6 @@ _LOCK_PAGE_OFFSET = 1 << 30  # offset of SQLite's lock-byte page, which is never
 _HEADROOM_BYTES = 64 * MIB  # must remain free after a database is copied to add checksums
 _FULL_BELOW_BYTES = 4 * MIB
 _PARAMETERS_MAX = 1024  # host parameters in one query; SQLite allows 32,766
-BACKUP_STEP_PAGES = 1024  # between two calls of `on_progress`
 PROBE_BYTES = 64 * 1024  # size of the test write in `has_free_space`: more than SQLite appends in one write
 
 # SQLite reports SQLITE_FULL only if a write fails with ENOSPC, and SHMSIZE if there is no space for shared memory. An
@@ -86,7 +85,6 @@ class Connection(Protocol):
     def execute(self, statement: str, values: Sequence[Any] = (), /) -> Cursor: ...
     def executemany(self, statement: str, rows: Iterable[Sequence[Any]], /) -> Cursor: ...
     def interrupt(self) -> None: ...
-    def set_wal_hook(self, hook: Callable[[Any, str, int], int], /) -> None: ...
     def close(self) -> None: ...
 
 
@@ -204,11 +202,7 @@ def open_writable(
             if blank and shrinkable:
                 connection.execute("PRAGMA auto_vacuum = INCREMENTAL")
             connection.execute("PRAGMA journal_mode = WAL")
-            connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
-            if durable:  # `_check_wal` would mistake spilled pages of an open transaction for lost commits
-                connection.execute("PRAGMA cache_spill = OFF")
-            connection.execute("PRAGMA fullfsync = 1")  # macOS: fsync does not flush the drive's cache
-            connection.execute("PRAGMA checkpoint_fullfsync = 1")
+            _set_durability(connection, durable)
             if _is_disk_full(path):
                 checkpoint(connection, path)
             with transaction(connection):
@@ -223,6 +217,27 @@ def open_writable(
     if fresh:
         fsync_directory(path.parent)  # otherwise a power cut could undo the creation
     return connection
+
+
+def reopen_writable(path: Path, *, durable: bool) -> Connection:
+    """Open a database that this process has had open with `open_writable`. Raises StoreError if that fails."""
+    fsync_directory(path.parent)  # the file may have been replaced, and the old one must not get the new one's commits
+    with translate_errors(path), translate_os_errors(path):
+        connection = _connect(path, "rw")
+        try:
+            _set_durability(connection, durable)
+        except BaseException:
+            close_writable(connection, path)
+            raise
+    return connection
+
+
+def _set_durability(connection: Connection, durable: bool) -> None:
+    connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
+    if durable:  # `_check_wal` would mistake spilled pages of an open transaction for lost commits
+        connection.execute("PRAGMA cache_spill = OFF")
+    connection.execute("PRAGMA fullfsync = 1")  # macOS: fsync does not flush the drive's cache
+    connection.execute("PRAGMA checkpoint_fullfsync = 1")
 
 
 def _check_apsw() -> None:
@@ -351,7 +366,9 @@ def fsync_committed(path: Path) -> None:
     """
     log = path.with_name(f"{path.name}-wal")
     if presence.exists(log):
-        fsync_file(log)
+        with translate_os_errors(log), suppress(FileNotFoundError):  # a rewrite deletes it, after a checkpoint
+            fsync.fsync_path(log)
+        fsync_directory(path.parent)
 
 
 def open_readonly(path: Path, *, marker: int, schema_version: int, newest_version: int = 0) -> Connection:
@@ -359,7 +376,7 @@ def open_readonly(path: Path, *, marker: int, schema_version: int, newest_versio
 
     Raises StoreError if the file is of another kind, has a newer schema, is damaged or cannot be opened.
     """
-    with translate_errors(path):
+    with translate_errors(path), page_checksums.opening_lock(path):
         connection = _connect(path, "ro")
         try:
             _check_header(connection, path, marker, schema_version, newest_version)
@@ -386,13 +403,12 @@ def check_pages(connection: Connection, path: Path) -> None:
         raise record_damage(path, str(found))
 
 
-def replace_content(connection: Connection, source: Path, on_progress: Callable[[], None] = lambda: None) -> None:
+def replace_content(connection: Connection, source: Path) -> None:
     """Replace the whole content of an open database with the database `source`, in one transaction.
 
     `source` must not be in use. Pages are copied unchanged, so it must have page checksums.
 
-    Raises StoreError if the copy fails; the open database is then unchanged. The same holds if `on_progress`, which is
-    called often, raises.
+    Raises StoreError if the copy fails; the open database is then unchanged.
     """
     assert isinstance(connection, apsw.Connection)
     with (
@@ -401,9 +417,7 @@ def replace_content(connection: Connection, source: Path, on_progress: Callable[
         closing(page_checksums.connect(source, mode="ro")) as origin,
         connection.backup("main", origin, "main") as backup,
     ):
-        while not backup.done:
-            on_progress()
-            backup.step(BACKUP_STEP_PAGES)
+        backup.step()
 
 
 def copy_content(source: Path, target: Path) -> None:
@@ -467,13 +481,6 @@ def fsync_directory(directory: Path) -> None:
     """Fsync a directory, making its entries durable. Raises StoreError on failure."""
     with translate_os_errors(directory):
         fsync.fsync_path(directory)
-
-
-def fsync_file(path: Path) -> None:
-    """Fsync a file and its parent directory, making content and name durable. Raises StoreError on failure."""
-    with translate_os_errors(path):
-        fsync.fsync_path(path)
-    fsync_directory(path.parent)
 
 
 def batched_in_clauses(values: Iterable[Value]) -> Iterator[tuple[str, list[Value]]]:

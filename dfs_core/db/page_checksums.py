@@ -13,9 +13,11 @@ from __future__ import annotations
 
 import os
 import struct
+import threading
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import AbstractContextManager, closing, nullcontext
 from pathlib import Path
+from weakref import WeakValueDictionary
 
 import apsw
 
@@ -29,7 +31,7 @@ _HEADER_BYTES, _PAGE_SIZE_AT, _RESERVED_AT = 100, 16, 20  # size of the file hea
 _PAGE_BYTES_MAX = 65_536
 _BUSY_TIMEOUT_MS = 10_000
 _STATEMENTS = 256  # size of each connection's cache of prepared statements
-_PROGRESS_STEPS = 4000  # of SQLite's virtual machine: about a thousand rows
+PROGRESS_STEPS = 4000  # of SQLite's virtual machine: about a thousand rows
 
 
 def _extension() -> str:
@@ -63,6 +65,19 @@ _UNCHECKED, _CHECKED, MISSING = _load()
 
 unchecked: set[Path] = set()  # databases with stale checksums that could not be rewritten for lack of space
 
+_opening_locks: WeakValueDictionary[Path, threading.Lock] = WeakValueDictionary()
+_finding_lock = threading.Lock()
+
+
+def opening_lock(path: Path) -> threading.Lock:
+    """Return the lock that keeps a database from being replaced (`rewrite.py`) while a reader opens it.
+
+    The reader holds it until its first read. From then on, SQLite's own file lock shows that the database is in use.
+    """
+    resolved = path.resolve()
+    with _finding_lock:
+        return _opening_locks.setdefault(resolved, threading.Lock())
+
 
 def connect(path: Path, *, mode: str, checked: bool = True) -> apsw.Connection:
     """Open a database with `mode` "ro" or "rw". Checksums are enabled if the file is empty and opened for writing.
@@ -82,7 +97,7 @@ def connect(path: Path, *, mode: str, checked: bool = True) -> apsw.Connection:
     elif not disk_key and mode == "rw" and not MISSING and path.stat().st_size == 0:
         connection.reserve_bytes("main", _RESERVED_BYTES)
     connection.execute(f"PRAGMA temp_store = {'MEMORY' if disk_key else 'FILE'}")  # such files are never encrypted
-    connection.execute("PRAGMA secure_delete = OFF").fetchall()  # it costs writes, and `UnusedSpace.rewrite` does more
+    connection.execute("PRAGMA secure_delete = OFF").fetchall()  # it costs writes, and `rewrite.py` does more
     return connection
 
 
@@ -95,7 +110,8 @@ def attach(connection: apsw.Connection, path: Path, name: str, *, checked: bool 
     if disk_key and path.suffix != portable.SUFFIX:
         page_encryption.choose_cipher(connection)
         key_text = page_encryption.key_text(disk_key)
-    connection.execute(f"ATTACH ? AS {name} KEY ?", (_uri(path, "ro", checked, disk_key), key_text))
+    with opening_lock(path):
+        connection.execute(f"ATTACH ? AS {name} KEY ?", (_uri(path, "ro", checked, disk_key), key_text))
 
 
 def _uri(path: Path, mode: str, checked: bool, disk_key: bytes | None) -> str:
@@ -154,19 +170,25 @@ def checksum_matches(page: bytes | bytearray) -> bool:
     return len(page) % 8 == 0 and struct.pack("<2I", *wal_checksum(bytes(page[:-8]))) == page[-8:]
 
 
-def copy(source: Path, target: Path, *, checked: bool = True, on_progress: Callable[[], None] | None = None) -> None:
+def copy(
+    source: Path,
+    target: Path,
+    *,
+    checked: bool = True,
+    starting: AbstractContextManager[None] | None = None,
+    on_progress: Callable[[], None] | None = None,
+) -> None:
     """Copy all rows of `source`, which may be in use, to the new database `target` with page checksums. Does not fsync.
 
     `VACUUM INTO` cannot be used: it omits the checksum of every page that it writes before page 1. Raises apsw.Error or
     OSError on failure, which may leave an incomplete `target`. `on_progress` is called often, and may raise to stop.
+    The read snapshot of `source` is taken within `starting`.
     """
     target.unlink(missing_ok=True)
     os.close(os.open(target, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
     connection = connect(target, mode="rw")
     run = connection.execute
     try:
-        if on_progress:
-            connection.set_progress_handler(lambda: bool(on_progress()), _PROGRESS_STEPS)
         run("PRAGMA main.journal_mode = OFF")
         attach(connection, source, "source", checked=checked)
         run("PRAGMA main.synchronous = OFF")
@@ -174,6 +196,10 @@ def copy(source: Path, target: Path, *, checked: bool = True, on_progress: Calla
         run("PRAGMA main.auto_vacuum = INCREMENTAL")  # a database that is replaced by this copy inherits the mode
         run(f"PRAGMA main.application_id = {run('PRAGMA source.application_id').get}")  # writes the first page
         run("BEGIN")
+        with starting or nullcontext():
+            run("SELECT 1 FROM source.sqlite_schema LIMIT 1").fetchall()
+        if on_progress:
+            connection.set_progress_handler(lambda: bool(on_progress()), PROGRESS_STEPS)
         run(f"PRAGMA main.user_version = {run('PRAGMA source.user_version').get}")
         parts = run(
             "SELECT type, name, sql FROM source.sqlite_schema WHERE sql NOT NULL AND name NOT LIKE 'sqlite_%'"

@@ -12,16 +12,16 @@ from __future__ import annotations
 
 import logging
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
-from pathlib import Path
 from typing import NamedTuple
 
 from dfs_core.db import page_checksums
-from dfs_core.db.connection import Connection, checkpoint_separately, replace_content, transaction, translate_errors
+from dfs_core.db.connection import replace_content, transaction, translate_errors
 from dfs_core.db.page_usage import PageUsage, page_usage
+from dfs_core.db.writer import Writer
 from dfs_core.disk.io_error_classification import translate_os_errors
-from dfs_core.errors import StoreError, StoreFull
+from dfs_core.errors import StoreFull
 from dfs_core.limits import KIB, MIB
 
 _log = logging.getLogger(__name__)
@@ -31,8 +31,7 @@ WORTHWHILE_BYTES = MIB  # less than this is not released
 WAL_KEPT_BYTES = 4 * MIB  # enough for the largest batch of deletions
 REBUILT_BYTES_MAX = 32 * MIB  # of pages in use, while the node runs: writes wait for the copy
 _REBUILD_MARGIN_BYTES = 8 * MIB
-_READER_WAIT_MS = 200
-_LOCKED_PAGES_MAX = 4096  # `empty_wal` copies no more than this while writes wait
+READER_WAIT_MS = 200
 _INCREMENTAL = 2  # a value of `PRAGMA auto_vacuum`
 
 
@@ -49,39 +48,41 @@ def _room_for_copy(pages: PageUsage) -> int:
 
 
 class UnusedSpace:
-    """Manages the unused space of the database at `path`, whose only writer is `connection`, guarded by `lock`.
+    """Manages the unused space of a database whose only writer is `writer`, guarded by `lock`.
 
     All methods do blocking I/O, and raise StoreError if the file is unusable.
     """
 
-    def __init__(self, connection: Connection, path: Path, lock: AbstractContextManager[object]) -> None:
-        self._connection, self._path, self._lock = connection, path, lock
-        self._wal, self._copy = (path.with_name(path.name + suffix) for suffix in ("-wal", ".new"))
+    def __init__(self, writer: Writer, lock: AbstractContextManager[object]) -> None:
+        self.writer = writer
+        self._path = writer.path
+        self._lock = lock
+        self.wal_path = self._path.with_name(f"{self._path.name}-wal")
+        self.copy_path = self._path.with_name(f"{self._path.name}.new")
         self.spare_bytes = 0  # of empty pages that are not released
-        self.is_rewriting = False  # the WAL may hold the whole database, so the writer must not checkpoint it
+        self.is_rewriting = False  # a `Rewrite` is running; it owns `copy_path`, and checkpoints the WAL
 
     @contextmanager
-    def _locked(self) -> Iterator[None]:
+    def locked(self) -> Iterator[None]:
+        """Hold the writer's lock for the block, and raise its errors as StoreError."""
         with self._lock, translate_errors(self._path), translate_os_errors(self._path):
             yield
 
     def measure(self) -> UnusedBytes:
         """Return the unused space, without the spare pages."""
-        if self.is_rewriting:  # that frees all of it, and may hold the lock for long
+        if self.is_rewriting:  # that frees all of it
             return UnusedBytes(0, 0)
-        with self._locked():
-            pages = page_usage(self._connection, self._path)
+        with self.locked():
+            pages = page_usage(self.writer, self._path)
             in_file, in_wal = self._excess_in_file(pages), self._excess_in_wal()
             can_shrink = self._is_incremental() or self._can_rebuild(pages)
         return UnusedBytes(in_file + in_wal, in_wal + (in_file if can_shrink else 0))
 
     def release_some(self) -> bool:
         """Return a part of the unused space to the file system. Returns False if no more can be released now."""
-        if self.is_rewriting:
-            return False
-        with suppress(StoreFull), self._locked():
-            pages = page_usage(self._connection, self._path)
-            if not (self._excess_in_file(pages) or self._excess_in_wal()):
+        with suppress(StoreFull), self.locked():
+            pages = page_usage(self.writer, self._path)
+            if self.is_rewriting or not (self._excess_in_file(pages) or self._excess_in_wal()):
                 return False
             if not self.restart_wal():  # every further step would grow the WAL
                 return False
@@ -94,65 +95,36 @@ class UnusedSpace:
 
     def convert(self) -> None:
         """Rebuild a database of an older release, however large, if a quarter of it is unused. Call this at startup."""
-        with suppress(StoreFull), self._locked():
-            self._copy.unlink(missing_ok=True)  # left by a crash
-            pages = page_usage(self._connection, self._path)
+        with suppress(StoreFull), self.locked():
+            self.delete_copy()  # left by a crash
+            pages = page_usage(self.writer, self._path)
             is_wasteful = self._excess_in_file(pages) > pages.used_bytes // 3
             if is_wasteful and not self._is_incremental() and self._has_room_for_copy(pages):
                 self._rebuild()
                 self._shrink_wal()
 
-    @contextmanager
-    def rewriting(self) -> Iterator[None]:
-        """Set `is_rewriting` for the block, which calls `rewrite` and then `empty_wal`. Does no I/O."""
-        self.is_rewriting = True
-        try:
-            yield
-        finally:
-            self.is_rewriting = False
+    def delete_copy(self) -> None:
+        """Delete `copy_path` and the temporary files that are named after it."""
+        with translate_os_errors(self.copy_path):
+            for path in self._path.parent.iterdir():
+                if path.name.startswith(self.copy_path.name):
+                    path.unlink()
 
-    def rewrite(self, on_progress: Callable[[], None]) -> None:
-        """Replace every page, so that nothing is left of deleted rows once `empty_wal` has succeeded. Writes wait.
-
-        `PRAGMA secure_delete` would not do: when SQLite moves rows to another page, it may leave copies in the old one.
-        `on_progress` is called often, and may raise to give up; the database is then unchanged. Raises StoreFull if the
-        disk has no room for a copy.
-        """
-        with self._locked():
-            pages = page_usage(self._connection, self._path)
-            if not self._has_room_for_copy(pages):
-                raise StoreFull(
-                    f"rewriting {self._path.name} needs {_room_for_copy(pages) // MIB + 1} MiB of free space"
-                )
-            self.restart_wal()
-            try:
-                self._replace_by_copy(on_progress)
-            except BaseException:
-                with suppress(StoreError):  # the pages that were rolled back still take space
-                    self._truncate_wal()
-                raise
-
-    def empty_wal(self) -> bool:
-        """Checkpoint the WAL and truncate it, with the old pages in it. Returns False if a reader still needs it."""
-        if not 0 <= checkpoint_separately(self._path) <= _LOCKED_PAGES_MAX:
-            return False
-        with self._locked():
-            return self._truncate_wal()
-
-    def _truncate_wal(self) -> bool:
-        with translate_errors(self._path), self._setting("busy_timeout", _READER_WAIT_MS):
+    def truncate_wal(self) -> bool:
+        """Checkpoint and empty the WAL. Returns False if a reader still needs it. The caller must hold the lock."""
+        with translate_errors(self._path), self._setting("busy_timeout", READER_WAIT_MS):
             return not self._pragma("wal_checkpoint(TRUNCATE)")
 
     def keep_spare(self) -> None:
         """Grow the file to `spare_bytes` of empty pages, and the WAL to the same size, if the disk has room."""
-        with suppress(StoreFull), self._locked():
-            unused_bytes = page_usage(self._connection, self._path).unused_bytes
-            is_short = min(unused_bytes, self._wal.stat().st_size) < self.spare_bytes * 3 // 4
+        with suppress(StoreFull), self.locked():
+            unused_bytes = page_usage(self.writer, self._path).unused_bytes
+            is_short = min(unused_bytes, self.wal_path.stat().st_size) < self.spare_bytes * 3 // 4
             has_room = is_short and shutil.disk_usage(self._path.parent).free > 2 * self.spare_bytes
             if has_room and not self.is_rewriting and self.restart_wal():
-                with transaction(self._connection):  # random, since the file system may compress
-                    self._connection.execute(f"CREATE TABLE spare AS SELECT randomblob({self.spare_bytes})")
-                    self._connection.execute("DROP TABLE spare")
+                with transaction(self.writer):  # random, since the file system may compress
+                    self.writer.execute(f"CREATE TABLE spare AS SELECT randomblob({self.spare_bytes})")
+                    self.writer.execute("DROP TABLE spare")
                 self.restart_wal()
 
     def restart_wal(self) -> bool:
@@ -160,7 +132,7 @@ class UnusedSpace:
 
         Returns False if a reader still needs the WAL, or if the database file has no room to grow.
         """
-        with suppress(StoreFull), translate_errors(self._path), self._setting("busy_timeout", _READER_WAIT_MS):
+        with suppress(StoreFull), translate_errors(self._path), self._setting("busy_timeout", READER_WAIT_MS):
             return not self._pragma("wal_checkpoint(RESTART)")
         return False
 
@@ -169,7 +141,7 @@ class UnusedSpace:
         return excess if excess >= WORTHWHILE_BYTES else 0
 
     def _excess_in_wal(self) -> int:
-        excess = self._wal.stat().st_size - WAL_KEPT_BYTES
+        excess = self.wal_path.stat().st_size - WAL_KEPT_BYTES
         return excess if excess >= WORTHWHILE_BYTES else 0
 
     def _shrink_file(self, pages: PageUsage) -> bool:
@@ -179,7 +151,7 @@ class UnusedSpace:
         elif self._is_incremental():
             excess = self._excess_in_file(pages)
             step_bytes = excess if excess < WORTHWHILE_BYTES + STEP_BYTES else STEP_BYTES
-            self._connection.execute(f"PRAGMA incremental_vacuum({step_bytes // self._pragma('page_size')})").fetchall()
+            self.writer.execute(f"PRAGMA incremental_vacuum({step_bytes // self._pragma('page_size')})").fetchall()
         else:
             return False
         return True
@@ -187,7 +159,7 @@ class UnusedSpace:
     def _shrink_wal(self) -> None:
         if self._excess_in_wal() and self.restart_wal():
             with self._setting("journal_size_limit", WAL_KEPT_BYTES):  # it applies at the next commit
-                self._connection.execute(f"PRAGMA user_version = {self._pragma('user_version')}")
+                self.writer.execute(f"PRAGMA user_version = {self._pragma('user_version')}")
 
     def _is_incremental(self) -> bool:
         return self._pragma("auto_vacuum") == _INCREMENTAL
@@ -203,17 +175,17 @@ class UnusedSpace:
         self._replace_by_copy()
         self.restart_wal()
 
-    def _replace_by_copy(self, on_progress: Callable[[], None] = lambda: None) -> None:
+    def _replace_by_copy(self) -> None:
         """Replace the content by a compact copy. VACUUM would write its copy outside the data directory."""
         try:
-            page_checksums.copy(self._path, self._copy, on_progress=on_progress)  # no fsync: a crash discards it
-            replace_content(self._connection, self._copy, on_progress)
+            page_checksums.copy(self._path, self.copy_path)  # no fsync: a crash discards it
+            replace_content(self.writer.connected(), self.copy_path)
         finally:
-            self._copy.unlink(missing_ok=True)
-            self._connection.execute("PRAGMA shrink_memory")  # the copy has filled the page cache
+            self.copy_path.unlink(missing_ok=True)
+            self.writer.execute("PRAGMA shrink_memory")  # the copy has filled the page cache
 
     def _pragma(self, name: str) -> int:
-        return int(self._connection.execute(f"PRAGMA {name}").fetchall()[0][0])
+        return int(self.writer.execute(f"PRAGMA {name}").fetchall()[0][0])
 
     @contextmanager
     def _setting(self, name: str, value: int) -> Iterator[None]:

@@ -637,7 +637,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     autolock: AutolockSetup | None = None  # None without autolock; never sent to vaults
     unlock_refusals: list[UnlockRefusal] = []  # the locked nodes that are asking it in vain
     disk_losses: int = 0  # rises whenever it may have lost copies; up to 0.13.0, only with a whole disk
-    is_rewriting: bool = False  # it is erasing purged files, which any new log entry can interrupt
+    is_rewriting: bool = False  # ignored; release 0.13.0 sets it while it erases purged files
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

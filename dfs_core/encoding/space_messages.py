@@ -145,6 +145,7 @@ class ErasureKnown(Message, frozen=True, tag="erasure_known"):
     kept: list[str] = msgspec.field(
         default_factory=list
     )  # old databases in its data directory, which only users delete
+    is_advancing: bool = False  # the requested erasure has made progress during this request
     protocol = 16
 
 
@@ -155,6 +156,7 @@ class ErasePurged(Message, frozen=True, tag="erase_purged"):
     """
 
     now: bool = False
+    is_repeated: bool = False  # only wait for the erasure that was requested, and add no later purges to it
     reply = ErasureKnown
     senders = FULL
     protocol = 16

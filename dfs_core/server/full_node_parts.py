@@ -136,7 +136,6 @@ class FullParts:
             self.replica.expected.run(self.context.clock),
             self.aborted_uploads.run(),
             self.gc.run(),
-            self.eraser.run(),
             self.eraser.purges.run(),
             self.replica.number_skip.run(),
             replace_lost_member_lists(self.context),
@@ -291,7 +290,7 @@ def build_full_parts(
     replica.observe(expiry)
     eraser = Eraser(
         replica,
-        info=info,
+        workers=chunk_service.worker_pool,
         data_dir=local.data_dir.path,
         state=local.state,
         chunks=chunks,
@@ -301,7 +300,7 @@ def build_full_parts(
     )
     replica.observe(eraser)
     workers: list[Worker] = [audit.audit, expiry, MarkOutWorker(context), level_worker, gc.worker]
-    for worker in (*workers, recovery.snapshot_worker, *([drill] if drill else [])):
+    for worker in (*workers, recovery.snapshot_worker, eraser, *([drill] if drill else [])):
         chunk_service.worker_pool.add(worker)
     chunk_service.on_hurry(audit.audit.recheck_all)
 

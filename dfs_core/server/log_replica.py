@@ -106,7 +106,6 @@ class LogReplica:
             admit=self.admission.admit_commands,
             log_writes=context.storage.log,
             on_changed=context.changes.notify,
-            needs_quiet=lambda: _is_any_rewriting(context, reports()),
             seals=EntrySealer(
                 cluster=context.cluster,
                 secrets=lambda: keyring.secrets,
@@ -177,10 +176,3 @@ class LogReplica:
         """Close the files without waiting for anything, as the end of a process does. See `Node.abandon`."""
         for file in (self.catalog, self.applier, self.log):
             file.close()
-
-
-def _is_any_rewriting(context: NodeContext, reports: Mapping[NodeId, NodeReport]) -> bool:
-    """Return whether a reachable full node rewrites its databases. A vault may not delay the log's clock."""
-    reachable = context.peers.alive() | {context.node}
-    rewriting = (node for node, report in reports.items() if report.is_rewriting and node in reachable)
-    return any(context.members.layout.has_role(node, "full") for node in rewriting)

@@ -13,12 +13,12 @@ from dfs_core.db.connection import (
     Connection,
     check_pages,
     checkpoint,
-    close_writable,
     open_writable,
     transaction,
     translate_errors,
 )
 from dfs_core.db.unused_space import UnusedSpace
+from dfs_core.db.writer import Writer
 from dfs_core.errors import StoreFull
 from dfs_core.store.durable_io import DiskReserve, using_reserve
 
@@ -41,10 +41,9 @@ class SharedDatabase:
         self.path = path
         self.reserve: DiskReserve | None = None  # set by a running node
         self._lock = threading.RLock()
-        self._connection = open_writable(
-            path, marker=marker, schema_version=schema_version, schema=schema, durable=synced
-        )
-        self.unused_space = UnusedSpace(self._connection, path, self._lock)
+        connection = open_writable(path, marker=marker, schema_version=schema_version, schema=schema, durable=synced)
+        self._connection = Writer(connection, path, durable=synced)
+        self.unused_space = UnusedSpace(self._connection, self._lock)
 
     @contextmanager
     def reading(self) -> Iterator[Connection]:
@@ -78,4 +77,4 @@ class SharedDatabase:
     def close(self) -> None:
         """Close the database. Idempotent. Afterwards, all other calls raise StoreError."""
         with self._lock, translate_errors(self.path):
-            close_writable(self._connection, self.path)
+            self._connection.close()

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import pkgutil
 import shutil
 import threading
 from collections.abc import Iterator
@@ -18,6 +19,7 @@ from dfs_core.server.cluster_join import join
 from dfs_core.store.local_backend import FileChunkStore
 from tests.support.autolock import also_with_encrypted_nodes
 from tests.support.chunks_on_disk import chunks_on_disk
+from tests.support.raw_search import files_with
 from tests.support.virtual_time import advance_until
 from tests.support.waiting import eventually
 
@@ -254,3 +256,39 @@ async def test_a_vault_without_a_free_block_holds_and_releases_deleted_chunks(mo
         fill_with_other_data(disk)
         await on_vault.held(release=True)
         await eventually(on_vault.status, lambda _: shutil.disk_usage(disk).free > 7 * MIB)
+
+
+@also_with_encrypted_nodes
+@pytest.mark.parametrize(
+    "step", ["rewrite.page_usage", "rewrite.ChangeRecorder", "rewrite.replay", "writer.reopen_writable"]
+)
+async def test_an_erasure_survives_a_disk_that_fills_up_at_any_step(mount, monkeypatch, step):
+    disk = mount(200)
+    take_step = pkgutil.resolve_name(f"dfs_core.db.{step}")
+
+    def fill_first(*arguments, **named):
+        fill_with_other_data(disk)
+        return take_step(*arguments, **named)
+
+    await asyncio.to_thread(init, disk / "node", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=MIB)
+    async with AsyncExitStack() as running:
+        node = await run(running, disk / "node")
+        client = await running.enter_async_context(Client.connect(str(node.ready_line["control"])))
+        await client.store("before", b"kept")
+        await client.store("TOPSECRET", b"x")
+        await client.remove("TOPSECRET", purge=True)
+        with monkeypatch.context() as patched:
+            patched.setattr(f"dfs_core.db.{step}", fill_first)
+            assert (await client.free("deleted", report=False)).unerased
+            await eventually(
+                client.workers, lambda all_: any(w.name == "erase" and "space" in w.last_error for w in all_)
+            )
+            await asyncio.sleep(3)  # the other parts of the node meet the full disk, too
+            assert await client.retrieve("before") == b"kept"
+        (disk / "ballast").unlink()
+        await eventually(lambda: client.free("deleted"), lambda found: not found.unerased)
+        await eventually(client.status, lambda status: "no files can be added" not in str(status.alarms))
+        await client.store("after", b"kept")
+        assert [entry.key async for entry in client.keys("")] == ["after", "before"]
+        await asyncio.to_thread(node.full.catalog.check)
+        assert not files_with(disk, [b"TOPSECRET"])

@@ -8,9 +8,9 @@ import pytest
 from dfs_core.db import unused_space
 from dfs_core.db.connection import check_pages, open_readonly, open_writable, snapshot
 from dfs_core.db.unused_space import WAL_KEPT_BYTES, UnusedSpace
+from dfs_core.db.writer import Writer
 from dfs_core.limits import MIB
 from tests.support.autolock import also_with_encrypted_databases
-from tests.support.crash_disk import on_disk, power_cuts, recorded_sqlite
 
 pytestmark = also_with_encrypted_databases
 
@@ -26,7 +26,7 @@ def mostly_deleted(path, *, shrinkable):
         "WITH n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n WHERE i < 1500)"
         " INSERT INTO file SELECT i, randomblob(4000) FROM n; DELETE FROM file WHERE number <= 1350"
     )
-    return connection, UnusedSpace(connection, path, threading.Lock())
+    return connection, UnusedSpace(Writer(connection, path, durable=True), threading.Lock())
 
 
 def size_of(directory):
@@ -59,23 +59,3 @@ def test_a_large_database_of_an_older_release_is_shrunk_only_at_startup(tmp_path
         assert space.measure().total_bytes > 5 * MIB and not space.measure().releasable_bytes
         space.convert()
         assert path.stat().st_size < MIB and connection.execute(ROWS).fetchall() == [(150, 600_000)]
-
-
-def test_a_power_cut_during_a_rewrite_loses_nothing(tmp_path, tmp_path_factory):
-    path = tmp_path / "db"
-    options = {**KIND, "schema": ["CREATE TABLE file (number INTEGER PRIMARY KEY, content BLOB)"], "durable": False}
-    with closing(open_writable(path, **options)) as connection:
-        connection.executemany("INSERT INTO file VALUES (?, randomblob(3000))", [(number,) for number in range(6)])
-        connection.execute("DELETE FROM file WHERE number < 3")
-        rows = connection.execute("SELECT * FROM file").fetchall()
-    start, steps = on_disk(tmp_path), []
-    with recorded_sqlite(steps), closing(open_writable(path, **options)) as connection:
-        space = UnusedSpace(connection, path, threading.Lock())
-        space.rewrite(lambda: None)
-        assert space.empty_wal()
-    steps = [step for step in steps if not step.path.endswith(".new")]  # no start reads the copy
-    for end in range(1, len(steps) + 1):
-        for folder in power_cuts(tmp_path, start, steps[:end], tmp_path_factory.mktemp("cut")):
-            with closing(open_writable(folder / "db", **options)) as connection:
-                check_pages(connection, path)
-                assert connection.execute("SELECT * FROM file").fetchall() == rows

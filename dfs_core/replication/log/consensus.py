@@ -192,7 +192,6 @@ class Consensus:
         admit: Callable[[Sequence[AnyCommand]], Awaitable[None]] | None = None,
         log_writes: Operations | None = None,
         on_changed: Callable[[], None] = lambda: None,
-        needs_quiet: Callable[[], bool] = bool,
     ) -> None:
         """Load the Raft state from `log`. Nothing happens until `run` is called.
 
@@ -202,10 +201,9 @@ class Consensus:
         `why_voters_wait(awaited, voters)` explains which nodes wait for others before they vote, and
         `why_refused(voters)` which voters refuse this node. `admit(commands)` may delay or refuse a proposal.
         `log_writes` watches how long the writes to the log take. `on_changed` is called when the leader or the log has
-        changed. While `needs_quiet()` is true, an idle leader postpones its ticks as long as it may.
+        changed.
         """
         self._on_changed = on_changed
-        self._needs_quiet = needs_quiet
         self._idle_heartbeat_s = settings.idle_heartbeat_s
         self._log_writes = log_writes or Operations("")
         self._admit = admit
@@ -863,7 +861,7 @@ class Consensus:
         pause_s = now - self._last_entry_at
         if pause_s >= TICK_INTERVAL_S_MAX:
             return True
-        return pause_s >= max(TICK_S, (now - self._busy_at) / IDLE_DIVISOR) and not self._needs_quiet()
+        return pause_s >= max(TICK_S, (now - self._busy_at) / IDLE_DIVISOR)
 
     def _advance_log_time(self, now: float) -> None:
         """Keep the log's clock running in an idle cluster, by appending one Tick entry for each elapsed minute."""

@@ -108,7 +108,6 @@ class NodeInfo:
     past_ms: int = 0  # as in NodeReport
     restore_points: int = 0  # as in NodeReport
     losses: Callable[[], int] = int  # returns `Inventory.losses`
-    is_rewriting: bool = False  # as in NodeReport
     alerts: str = ""  # as in NodeReport
     operators: dict[NodeId, float] = field(default_factory=dict)  # wall-clock time of each one's last request
     folders: list[WatchedFolder] = field(default_factory=list)  # folders that clients are currently syncing
@@ -344,7 +343,6 @@ class StatusSource:
             autolock=self._autolock(),
             unlock_refusals=self._unlock_refusals(),
             disk_losses=info.losses(),
-            is_rewriting=info.is_rewriting,
         )
         return info.own_report
 

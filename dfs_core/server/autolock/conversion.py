@@ -37,7 +37,7 @@ _OTHER_SECRET = re.compile(
     r"|former[-.]\w+/[\w.-]+\.new|certificates/(\d+|tmp\w+)/(signer\.pem|server\.pem|tmp\w+)"
 )
 _SEARCHED = ("identity", "secrets", "certificates", "quarantine", "former[-.]*")
-_LEFTOVERS = ("tmp/*", "snapshot.part", "snapshot.whole*", "state.new", "*.sqlite.new")  # nothing needs them
+_LEFTOVERS = ("tmp/*", "snapshot.part", "snapshot.whole*", "state.new", "*.sqlite.new*")  # nothing needs them
 _DURABLE = (LOG_NAME, STATE_NAME)
 
 

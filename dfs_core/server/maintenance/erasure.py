@@ -11,9 +11,7 @@ The log is compacted only as far as nobody needs it:
 - A stored catalog snapshot must cover them. A node that is alone repairs its catalog from that snapshot and the rest of
   the log, and the next snapshot extends it by the rest of the log.
 
-Changes wait while a database is rewritten. So that none of them fails, the rewrite is given up when one has waited for
-`HOLD_S`, and tried again at a quiet moment. A node reports that it is rewriting, so that an idle leader postpones its
-ticks; they would otherwise end every rewrite that takes more than a minute.
+The node keeps working while its databases are rewritten (`db/rewrite.py`).
 
 Every step can be repeated, so an interrupted erasure just starts again. Without a purge, nothing is read or written.
 """
@@ -23,7 +21,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -33,10 +30,11 @@ from dfs_core.advice import START_OR_REMOVE, it, with_advice
 from dfs_core.catalog.apply import LogMoment
 from dfs_core.catalog.apply_context import ApplyResult, SettingChanged
 from dfs_core.catalog.settings import SETTINGS
+from dfs_core.db.rewrite import Rewrite
 from dfs_core.db.unused_space import UnusedSpace
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.space_messages import ErasePurged, ErasureKnown
-from dfs_core.errors import DfsError, FenceBehind, Refused
+from dfs_core.errors import DfsError, FenceBehind
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.name_lists import some_names
@@ -44,8 +42,8 @@ from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
 from dfs_core.replication.workers.expiry import forget_purged_keys
+from dfs_core.replication.workers.worker import WorkerPool, WorkerStats
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.db_repair import LOG_NAME, quarantined_databases
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.purge_record import PurgeRecord
@@ -54,19 +52,16 @@ from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 
 PERIOD_MS_MIN = 10_000  # however short the grace period is
-LATE_DIVISOR = 16  # an erasure may wait longer by this part of the period, for further purges or for a quiet moment
-QUIET_S = 5.0  # without a new entry
-HOLD_S = 3.0  # less than a read waits for the catalog (`CATCH_UP_S`), or a write for its commit
-STEP_S, HURRIED_STEP_S, RETRY_S = 5.0, 0.2, 600.0
-RETRY_FACTOR = 4  # the first retry comes soon, because the vaults' receipts for the snapshot interrupt a long rewrite
+LATE_DIVISOR = 16  # an erasure may wait longer by this part of the period, for further purges
+STEP_S = 5.0
+HURRIED_STEP_S = 0.2
+READERS_S = 1.0  # between two attempts to replace a database that is being read
+RETRY_FACTOR = 20  # a failed erasure is repeated after this many times its duration, to spare the disk …
+RETRY_S_MAX = 3600.0  # … or after this time
 WAIT_S = 10.0  # a request is answered after this time, even if the erasure continues
 LEADER_S = 5.0  # a follower leaves the snapshot to the leader for this long …
 SNAPSHOT_BYTES_S = 2 * MIB  # … plus the time that a slow machine needs for it, or all nodes would store one at once
-PACKS_S = 600.0  # after this time, packs are compacted without the erasure waiting for it
-
-_TOO_BUSY = (
-    "rewriting its catalog needs a pause in the changes; if this lasts, stop all uploads and repeat 'dfs-core free'"
-)
+PACKS_S = 600.0  # a step ends after this time, so that a hanging disk does not hold up the erasure of later purges
 
 _log = logging.getLogger(__name__)
 
@@ -79,13 +74,15 @@ class _DamagedDatabases(NamedTuple):
 
 
 class Eraser:
-    """Schedules and carries out the erasures of one full node."""
+    """The worker that schedules and carries out the erasures of one full node."""
+
+    name = "erase"
 
     def __init__(
         self,
         replica: LogReplica,
         *,
-        info: NodeInfo,
+        workers: WorkerPool,
         data_dir: Path,
         state: NodeState,
         chunks: ChunkManager,
@@ -97,16 +94,20 @@ class Eraser:
         self._replica, self._context, self._applier = replica, replica.context, replica.applier
         self._catalog, self._clock = replica.catalog, replica.context.clock
         self._data_dir, self._state, self._chunks, self._reader = data_dir, state, chunks, reader
-        self._info = info
+        self._workers = workers
+        self.stats = WorkerStats()
         self._snapshots, self._forbidden = snapshots, forbidden
         self._wake = asyncio.Event()
         is_repaired = bool(self._quarantined().unneeded)
         self.purges = PurgeRecord(state, self._applier, on_scheduled=self._wake.set, is_repaired=is_repaired)
         self._applied_at = self._clock.now()
-        self._hurry_until = -math.inf
-        self._retry_s = STEP_S
+        self._wait_s = 0.0
+        self._progress = 0  # grows while an erasure advances
+        self._failure: DfsError | None = None
+        self._retry_at = -math.inf
+        self._rewritten: dict[UnusedSpace, LogMoment] = {}  # the purge of which each database has no trace
+        self._next_chunk = b""  # the oldest one that the collector has yet to delete
         self._lacks_snapshot_since: float | None = None
-        self._delay = ""  # what the erasure that is due waits for
 
     # -- noticing purges
 
@@ -114,9 +115,8 @@ class Eraser:
         """Schedule an erasure if these entries have purged a file, or may have changed the grace period."""
         self._applied_at = self._clock.now()
         self.purges.update()
-        if self._is_pending and any(
-            isinstance(change, SettingChanged) for result in results for change in result.changes
-        ):
+        changes = (change for result in results for change in result.changes)
+        if self._is_pending and any(isinstance(change, SettingChanged) for change in changes):
             self._wake.set()
 
     def reload_soon(self) -> None:
@@ -138,16 +138,34 @@ class Eraser:
         is_current = await self._context.consensus.catch_up()
         if not request.now:
             return ErasureKnown(self._is_pending)
-        self.purges.request()
-        if self._is_pending:
-            self._hurry_until = self._clock.now() + WAIT_S
-            self._wake.set()
-        while self.purges.is_requested and self._clock.now() < self._hurry_until and not self._absent_nodes():
+        began = self._clock.now()
+        progress = self._progress + self._snapshots.stats.done
+        if not request.is_repeated:
+            self.purges.request()
+            self._failure = None
+        if self.purges.is_requested:
+            self._workers.run_now(self._snapshots.name)  # it rests for up to a minute after a large snapshot
+        while self.purges.is_requested and self._clock.now() < began + WAIT_S and not self._why_stuck():
+            self._workers.run_now(self.name)
             await self._clock.sleep(HURRIED_STEP_S)
         kept = await asyncio.to_thread(self._kept_databases)
         if self.purges.is_requested:
-            return ErasureKnown(True, self._absent_nodes() or self._delay or "the work continues", kept)
+            if why := self._why_stuck():
+                return ErasureKnown(True, why, kept)
+            snapshots = self._workers.status(self._snapshots.name)
+            is_storing = snapshots.state == "busy" and not 0 <= snapshots.last_error_s <= self._clock.now() - began
+            is_advancing = is_storing or self._progress + snapshots.done > progress
+            return ErasureKnown(True, self.stats.detail or "the work continues", kept, is_advancing)
         return ErasureKnown(not is_current, "" if is_current else "the log is not up to date there", kept)
+
+    def _why_stuck(self) -> str:
+        """Return why it is useless to wait for the erasure, or ""."""
+        if self._workers.status(self.name).paused:
+            return f"the worker '{self.name}' is paused"
+        return self._absent_nodes() or str(self._failure or "")
+
+    def _note_progress(self) -> None:
+        self._progress += 1
 
     def _kept_databases(self) -> list[str]:
         """Return the old databases in the data directory that only users delete. Does blocking I/O."""
@@ -166,19 +184,28 @@ class Eraser:
 
     # -- erasing
 
-    async def run(self) -> None:
-        """Carry out each erasure when it is due. Runs until cancelled."""
-        while True:
-            self._wake.clear()
-            try:
-                wait_s = await self._step()
-            except DfsError as error:
-                self._delay, self._hurry_until, wait_s = str(error), -math.inf, self._retry_s
-                self._retry_s = min(RETRY_FACTOR * wait_s, RETRY_S)
-                _log.warning("cannot erase purged files yet; will try again: %s", error)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(wait_s if wait_s < math.inf else None):
-                    await self._wake.wait()
+    async def step(self) -> bool:
+        """Erase if that is due and possible. Returns False, because `wait` knows when the next step is due."""
+        began = self._clock.now()
+        if self._failure and began < self._retry_at:
+            raise self._failure.with_traceback(None)
+        self._failure = None
+        self._wake.clear()
+        try:
+            self._wait_s = await self._step()
+        except DfsError as error:
+            now = self._clock.now()
+            self._failure = error
+            self._retry_at = now + min(RETRY_FACTOR * (now - began), RETRY_S_MAX)
+            self.stats.detail = ""
+            raise
+        return False
+
+    async def wait(self) -> None:
+        """Sleep until the next step is due, or the schedule has changed."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._wait_s if self._wait_s < math.inf else None):
+                await self._wake.wait()
 
     async def _step(self) -> float:
         """Erase if that is due and possible. Return the seconds until the next step."""
@@ -187,39 +214,32 @@ class Eraser:
         if not self.purges.is_requested and (due_s := await self._due_in_s()) > 0:
             return due_s
         purge = self.purges.scheduled
-        self._delay = await self._obstacle(purge)
-        if self._delay:
-            return self._poll_s
+        self.stats.detail = await self._obstacle(purge)
+        if self.stats.detail:
+            return STEP_S
         await self._erase(purge)
-        self._retry_s = STEP_S
         return HURRIED_STEP_S
-
-    @property
-    def _poll_s(self) -> float:
-        return HURRIED_STEP_S if self._clock.now() < self._hurry_until else STEP_S
 
     async def _due_in_s(self) -> float:
         cluster = await asyncio.to_thread(self._catalog.cluster)
         period_ms = max(cluster.settings["grace_ms"] if cluster else SETTINGS["grace_ms"].default, PERIOD_MS_MIN)
-        late_ms, quiet_s = period_ms // LATE_DIVISOR, self._clock.now() - self._applied_at
-        index, log_ms = self.purges.newest_trace
+        late_ms = period_ms // LATE_DIVISOR
+        quiet_s = self._clock.now() - self._applied_at
+        scheduled = self.purges.scheduled
+        newest = self.purges.newest_trace
         # The log's clock advances only with an entry.
-        due_s = (self.purges.scheduled.log_ms + period_ms - self._applier.log_ms) / 1000 - quiet_s
+        due_s = (scheduled.log_ms + period_ms - self._applier.log_ms) / 1000 - quiet_s
         if due_s > 0:
             return due_s
-        if (
-            index > self.purges.scheduled.entry and log_ms - self.purges.scheduled.log_ms <= late_ms
-        ):  # a folder takes many entries
+        if newest > scheduled and newest.log_ms - scheduled.log_ms <= late_ms:  # a folder takes many entries
             self.purges.extend()
             return HURRIED_STEP_S
-        return min(QUIET_S - quiet_s, due_s + late_ms / 1000)
+        return 0.0
 
     async def _obstacle(self, purge: LogMoment) -> str:
         """Return what the erasure has to wait for, or "" if it can begin."""
         if why := self._forbidden() or self._absent_nodes():
             return why
-        if self._delay == _TOO_BUSY and self._clock.now() - self._applied_at < QUIET_S:
-            return _TOO_BUSY
         if lagging := self._nodes_before(purge.entry):
             return f"{self._named(lagging)} must first catch up with the log"
         if not await self._are_chunks_deleted(purge):
@@ -239,8 +259,12 @@ class Eraser:
 
     async def _are_chunks_deleted(self, purge: LogMoment) -> bool:
         oldest = await asyncio.to_thread(self._catalog.unreferenced, 1)
-        if any(since_ms <= purge.log_ms for _, _, since_ms in oldest):
-            return False
+        for address, _, since_ms in oldest:
+            if since_ms <= purge.log_ms:
+                if self._next_chunk and address != self._next_chunk:
+                    self._note_progress()
+                self._next_chunk = address
+                return False
         with suppress(FenceBehind):
             await self._chunks.fence.wait_for(self._applier.condemned_at)
             return True
@@ -283,52 +307,44 @@ class Eraser:
         if index < purge.entry:  # a node has just joined
             return
         await self._replica.compact_log(index)
-        await asyncio.to_thread(self._applier.forget_refused_keys, purge.entry)
+        await asyncio.to_thread(self._applier.forget_refused_keys, index)
         await asyncio.to_thread(forget_purged_keys, self._state, self._reader)
-        await self._rewrite_databases()
+        await self._rewrite_databases(purge)
         await self._replica.delete_snapshot_files()
         for path in (await asyncio.to_thread(self._quarantined)).unneeded:
             with translate_os_errors(path):
                 await asyncio.to_thread(path.unlink, missing_ok=True)
-        with suppress(TimeoutError):
+        self.stats.detail = "its packs are being compacted"
+        try:
             async with asyncio.timeout(PACKS_S):
                 await self._chunks.store.reclaim()
+        except TimeoutError:
+            return
         self.purges.erased(purge)
+        self.stats.done += 1
+        self.stats.detail = ""
         _log.info("erased the files that were purged up to log index %d", purge.entry)
 
-    async def _rewrite_databases(self) -> None:
-        self._info.is_rewriting = True
+    async def _rewrite_databases(self, purge: LogMoment) -> None:
+        log = self._replica.log
+        readers: dict[UnusedSpace, Callable[[float], None]] = {
+            self._applier.unused_space: self._catalog.disconnect,
+            log.unused_space: log.disconnect_reader,
+            self._state.file.unused_space: lambda _: None,
+        }
+        for database, close_readers in readers.items():
+            if self._rewritten.get(database) != purge:
+                await self._rewrite(database, close_readers)
+                self._rewritten[database] = purge
+
+    async def _rewrite(self, database: UnusedSpace, close_readers: Callable[[float], None]) -> None:
+        name = database.writer.path.name
+        _log.info("rewriting %s to erase purged files", name)
+        self.stats.detail = f"{name} is being rewritten"
+        rewrite = Rewrite(database, close_readers=close_readers, on_progress=self._note_progress)
         try:
-            for owner in (self._applier, self._replica.log, self._state.file):
-                await self._rewrite(owner.unused_space)
+            while not await asyncio.to_thread(rewrite.advance):
+                self.stats.detail = f"a long query or another program still reads {name}"
+                await self._clock.sleep(READERS_S)
         finally:
-            self._info.is_rewriting = False
-
-    async def _rewrite(self, database: UnusedSpace) -> None:
-        """Rewrite `database` and empty its write-ahead log. Raises Refused if changes have waited too long for it."""
-        must_end = threading.Event()
-
-        def check() -> None:
-            if must_end.is_set():
-                raise Refused("busy", _TOO_BUSY)
-
-        with database.rewriting():
-            watcher = asyncio.create_task(self._set_when_changes_wait(must_end))
-            try:
-                await asyncio.to_thread(database.rewrite, check)
-            finally:
-                watcher.cancel()
-                must_end.set()  # if the node is stopping, since closing the database waits for the thread
-            while not await asyncio.to_thread(database.empty_wal):
-                self._delay = "a long query still reads the old content of a database"
-                await self._clock.sleep(self._poll_s)
-        self._delay = ""
-
-    async def _set_when_changes_wait(self, event: threading.Event) -> None:
-        """Set `event` once entries have been waiting for the log or the catalog for `HOLD_S`."""
-        consensus, none_waited_at = self._context.consensus, self._clock.now()
-        while self._clock.now() - none_waited_at < HOLD_S:
-            await self._clock.sleep(HURRIED_STEP_S)
-            if consensus.applied_index >= consensus.commit_index and consensus.durable_index >= consensus.last_index:
-                none_waited_at = self._clock.now()
-        event.set()
+            await asyncio.to_thread(rewrite.close)

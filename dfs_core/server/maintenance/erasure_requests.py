@@ -16,8 +16,9 @@ from dfs_core.model.space_account import DELETED
 from dfs_core.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.maintenance.erasure import WAIT_S, Eraser
+from dfs_core.transport.progress import WorkProgress
 
-TIMEOUT_S = 2 * WAIT_S
+TIMEOUT_S = 3 * WAIT_S  # a node first catches up with the log
 
 
 class ErasureRequests:
@@ -33,10 +34,10 @@ class ErasureRequests:
             return found
         return replace(found, kinds=[replace(each, unerased=each.kind == DELETED) for each in found.kinds])
 
-    async def erase(self, found: FreeableFound) -> FreeableFound:
+    async def erase(self, found: FreeableFound, progress: WorkProgress) -> FreeableFound:
         """Make all nodes erase purged files. Return `found` with a sentence for each reason why some are left."""
         context, named = self._context, self._context.events.name_nodes
-        known = await self._ask_all(ErasePurged(now=True))
+        known = await self._erase_everywhere(progress)
         if not self._eraser.purges.has_purges and not any(each and each.is_pending for each in known.values()):
             return found
         delayed: defaultdict[str, list[str]] = defaultdict(list)
@@ -56,6 +57,16 @@ class ErasureRequests:
             problem = f"purged files stay in the databases of {', '.join(older)}, since erasing them needs dfs 0.13.0"
             notes.append(with_advice(problem, UPGRADE(it=it(len(older)))))
         return replace(found, unerased=[*notes, *kept])
+
+    async def _erase_everywhere(self, progress: WorkProgress) -> dict[NodeId, ErasureKnown | None]:
+        """Request the erasures, and wait for as long as one of them makes progress. Return the last responses."""
+        clock = self._context.clock
+        began = clock.now()
+        known = await self._ask_all(ErasePurged(now=True))
+        while any(each and each.is_advancing for each in known.values()):
+            progress.set(f"erasing purged files, for {clock.now() - began:.0f} s so far")
+            known = await self._ask_all(ErasePurged(now=True, is_repeated=True))
+        return known
 
     async def _ask_all(self, request: ErasePurged) -> dict[NodeId, ErasureKnown | None]:
         nodes = [each.node for each in self._context.members.layout.members if each.holds_secrets]

@@ -23,7 +23,7 @@ RETRY_S = 60.0
 _log = logging.getLogger(__name__)
 
 
-class _Saved(msgspec.Struct, frozen=True):
+class _Document(msgspec.Struct, frozen=True):
     """The content of `DOCUMENT`. Release 0.13.0 saved only the first four fields."""
 
     deleted: int = 0  # `Applier.deleted_versions`
@@ -49,7 +49,7 @@ class PurgeRecord:
         self._applier = applier
         self._on_scheduled = on_scheduled
         data = state.get(DOCUMENT)
-        saved = msgspec.msgpack.decode(data, type=_Saved) if data else _Saved(has_purges=False)
+        saved = msgspec.msgpack.decode(data, type=_Document) if data else _Document(has_purges=False)
         self._saved = saved
         now = LogMoment(applier.applied_index, applier.log_ms)
         self.scheduled = min(LogMoment(saved.index, saved.log_ms), now)  # the catalog may have been rolled back
@@ -102,9 +102,9 @@ class PurgeRecord:
             self.is_requested = False
             self.update()
 
-    def _document(self) -> _Saved:
+    def _document(self) -> _Document:
         deleted = 0 if self._later.entry else self._deleted  # 0 makes any release schedule a second erasure at startup
-        return _Saved(deleted, *self.scheduled, self.is_requested, self.has_purges)
+        return _Document(deleted, *self.scheduled, self.is_requested, self.has_purges)
 
     async def run(self) -> None:
         """Save the record whenever it has changed, also while erasing is paused or busy. Runs until cancelled."""

@@ -75,7 +75,7 @@ class ReclaimApi:
                 await self._gc.free_now()  # an older leader leaves the deleted chunks in the packs
             if request.kinds and not peers.supports(leader, ErasePurged):
                 assert isinstance(answer, FreeableFound)
-                return await self._erasures.erase(answer)
+                return await self._erasures.erase(answer, progress)
             return answer
         if request.kinds and (why := self._forbidden()):
             raise Refused("held", why)
@@ -88,7 +88,7 @@ class ReclaimApi:
             found = await self._survey.measure(progress, directories=not request.kinds)
         if request.kinds:
             await self._delete(request.kinds, request.as_of, progress)
-            found = await self._erasures.erase(found)
+            found = await self._erasures.erase(found, progress)
         return found
 
     async def _delete(self, kinds: Collection[str], as_of: int, progress: WorkProgress) -> None:

@@ -21,7 +21,7 @@ from tests.thrash.long.dashboard import Dashboard
 from tests.thrash.long.ledger import Ledger
 from tests.thrash.long.links import Links
 from tests.thrash.long.machine import Machine
-from tests.thrash.long.purges import Purges
+from tests.thrash.long.purges import Purges, erase
 from tests.thrash.long.report import PATIENCE_S, Failures, repeated, say
 from tests.thrash.long.resources import Resources
 from tests.thrash.long.restic import Restic
@@ -45,6 +45,7 @@ class Life:
         self._ledger = ledger
         self._recorded = failures.recorded
         self._rng = Random(1)
+        self._halves_over = asyncio.Event()
         self._over = asyncio.Event()
         self._damage = Damage(ledger, cluster.desk, self._rng)
         self._dashboard = Dashboard(cluster.desk)
@@ -64,19 +65,22 @@ class Life:
                 self._repeat("the synced folder", folder.round, pause=1.5),
                 self._repeat("backups", self.backups.round, pause=2),
                 self._repeat("restic", self.restic.round, pause=4),
-                self._repeat("purges", self.purges.round, pause=2),
+                self._purge_and_erase(),
                 self._repeat("the dashboard", lambda: self._dashboard.round(self._minute_s / 2), pause=0.01),
                 self._both_halves(),
             )
 
-    async def _repeat(self, name: str, round_: Callable[[], Awaitable[None]], pause: float) -> None:
+    async def _repeat(
+        self, name: str, round_: Callable[[], Awaitable[None]], pause: float, over: asyncio.Event | None = None
+    ) -> None:
+        over = over or self._over
         rounds = 0
-        while not self._over.is_set():
+        while not over.is_set():
             with self._recorded(name):
                 await round_()
                 rounds += 1
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._over.wait(), pause * self._minute_s)
+                await asyncio.wait_for(over.wait(), pause * self._minute_s)
         say(f"{name}: {rounds} rounds")
 
     async def _pause(self, minutes: float) -> None:
@@ -87,6 +91,13 @@ class Life:
         await asyncio.gather(self._fill(), self._modernise(), self._pause(30))
         say("the second half begins")
         await asyncio.gather(self._wear_out(), self._watch_resources())
+        self._halves_over.set()
+
+    async def _purge_and_erase(self) -> None:
+        """Purge files throughout both halves. Then erase them, while all other workloads continue."""
+        await self._repeat("purges", self.purges.round, pause=2, over=self._halves_over)
+        with self._recorded("erasing the purged files"):
+            await erase(self._cluster.desk)
         self._over.set()
 
     # -- the first half

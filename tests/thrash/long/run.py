@@ -3,7 +3,7 @@
 import signal
 from pathlib import Path
 
-from tests.thrash.long import disaster, purges
+from tests.thrash.long import disaster
 from tests.thrash.long.cluster import Cluster, until_healthy
 from tests.thrash.long.ledger import Ledger
 from tests.thrash.long.life import Life, Plan
@@ -60,8 +60,6 @@ class LongRun:
     async def _check_old_cluster(self) -> None:
         with self._recorded("health at the end"):  # first, because reading repairs what it finds
             await until_healthy(self._cluster.desk)
-        with self._recorded("erasing the purged files"):
-            await purges.erase(self._cluster.desk)
         await self._search_purged_names(self._cluster.full)
         await self._check_files(self._cluster.desk)
 

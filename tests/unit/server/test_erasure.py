@@ -11,7 +11,8 @@ import pytest_asyncio
 
 from dfs_core.catalog.schema import open_catalog
 from dfs_core.catalog.settings import SETTINGS
-from dfs_core.encoding.commands import Remove
+from dfs_core.encoding.commands import LiftHold, Remove
+from dfs_core.encoding.space_messages import ErasePurged
 from dfs_core.limits import KIB
 from dfs_core.model.ids import UPLOADS, Address, split_addresses
 from dfs_core.model.version_retention import Policy
@@ -110,10 +111,11 @@ async def test_the_followers_leave_a_large_snapshot_to_the_leader(cluster, monke
 
     monkeypatch.setattr(SnapshotMaker, "take", slowly)
     monkeypatch.setattr(erasure, "SNAPSHOT_BYTES_S", KIB)
-    await free(cluster)
-    await advance(4 * erasure.LEADER_S)
+    assert "not erased" not in await free(cluster)
     assert len(makers) == 1
     assert not files_with(cluster.place, marks)
+    await cluster.client.remove(next(iter(KEPT)), purge=True)
+    assert "not erased" not in await free(cluster), "the worker does not rest after the first snapshot"
 
 
 async def test_purged_files_are_erased_after_the_grace_period_despite_a_restart(cluster):
@@ -191,6 +193,22 @@ async def test_a_restore_does_not_bring_purged_files_back(tmp_path, monkeypatch)
         await cluster.take_snapshot()
         await cluster.come_back()
         assert files_with(cluster.place, [b"later"])
+        assert not files_with(cluster.place, [MARK.encode()])
+
+
+async def test_nothing_is_erased_while_deletions_are_paused_after_a_recovery(tmp_path):
+    async with LostCluster(tmp_path) as cluster:
+        await cluster.full.store("file", b"x")
+        await cluster.take_snapshot()
+        await cluster.come_back()
+        await cluster.full.store(MARK, b"x")
+        assert (await cluster.run("rm", "--purge", MARK))[0] == 0
+        await cluster.take_snapshot()
+        known = await cluster.full.full.eraser.answer(ErasePurged(now=True))
+        assert "recovery lift" in known.delay
+        assert any("log.sqlite" in path for path in files_with(cluster.place, [MARK.encode()]))
+        assert not (await cluster.full.full.consensus.propose(LiftHold(os.urandom(16), 1))).reason
+        await advance(3 * erasure.STEP_S)
         assert not files_with(cluster.place, [MARK.encode()])
 
 
