@@ -30,6 +30,8 @@ from dfs_core.errors import NodeFailed, NoMajority, StoreError
 from dfs_core.limits import LOCAL_DOWN_TIMEOUT_S, LOCAL_LOCK_TIMEOUT_S, LOCAL_RETRY_TIMEOUT_S, NODE_START_TIMEOUT_S
 from dfs_core.local import process, state
 from dfs_core.local.nodes import LocalNode, NodeProcesses, OnProgress, with_lock_state
+from dfs_core.local.readiness import Readiness
+from dfs_core.local.stall_timeout import stall_timeout
 from dfs_core.local.state import (
     NodeRecord,
     NodeWish,
@@ -41,7 +43,6 @@ from dfs_core.local.state import (
     record_of,
     with_defaults,
 )
-from dfs_core.name_lists import some_names
 from dfs_core.paths import DATA_NAME, local_root
 from dfs_core.released_texts import WAS_REMOVED
 from dfs_core.store.data_dir import MARKER_NAME
@@ -54,7 +55,6 @@ Result = TypeVar("Result")
 SHEET_NAME = "recovery-sheet.txt"
 NODES_DEFAULT = 3
 READY_POLL_S = 0.1  # each poll takes a few milliseconds of CPU time away from nodes that are starting
-CONNECT_S_PER_NODE = 4.0  # all nodes share the cores of this machine
 MEMBERS_TIMEOUT_S = 2.0  # a frozen node, or one without a leader, must not delay `local status` for long
 OUT_AFTER = "15s"  # short, so that a user who kills a node on purpose soon sees the repair
 
@@ -160,7 +160,7 @@ class LocalCluster:
                 await self._grow(others, report, start_first=start_first)
             if base_port is not None:
                 state.change(self.root, lambda known: msgspec.structs.replace(known, base_port=base_port))
-        await self.wait_ready(timeout_s=max(NODE_START_TIMEOUT_S, nodes * CONNECT_S_PER_NODE))
+        await self.wait_ready()
         found = self.nodes()
         for node in found:
             if node.name in started and not node.rejection:
@@ -250,42 +250,21 @@ class LocalCluster:
     async def wait_ready(self, *, timeout_s: float = NODE_START_TIMEOUT_S) -> None:
         """Wait until all running nodes are connected to each other, know a leader, and enough of them are voters.
 
-        Raises NodeFailed if that takes longer than `timeout_s`.
+        Raises NodeFailed if they come no closer to that for `timeout_s`.
         """
         pause_s = READY_POLL_S * max(1, len(self.nodes()) // NODES_DEFAULT)  # a poll costs more with more nodes
-        waiting = await self._why_not_ready()
+        readiness = Readiness()
+        waiting = await readiness.why_not_ready(self.nodes())
         try:
-            async with asyncio.timeout(timeout_s):
+            async with stall_timeout(timeout_s, lambda: readiness.progress):
                 while waiting is not None:
                     await asyncio.sleep(pause_s)
-                    waiting = await self._why_not_ready()
+                    waiting = await readiness.why_not_ready(self.nodes())
         except TimeoutError:
             assert waiting is not None
             raise NodeFailed(
-                waiting.node, f"not connected to the cluster after {timeout_s:.0f} s: {waiting.reason}"
+                waiting.node, f"not connected to the cluster after {timeout_s:.0f} s without progress: {waiting.reason}"
             ) from None
-
-    async def _why_not_ready(self) -> NodeFailed | None:
-        """Return an error that explains why the first unready node is not ready, or None if all running nodes are."""
-        running = [node for node in self.nodes() if node.state == "running"]
-        ids = {node.node_id: node.name for node in running}
-        for node in running:
-            try:
-                async with await Client.connect(node.control) as client:
-                    status = await client.status()
-            except DfsError as error:
-                return NodeFailed(node.name, str(error))
-            linked = {peer.node for peer in status.peers if peer.liveness in ("self", "up")}
-            missing = [name for other, name in ids.items() if other not in linked]
-            if missing:
-                return NodeFailed(node.name, f"no connection to {some_names(missing)}")
-            if not status.leader:
-                return NodeFailed(node.name, "no leader is known")
-            if len(status.voters) < _expected_voters(len(ids)):  # before that, losing one node could stop the cluster
-                return NodeFailed(
-                    node.name, f"{len(status.voters)} of {_expected_voters(len(ids))} nodes have become voters so far"
-                )
-        return None
 
     # -- one node
 
@@ -485,11 +464,6 @@ async def _run_all(tasks: Iterable[Awaitable[Result]]) -> list[Result]:
         if isinstance(result, BaseException):
             raise result
     return [result for result in results if not isinstance(result, BaseException)]
-
-
-def _expected_voters(running: int) -> int:
-    """Return how many of `running` full nodes become voters: all of them up to two, otherwise three or five."""
-    return running if running <= 2 else min(5, running - 1 + running % 2)
 
 
 def _delete(directory: Path, *, user_chosen: bool) -> None:

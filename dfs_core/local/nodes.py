@@ -23,6 +23,7 @@ from dfs_core.encoding.control_messages import GetStatus
 from dfs_core.errors import DfsError, NodeFailed, NodeLocked
 from dfs_core.limits import NODE_START_TIMEOUT_S, NODE_STOP_TIMEOUT_S
 from dfs_core.local import process, state
+from dfs_core.local.stall_timeout import last_write_ns, stall_timeout
 from dfs_core.local.state import HOST, NodeRecord, choose_port, port_was_in_use
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.released_texts import WAS_REMOVED, child_error
@@ -165,12 +166,14 @@ class NodeProcesses:
             return line
 
         try:
-            async with asyncio.timeout(NODE_START_TIMEOUT_S):
+            async with stall_timeout(NODE_START_TIMEOUT_S, lambda: last_write_ns(self.plan(record).data_dir)):
                 while (ready := await _within(_UNLOCK_WAIT_S, ready_line)) is None:
                     await _raise_if_locked(self.plan(record).data_dir)
         except TimeoutError:
             log = folder / process.LOG_NAME
-            raise NodeFailed(record.name, f"not ready after {NODE_START_TIMEOUT_S:.0f} s; see {log}") from None
+            raise NodeFailed(
+                record.name, f"not ready after {NODE_START_TIMEOUT_S:.0f} s without progress; see {log}"
+            ) from None
         self.save(msgspec.structs.replace(record, node_id=ready.node_id, control=ready.control, ready=True))
 
     async def stop(self, record: NodeRecord, report: OnProgress) -> None:

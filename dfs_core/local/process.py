@@ -24,6 +24,7 @@ import msgspec
 from dfs_core.disk.mounts import boot_id
 from dfs_core.errors import NodeFailed
 from dfs_core.limits import NODE_LOG_BYTES_MAX, NODE_START_TIMEOUT_S
+from dfs_core.local.stall_timeout import last_write_ns, stall_timeout
 from dfs_core.paths import DATA_NAME
 from dfs_core.released_texts import child_error
 from dfs_core.util.child_python import python_command, python_environment
@@ -195,11 +196,11 @@ async def run(
     try:
         child = await shield(starting)  # if this were cancelled, uvloop would not reap the child
         text = await given() if given else ""
-        async with asyncio.timeout(NODE_START_TIMEOUT_S):
+        async with stall_timeout(NODE_START_TIMEOUT_S, lambda: last_write_ns(plan.data_dir)):
             output, stderr = await child.communicate(text.encode())
     except TimeoutError:
         raise NodeFailed(
-            plan.name, (f"'dfs-core {arguments[0]}' did not finish within {NODE_START_TIMEOUT_S:.0f} s")
+            plan.name, (f"'dfs-core {arguments[0]}' did not finish, and wrote nothing for {NODE_START_TIMEOUT_S:.0f} s")
         ) from None
     finally:
         child = await starting
