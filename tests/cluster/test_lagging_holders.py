@@ -121,6 +121,19 @@ def test_an_upload_that_needs_a_hanging_disk_waits_for_it(tmp_path):
     simulated(tmp_path, work)
 
 
+def test_the_copies_on_a_disk_that_takes_seconds_are_counted(tmp_path):
+    async def work(cluster: SimCluster) -> None:
+        await store(cluster, "file", min_copies=3)
+        asking, _, slow = cluster.nodes
+        addresses, holder = list(slow.store.chunks), slow.ready.node_id
+        with hanging(slow, READS):
+            query = asyncio.ensure_future(asking.ready.chunk_service.chunks.held_by(addresses, [holder], 0))
+            await asyncio.sleep(10)
+        assert await query == {holder: set(addresses)}
+
+    simulated(tmp_path, work)
+
+
 def test_a_cancelled_upload_does_not_keep_its_memory_while_the_own_disk_hangs(tmp_path):
     async def work(cluster: SimCluster) -> None:
         first = cluster.nodes[0]

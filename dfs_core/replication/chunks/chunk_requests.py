@@ -5,19 +5,21 @@ from __future__ import annotations
 import asyncio
 from collections.abc import (
     Callable,
+    Coroutine,
     Iterator,
     Sequence,
 )
 from typing import Any, TypeVar
 
 from dfs_core.encoding.peer_messages import AskChunks, CheckChunk, ChunkChecked, ChunksHeld
+from dfs_core.errors import PeerTimeout
 from dfs_core.limits import ASK_CHUNKS_MAX, RECONNECT_WAIT_S, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.transport.mesh import Mesh
 
 Item = TypeVar("Item")
 
-ASK_TIMEOUT_S = 2.0  # short, so that a hung node does not delay an upload
+SIGN_OF_LIFE_S = 2.0  # between checks whether a slow lookup is still worth the wait
 
 SEND_TIMEOUT_S = 60.0  # for the response after sending: network buffers must drain, and the holder must fsync
 
@@ -41,7 +43,6 @@ async def query_held(
     *,
     settle: bool = False,
     verify: bool = False,
-    timeout_s: float,
 ) -> list[bool]:
     """Ask `node` which of these chunks it has durably on disk, and return one flag for each of `addresses`.
 
@@ -49,18 +50,31 @@ async def query_held(
     """
     checks_singly = verify and not peers.supports(node, AskChunks, "verify")
     request = AskChunks(b"".join(each.digest for each in addresses), as_of, settle, verify and not checks_singly)
-    reply = await peers.call(node, request, timeout_s=timeout_s)
+    calling = peers.call(node, request, timeout_s=FETCH_TIMEOUT_S)
+    reply = await (calling if verify else _while_alive(peers, node, calling))
     assert isinstance(reply, ChunksHeld)
     held = [flag == 1 for flag in reply.held]
     if checks_singly:
         unchecked = [at for at, is_held in enumerate(held[: len(addresses)]) if is_held]
         for start in range(0, len(unchecked), _CONCURRENT_CHECKS):
             part = unchecked[start : start + _CONCURRENT_CHECKS]
-            checks = (peers.call(node, CheckChunk(addresses[at].digest), timeout_s=timeout_s) for at in part)
+            checks = (peers.call(node, CheckChunk(addresses[at].digest), timeout_s=FETCH_TIMEOUT_S) for at in part)
             for at, checked in zip(part, await asyncio.gather(*checks), strict=True):
                 assert isinstance(checked, ChunkChecked)
                 held[at] = checked.held
     return held
+
+
+async def _while_alive(peers: Mesh, node: NodeId, request: Coroutine[Any, Any, Item]) -> Item:
+    """Wait for `request` while `node` answers pings: its disk is only slow then. Raises PeerTimeout otherwise."""
+    task = asyncio.create_task(request)
+    try:
+        while not (await asyncio.wait([task], timeout=SIGN_OF_LIFE_S))[0]:
+            if node not in peers.alive():
+                raise PeerTimeout(str(node), peers.why_down(node))
+        return task.result()
+    finally:
+        task.cancel()
 
 
 class ReconnectWait:

@@ -52,9 +52,9 @@ from dfs_core.replication.chunks.arrivals import Arrivals, ReadCopyWriter
 from dfs_core.replication.chunks.chain_routes import ChainRoutes, step_timeout_s
 from dfs_core.replication.chunks.chunk_fetcher import ChunkFetcher
 from dfs_core.replication.chunks.chunk_requests import (
-    ASK_TIMEOUT_S,
     FETCH_TIMEOUT_S,
     SEND_TIMEOUT_S,
+    SIGN_OF_LIFE_S,
     BackgroundTasks,
     DamagedCallback,
     ReconnectWait,
@@ -199,7 +199,7 @@ class ChunkManager:
         """Return the result of `work` on the local chunk store. Raises StoreError if this node falls behind first."""
         task = self._background.add(asyncio.create_task(work))
         self.lagging.track(self.node, task, partial(self._need_of_one, 1))
-        while not (await asyncio.wait([task], timeout=ASK_TIMEOUT_S))[0]:
+        while not (await asyncio.wait([task], timeout=SIGN_OF_LIFE_S))[0]:
             if self.lagging.is_behind(self.node):
                 raise StoreError("this node's disk does not respond")
         return task.result()
@@ -249,15 +249,12 @@ class ChunkManager:
         self, node: NodeId, addresses: Sequence[Address], as_of: int, settle: bool, verify: bool
     ) -> set[Address]:
         held: set[Address] = set()
-        timeout_s = FETCH_TIMEOUT_S if verify else ASK_TIMEOUT_S
         if node == self.node:
             await self.fence.wait_for(as_of)
         for start in range(0, len(addresses), ASK_CHUNKS_MAX):
             part = addresses[start : start + ASK_CHUNKS_MAX]
             if node != self.node:
-                response = await query_held(
-                    self.peers, node, part, as_of, settle=settle, verify=verify, timeout_s=timeout_s
-                )
+                response = await query_held(self.peers, node, part, as_of, settle=settle, verify=verify)
             elif verify:
                 response = await which_intact(self.store, part)
             else:

@@ -43,7 +43,7 @@ from dfs_core.util.changes import Changes
 _log = logging.getLogger(__name__)
 
 
-FENCE_WAIT_S = 1.5  # below the two seconds after which requesters time out
+FENCE_WAIT_S = 1.5  # below the two seconds after which requesters up to 0.13.0 time out
 
 RETRY_S = 1.0  # after a disk error, or without a majority of the voters
 

@@ -29,9 +29,7 @@ from dfs_core.encoding.peer_messages import (
     HELD,
     MISSING,
     WANTED,
-    AskChunks,
     ChunksConfirmed,
-    ChunksHeld,
     ConfirmChunks,
     OfferAnswered,
     OfferChunks,
@@ -53,7 +51,7 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.arrivals import CLAIM_S
-from dfs_core.replication.chunks.chunk_requests import ASK_TIMEOUT_S, FETCH_TIMEOUT_S, SEND_TIMEOUT_S
+from dfs_core.replication.chunks.chunk_requests import FETCH_TIMEOUT_S, SEND_TIMEOUT_S, query_held
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.local_copies import read_small
 from dfs_core.replication.chunks.pins import DELETION_WAIT_S, approve_on_all_nodes
@@ -321,11 +319,7 @@ class ChunkMover:
         return True
 
     async def _send_one(self, address: Address, holder: NodeId) -> int:
-        reply = await self._peers.call(
-            holder, AskChunks(address.digest, self._chunks.fence.newest), timeout_s=ASK_TIMEOUT_S
-        )
-        assert isinstance(reply, ChunksHeld)
-        if reply.held == b"\x01":
+        if await query_held(self._peers, holder, [address], self._chunks.fence.newest) == [True]:
             return 0
         self._check_room(holder)
         async with self._metered() as count:
