@@ -83,7 +83,8 @@ SHORT_CREDIT_BYTES = 256 * KIB  # of an upload while memory is short, and of a l
 STREAM_WINDOW_GROWTH_MAX = 4  # a fast stream gets this multiple of it, which fills 1 Gbit/s at a round trip of 50 ms
 WINDOW_RECENT_S = 0.5  # a window grows by what was delivered in this time, which covers a round trip and a flush
 REQUESTS_PER_LINK_MAX = 1024  # open requests from one peer
-HELLO_TIMEOUT_S = 5.0  # from accepting a connection to its complete HELLO
+HELLO_TIMEOUT_S = 5.0  # to connect, and for the handshake of a client or a lane
+HANDSHAKE_TIMEOUT_S = 20.0  # for TLS, and again for HELLO, between nodes: starting over makes a busy machine busier
 FRAME_TIMEOUT_S = 20.0  # from a frame's first byte to its last
 PING_INTERVAL_S = 1.0
 # The report of an idle node waits at most this long for another message, whose packet it can share. This covers the
@@ -149,7 +150,7 @@ DIAL_STAGGER_S = 1.0  # a client also dials the next node if the previous one ha
 SETTLE_TIMEOUT_S = 20.0  # how long a client tries to reconnect to learn the outcome of an upload
 
 # -- clusters on this machine
-NODE_START_TIMEOUT_S = 90.0  # from spawning a node to its readiness line; a very busy machine needs half a minute
+NODE_START_TIMEOUT_S = 90.0  # without progress of a starting node; a very busy machine needs half a minute
 NODE_STOP_TIMEOUT_S = 10.0  # from SIGTERM to SIGKILL
 LOCAL_LOCK_TIMEOUT_S = 60.0  # another `up` may take as long as its slowest node
 LOCAL_DOWN_TIMEOUT_S = 30.0  # how long `down` waits for another process's lock before stopping nodes anyway

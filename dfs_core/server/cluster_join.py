@@ -30,7 +30,7 @@ from dfs_core.errors import (
     RemoteProtocolError,
     StoreError,
 )
-from dfs_core.limits import AWAY_S_MAX
+from dfs_core.limits import AWAY_S_MAX, HANDSHAKE_TIMEOUT_S
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.member import check_listen, check_zone, split_host_port
@@ -299,7 +299,9 @@ async def _redeem_at(address: str, invitation: Invitation, request: Redeem, atte
     """
     host, port = split_host_port(address)
     hello = Hello.of(HelloFields(), purpose="join")
-    link = await connect_tls(host, port, context=joiner_context(), expected=invitation.inviter, hello=hello)
+    link = await connect_tls(
+        host, port, context=joiner_context(), expected=invitation.inviter, hello=hello, handshake_s=HANDSHAKE_TIMEOUT_S
+    )
     before, attempt.may_be_admitted = attempt.may_be_admitted, True
     try:
         answer = await link.call(request, timeout_s=REDEEM_TIMEOUT_S)

@@ -462,6 +462,7 @@ async def connect_tls(
     notified: Notified | None = None,
     judge: Callable[[NodeId, Hello], str] = lambda node, hello: "",
     timeout_s: float = 5.0,
+    handshake_s: float | None = None,
     timing: Timing | None = None,
     through: tuple[NodeId, socket.socket] | None = None,
 ) -> Link:
@@ -470,7 +471,8 @@ async def connect_tls(
     If `expected` is None (for a bootstrap address), any node whose certificate `context` accepts will do, and
     `link.peer` identifies it. `role` returns the node's role, or None to reject it; without `role` it is "full".
     `judge` returns a reason to reject the node's HELLO, or "". `through` is a relaying member and a socket tunnelled
-    through it, which is then used instead of `host` and `port`.
+    through it, which is then used instead of `host` and `port`. `timeout_s` limits each step, but `handshake_s`, if
+    given, applies once the other machine has accepted the connection.
 
     Raises PeerUnreachable if the connection fails, or if the node has another key or belongs to another cluster. Raises
     NotAdmitted if it does not know this node.
@@ -481,10 +483,16 @@ async def connect_tls(
     if through is not None:
         address = f"relay {through[0].short}"
     name = address if expected is None else str(expected)
-    if through is None:
-        transport, wire = await open_tls(host, port, context=context, name=name, timeout_s=timeout_s)
+    if handshake_s is None:
+        handshake_s = timeout_s
     else:
-        transport, wire = await start_tls(through[1], context=context, name=name, timeout_s=timeout_s)
+        timing = msgspec.structs.replace(timing or Timing(), hello_s=handshake_s)
+    if through is None:
+        transport, wire = await open_tls(
+            host, port, context=context, name=name, timeout_s=timeout_s, handshake_s=handshake_s
+        )
+    else:
+        transport, wire = await start_tls(through[1], context=context, name=name, timeout_s=handshake_s)
     peer = node_of(transport)
     found = None if peer is None else ("full" if role is None else role(peer))
     if peer is None or found is None or (expected is not None and peer != expected):
@@ -506,7 +514,7 @@ async def connect_tls(
         via=None if through is None else through[0],
     )
     try:
-        await link.greet(transport, timeout_s=timeout_s, judge=lambda theirs: judge(peer, theirs))
+        await link.greet(transport, timeout_s=handshake_s, judge=lambda theirs: judge(peer, theirs))
     except PeerUnreachable as error:
         if wire.received_bytes or wire.reason == _NO_HELLO:
             raise

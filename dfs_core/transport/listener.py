@@ -26,6 +26,7 @@ from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.message_base import Done
 from dfs_core.errors import InvalidInput, NotAllowed, PeerUnreachable, StoreError
 from dfs_core.limits import (
+    HANDSHAKE_TIMEOUT_S,
     HELLO_TIMEOUT_S,
     JOINER_MESSAGE_BYTES_MAX,
     JOINER_REQUESTS_MAX,
@@ -52,6 +53,7 @@ from dfs_core.transport.tls import Contexts, node_of
 
 _log = logging.getLogger(__name__)
 _BACKLOG = 128
+_NODE_TIMING = Timing(hello_s=HANDSHAKE_TIMEOUT_S)
 _ACCEPT_PAUSE_S = 0.5  # after `accept` fails, as when file descriptors run out
 
 
@@ -248,7 +250,7 @@ class Listener:
         timing: Timing | None = None,
     ) -> None:
         """`accepted` is called with each link after its handshake. `context` returns the current TLS context."""
-        self._callbacks, self._context, self._timing = callbacks, context, timing or Timing()
+        self._callbacks, self._context, self._timing = callbacks, context, timing or _NODE_TIMING
         self._acceptor = Acceptor(self._greet, accepted)
 
     async def listen(self, host: str, port: int) -> int:
@@ -517,6 +519,7 @@ class TlsNetwork:
             notified=callbacks.notified,
             judge=callbacks.judge,
             timeout_s=HELLO_TIMEOUT_S,
+            handshake_s=HANDSHAKE_TIMEOUT_S,
             through=None
             if tunnel is None or tunnel.link.peer is None
             else (tunnel.link.peer, self.socket_through(tunnel)),

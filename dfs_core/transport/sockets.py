@@ -441,32 +441,34 @@ async def _connect_unix(path: str) -> socket.socket:
 
 
 async def open_tls(
-    host: str, port: int, *, context: ssl.SSLContext, name: str, timeout_s: float
+    host: str, port: int, *, context: ssl.SSLContext, name: str, timeout_s: float, handshake_s: float
 ) -> tuple[asyncio.Transport, Wire]:
     """Open a TCP connection and complete the TLS handshake.
 
-    Each address of `host` is tried for up to `timeout_s`. Raises PeerUnreachable, naming the peer as `name`, if
-    connecting or the handshake fails at all of them, for example because `context` rejects the certificate.
+    Each address of `host` gets `timeout_s` to accept the connection, and then `handshake_s`. Raises PeerUnreachable,
+    naming the peer as `name`, if all of them fail, for example because `context` rejects the certificate.
     """
     failed: dict[str, str] = {}
     refused: ssl.SSLError | None = None  # chained as the cause, so that callers can detect a wrong certificate
     for address in await _resolve(host, port, name):
         wire = Wire()
+        limit_s = timeout_s
         try:
-            async with awake_timeout(timeout_s):
+            connected = await _connect_tcp(address, port, timeout_s)
+            limit_s = handshake_s
+            async with awake_timeout(handshake_s):
                 transport, _ = await asyncio.get_running_loop().create_connection(
                     lambda wire=wire: wire,  # type: ignore[misc]
-                    address,
-                    port,
+                    sock=connected,
                     ssl=context,
                     server_hostname="",  # the key is checked instead of a name
-                    ssl_handshake_timeout=2 * timeout_s,  # our own timeout fires first, with a clearer reason
+                    ssl_handshake_timeout=2 * handshake_s,  # our own timeout fires first, with a clearer reason
                     ssl_shutdown_timeout=TLS_SHUTDOWN_S,
                 )
         except ssl.SSLError as error:
             failed[address], refused = tls_reason(error), error
         except TimeoutError:
-            failed[address] = f"no connection within {timeout_s:g} s"
+            failed[address] = f"no connection within {limit_s:g} s"
         except OSError as error:
             failed[address] = _error_text(error)
         else:
@@ -507,20 +509,25 @@ async def open_socket(host: str, port: int, *, name: str, timeout_s: float) -> s
     """Open a plain TCP connection. Raises PeerUnreachable, naming the peer as `name`, if no address responds."""
     failed = ""
     for address in await _resolve(host, port, name):
-        connection = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
-        connection.setblocking(False)
         try:
-            async with awake_timeout(timeout_s):
-                await asyncio.get_running_loop().sock_connect(connection, (address, port))
+            return await _connect_tcp(address, port, timeout_s)
         except OSError as error:  # includes TimeoutError
-            connection.close()
             failed = _error_text(error) or f"no response within {timeout_s:g} s"
-        except BaseException:
-            connection.close()
-            raise
-        else:
-            return connection
     raise PeerUnreachable(name, failed)
+
+
+async def _connect_tcp(address: str, port: int, timeout_s: float) -> socket.socket:
+    """Connect to an IP address. Raises OSError, which includes TimeoutError."""
+    connection = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
+    try:
+        connection.setblocking(False)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        async with awake_timeout(timeout_s):
+            await asyncio.get_running_loop().sock_connect(connection, (address, port))
+    except BaseException:
+        connection.close()
+        raise
+    return connection
 
 
 async def _resolve(host: str, port: int, name: str) -> list[str]:

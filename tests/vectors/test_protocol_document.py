@@ -76,6 +76,7 @@ def test_the_states_are_drawn_as_they_are():
     ("words", "value"),
     [
         ("within 20 seconds", limits.FRAME_TIMEOUT_S == 20),
+        ("HELLO must arrive within 20 seconds", limits.HANDSHAKE_TIMEOUT_S == 20),
         ("within 5 seconds", limits.HELLO_TIMEOUT_S == 5),
         ("ten seconds of silence", limits.LINK_SILENT_S == 10),
         ("heard nothing for about two seconds", limits.PING_INTERVAL_S == 1),

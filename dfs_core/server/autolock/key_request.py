@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dfs_core.autolock.slots import KeeperSlot, derive
 from dfs_core.encoding.autolock_messages import AskUnlockKey, UnlockKeyTold
 from dfs_core.errors import DfsError, NotAllowed, PeerError, PeerUnreachable
+from dfs_core.limits import HANDSHAKE_TIMEOUT_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import split_host_port
 from dfs_core.transport.hello import Hello, HelloFields
@@ -41,7 +42,9 @@ async def ask_keeper(slot: KeeperSlot, addresses: Sequence[str]) -> bytes:
 async def _ask_at(slot: KeeperSlot, address: str) -> bytes:
     host, port = split_host_port(address)
     hello = Hello.of(HelloFields(), purpose="join")
-    link = await connect_tls(host, port, context=joiner_context(), expected=NodeId(slot.keeper), hello=hello)
+    link = await connect_tls(
+        host, port, context=joiner_context(), expected=NodeId(slot.keeper), hello=hello, handshake_s=HANDSHAKE_TIMEOUT_S
+    )
     try:
         told = await link.call(AskUnlockKey(slot.ticket), timeout_s=REPLY_TIMEOUT_S)
     finally:

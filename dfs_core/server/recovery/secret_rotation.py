@@ -28,7 +28,7 @@ from dfs_core.server.recovery.keyring import Keyring
 _log = logging.getLogger(__name__)
 
 
-TRANSFER_TIMEOUT_S = 5.0
+TRANSFER_TIMEOUT_S = 30.0  # the receiver flushes its disk several times; the link to a dead node ends earlier
 
 FETCH_PAUSE_S = 1.0
 

@@ -106,7 +106,7 @@ async def test_a_peer_that_the_node_may_not_dial_is_reported(own_world, privacy,
 
     data_dir, peer = own_world.place / "n1", await own_world.join()
     assert await asyncio.to_thread(launchd_permissions.peers_warning, data_dir) == ""
-    monkeypatch.setattr(asyncio.get_running_loop(), "create_connection", refuse)
+    monkeypatch.setattr(asyncio.get_running_loop(), "sock_connect", refuse)
     await own_world.end(peer)
     warning = await asyncio.to_thread(launchd_permissions.peers_warning, data_dir)
     assert "No route to host" in warning and "Privacy & Security > Local Network" in warning

@@ -12,7 +12,7 @@ from dfs_core.encoding.control_messages import GetStatus
 from dfs_core.encoding.frame import Kind, MessageFlag, encode_frame, encode_header
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, Redeem, StoreChunk
 from dfs_core.errors import NotAllowed, PeerUnreachable, RemoteProtocolError, StoreError
-from dfs_core.limits import MESSAGE_BYTES_MAX
+from dfs_core.limits import HANDSHAKE_TIMEOUT_S, HELLO_TIMEOUT_S, MESSAGE_BYTES_MAX
 from dfs_core.transport.link import connect_local
 from dfs_core.transport.link_state_machine import Timing
 from dfs_core.transport.listener import (
@@ -25,7 +25,7 @@ from dfs_core.transport.listener import (
     bind_tcp,
 )
 from dfs_core.transport.tls import client_context, joiner_context, server_context
-from tests.support.virtual_time import advance_until, settle
+from tests.support.virtual_time import advance, advance_until, settle
 
 from .nodes import (
     BEN,
@@ -175,6 +175,20 @@ async def test_a_member_that_is_silent_after_the_handshake_is_disconnected(caplo
         await answer_to(b"", as_member(node))
         await settle()
         assert "no HELLO" in caplog.text
+
+
+async def test_a_busy_node_may_take_longer_for_the_handshake_than_for_accepting_the_connection():
+    async with listening() as node:
+        context = node.listener._context
+
+        async def late():
+            await advance(2 * HELLO_TIMEOUT_S)
+            return await context()
+
+        node.listener._context = late
+        link = await dial(node, timeout_s=HELLO_TIMEOUT_S, handshake_s=HANDSHAKE_TIMEOUT_S)
+        assert link.peer == node.identity.node_id
+        await link.close()
 
 
 async def test_an_occupied_port_is_an_error_that_says_so():

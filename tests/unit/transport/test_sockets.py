@@ -290,7 +290,9 @@ async def test_a_closed_port_is_unreachable():
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
         with pytest.raises(PeerUnreachable, match="ann: Connection refused"):
-            await open_tls("127.0.0.1", unused.getsockname()[1], context=CONTEXT, name="ann", timeout_s=60)
+            await open_tls(
+                "127.0.0.1", unused.getsockname()[1], context=CONTEXT, name="ann", timeout_s=60, handshake_s=60
+            )
 
 
 async def test_a_name_that_does_not_exist_is_unreachable(monkeypatch):
@@ -299,7 +301,7 @@ async def test_a_name_that_does_not_exist_is_unreachable(monkeypatch):
 
     monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", unknown)
     with pytest.raises(PeerUnreachable, match="ann: Name or service not known"):
-        await open_tls("nas.example", 3000, context=CONTEXT, name="ann", timeout_s=60)
+        await open_tls("nas.example", 3000, context=CONTEXT, name="ann", timeout_s=60, handshake_s=60)
 
 
 async def test_a_port_without_a_handshake_is_given_up():
@@ -309,7 +311,14 @@ async def test_a_port_without_a_handshake_is_given_up():
 
     server = await asyncio.start_server(nothing, "127.0.0.1", 0)
     with pytest.raises(PeerUnreachable, match="no connection within"):
-        await open_tls("127.0.0.1", server.sockets[0].getsockname()[1], context=CONTEXT, name="ann", timeout_s=0.05)
+        await open_tls(
+            "127.0.0.1",
+            server.sockets[0].getsockname()[1],
+            context=CONTEXT,
+            name="ann",
+            timeout_s=0.05,
+            handshake_s=0.05,
+        )
     server.close()
 
 
@@ -320,26 +329,31 @@ class Names:
         loop = asyncio.get_running_loop()
         self._answers, self._resolving_s, self.tried = answers, resolving_s, list[str]()
         monkeypatch.setattr(loop, "getaddrinfo", self.resolve)
-        monkeypatch.setattr(loop, "create_connection", self.connect)
+        monkeypatch.setattr(loop, "sock_connect", self.connect)
+        monkeypatch.setattr(loop, "create_connection", self.shake_hands)
 
     async def resolve(self, host: str, port: int, **_: object) -> list[tuple[object, ...]]:
         assert host == "nas.example"
         await asyncio.sleep(self._resolving_s)
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (address, port)) for address in self._answers]
 
-    async def connect(self, _: object, address: str, port: int, **__: object) -> tuple[str, None]:
+    async def connect(self, _: object, target: tuple[str, int]) -> None:
+        address = target[0]
         self.tried.append(address)
         if error := self._answers[address]:
             raise error
         if address == SWALLOWS:
             await asyncio.Event().wait()
-        return f"to {address}", None
+
+    async def shake_hands(self, _: object, *, sock: socket.socket, **__: object) -> tuple[str, None]:
+        sock.close()
+        return f"to {self.tried[-1]}", None
 
 
 async def test_each_address_of_a_name_has_its_own_time_limit_without_resolving(monkeypatch):
     refused = ConnectionRefusedError(errno.ECONNREFUSED, "")
     names = Names(monkeypatch, {SWALLOWS: None, "10.0.0.2": refused, "10.0.0.3": None}, resolving_s=0.1)
-    transport, _ = await open_tls("nas.example", 7420, context=CONTEXT, name="ann", timeout_s=0.05)
+    transport, _ = await open_tls("nas.example", 7420, context=CONTEXT, name="ann", timeout_s=0.05, handshake_s=0.05)
     assert (transport, names.tried) == ("to 10.0.0.3", [SWALLOWS, "10.0.0.2", "10.0.0.3"])
 
 
@@ -347,7 +361,7 @@ async def test_if_no_address_of_a_name_answers_each_reason_is_given(monkeypatch)
     refused = ConnectionRefusedError(errno.ECONNREFUSED, "")
     Names(monkeypatch, {SWALLOWS: None, "10.0.0.2": refused}, resolving_s=0)
     with pytest.raises(PeerUnreachable, match=r"10\.0\.0\.1: no connection within .*; 10\.0\.0\.2: Connection refused"):
-        await open_tls("nas.example", 7420, context=CONTEXT, name="ann", timeout_s=0.01)
+        await open_tls("nas.example", 7420, context=CONTEXT, name="ann", timeout_s=0.01, handshake_s=0.01)
 
 
 async def test_a_file_that_is_not_a_socket_means_that_no_node_runs(tmp_path):
