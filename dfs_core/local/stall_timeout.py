@@ -12,6 +12,7 @@ from pathlib import Path
 async def stall_timeout(seconds: float, progress: Callable[[], object]) -> AsyncIterator[None]:
     """Limit the block like `asyncio.timeout`, but grant `seconds` again whenever `progress()` has changed in them."""
     loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
 
     def check(before: object) -> None:
         nonlocal timer

@@ -222,7 +222,7 @@ class Audit:
         self._layout = self._members.layout  # as of the last pull; all results refer to it
         self._next_pull = 0.0
         self._idle_until = 0.0
-        self._pulled_usage: dict[NodeId, tuple[int, ...]] = {}
+        self._pulled_usage: Mapping[NodeId, tuple[int, ...]] = {}
         self._cursor = 0
         self._copies_in_use: Mapping[str, int] = {}
         # All results include this basis. Only a pull shows which nodes have counted their losses.

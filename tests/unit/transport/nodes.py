@@ -28,6 +28,7 @@ from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_local, connect_tls
 from dfs_core.transport.listener import ControlListener, LinkCallbacks, Listener
 from dfs_core.transport.tls import client_context, server_context
+from tests.support.virtual_time import advance
 
 CLUSTER = b"c" * 16
 ANN, BEN, CAT, EVE = (Identity.from_seed(bytes([number]) * 32) for number in range(1, 5))
@@ -134,13 +135,15 @@ Node = namedtuple("Node", "identity port answers links listener members")  # tha
 
 
 @asynccontextmanager
-async def listening(identity=ANN, *, timing=None, certificates=CERTIFICATES, **hello):
-    """A node that accepts links of `MEMBERS`."""
+async def listening(identity=ANN, *, timing=None, certificates=CERTIFICATES, busy_s=0.0, **hello):
+    """A node that accepts links of `MEMBERS`, and begins each handshake after `busy_s`."""
     answers = Answers()
     links: asyncio.Queue[Link] = asyncio.Queue()
     members = dict(MEMBERS)
 
     async def context():
+        if busy_s:
+            await advance(busy_s)
         return server_context(identity, certificates)
 
     listener = Listener(

@@ -25,7 +25,7 @@ from dfs_core.transport.listener import (
     bind_tcp,
 )
 from dfs_core.transport.tls import client_context, joiner_context, server_context
-from tests.support.virtual_time import advance, advance_until, settle
+from tests.support.virtual_time import advance_until, settle
 
 from .nodes import (
     BEN,
@@ -178,14 +178,7 @@ async def test_a_member_that_is_silent_after_the_handshake_is_disconnected(caplo
 
 
 async def test_a_busy_node_may_take_longer_for_the_handshake_than_for_accepting_the_connection():
-    async with listening() as node:
-        context = node.listener._context
-
-        async def late():
-            await advance(2 * HELLO_TIMEOUT_S)
-            return await context()
-
-        node.listener._context = late
+    async with listening(busy_s=2 * HELLO_TIMEOUT_S) as node:
         link = await dial(node, timeout_s=HELLO_TIMEOUT_S, handshake_s=HANDSHAKE_TIMEOUT_S)
         assert link.peer == node.identity.node_id
         await link.close()
