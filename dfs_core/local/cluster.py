@@ -160,7 +160,7 @@ class LocalCluster:
                 await self._grow(others, report, start_first=start_first)
             if base_port is not None:
                 state.change(self.root, lambda known: msgspec.structs.replace(known, base_port=base_port))
-        await self.wait_ready()
+        await self._wait_ready()
         found = self.nodes()
         for node in found:
             if node.name in started and not node.rejection:
@@ -204,7 +204,7 @@ class LocalCluster:
                 await self._start_first(wish, report)
             else:
                 await self._grow([wish], report)
-        await self.wait_ready()
+        await self._wait_ready()
         return self.node(wish.name)
 
     def fill(self, wish: NodeWish | None = None) -> NodeWish:
@@ -250,21 +250,30 @@ class LocalCluster:
     async def wait_ready(self, *, timeout_s: float = NODE_START_TIMEOUT_S) -> None:
         """Wait until all running nodes are connected to each other, know a leader, and enough of them are voters.
 
-        Raises NodeFailed if they come no closer to that for `timeout_s`.
+        Raises NodeFailed if that takes longer than `timeout_s`.
         """
+        await self._wait_ready(timeout_s)
+
+    async def _wait_ready(self, timeout_s: float | None = None) -> None:
+        """Wait like `wait_ready`. Without `timeout_s`, the wait goes on while the nodes make progress."""
         pause_s = READY_POLL_S * max(1, len(self.nodes()) // NODES_DEFAULT)  # a poll costs more with more nodes
         readiness = Readiness()
         waiting = await readiness.why_not_ready(self.nodes())
+        limit: contextlib.AbstractAsyncContextManager[object]
+        if timeout_s is None:
+            limit = stall_timeout(NODE_START_TIMEOUT_S, lambda: readiness.progress)
+            waited = f"{NODE_START_TIMEOUT_S:.0f} s without progress"
+        else:
+            limit = asyncio.timeout(timeout_s)
+            waited = f"{timeout_s:.0f} s"
         try:
-            async with stall_timeout(timeout_s, lambda: readiness.progress):
+            async with limit:
                 while waiting is not None:
                     await asyncio.sleep(pause_s)
                     waiting = await readiness.why_not_ready(self.nodes())
         except TimeoutError:
             assert waiting is not None
-            raise NodeFailed(
-                waiting.node, f"not connected to the cluster after {timeout_s:.0f} s without progress: {waiting.reason}"
-            ) from None
+            raise NodeFailed(waiting.node, f"not connected to the cluster after {waited}: {waiting.reason}") from None
 
     # -- one node
 

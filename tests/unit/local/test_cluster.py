@@ -254,7 +254,7 @@ async def test_the_last_running_node_cannot_be_removed(cluster):
 async def test_the_reason_why_a_node_cannot_connect_is_reported(cluster, world):
     await cluster.up(1)
     status = await world.client.status()
-    alone = "not connected to the cluster after 0 s without progress: no leader is known"
+    alone = "not connected to the cluster after 0 s: no leader is known"
     for change, why in (({"leader": ""}, alone), ({"peers": []}, "no connection to n1")):
         world.answers[GetStatus] = msgspec.structs.replace(status, **change)
         with pytest.raises(NodeFailed, match=f"n1: .*{why}"):
