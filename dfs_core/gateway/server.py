@@ -22,6 +22,7 @@ from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
 from dfs_core.client import AccessKey, Client, DfsError, KeyNotFound, NoMajority, confirmed_reads
+from dfs_core.client.connections.read_scope import OTHER_NODES_S
 from dfs_core.gateway import own_cluster, stale_reads
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.checksums import HEADERS
@@ -190,7 +191,7 @@ class S3Gateway:
         path, query = _target(request)
         may_be_stale = stale_reads.is_allowed(request.method, query, every_read=self._allow_stale_reads)
         quick = may_be_stale or path.startswith(_HEALTH)
-        with confirmed_reads(stale_reads.SHORT_WAIT_S if quick else stale_reads.WAIT_S):
+        with confirmed_reads(OTHER_NODES_S) if quick else confirmed_reads():
             try:
                 result = await self._confirmed.respond(request, content, common)
             except NoMajority as error:

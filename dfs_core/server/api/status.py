@@ -112,8 +112,7 @@ class NodeInfo:
     gateway_failure: str = ""  # why the services of the settings `s3` and `drive` are not running
     past_ms: int = 0  # as in NodeReport
     restore_points: int = 0  # as in NodeReport
-    disk_losses: int = 0  # as in NodeReport
-    is_rewriting: bool = False  # as in NodeReport
+    losses: Callable[[], int] = int  # returns `Inventory.losses`
     alerts: str = ""  # as in NodeReport
     choices: str = ""  # as in NodeReport
     operators: dict[NodeId, float] = field(default_factory=dict)  # wall-clock time of each one's last request
@@ -346,8 +345,7 @@ class StatusSource:
             problems=self._problems.own(),
             autolock=self._autolock(),
             unlock_refusals=self._unlock_refusals(),
-            disk_losses=info.disk_losses,
-            is_rewriting=info.is_rewriting,
+            disk_losses=info.losses(),
         )
         return info.own_report
 

@@ -118,8 +118,8 @@ class HealthBoard:
             report.state, self._reasons(), age_s, leaderless=self._leaderless_reason(silent_s)
         )
         state, reasons = with_storage_reasons(state, reasons, self._context.failed_nodes(), self._slow_nodes())
-        if state == HEALTHY and self._is_overtaken(report):
-            state, reasons = DEGRADED, [COUNTING("copies are being counted again"), *reasons]
+        if report.chunks:
+            state, reasons = self.with_later_changes(state, reasons, report.basis)
         reasons += self._lost_disks()
         if locked := self._locked():
             reasons = with_locked_nodes(reasons, list(locked.values()))
@@ -159,9 +159,11 @@ class HealthBoard:
     def _reasons(self) -> list[Problem]:
         return list(self._report.problems or map(as_problem, findings_of(self._report)))
 
-    def _is_overtaken(self, report: HealthReport) -> bool:
-        """Return whether this node knows of a change that may have cost copies, and that `report` does not include."""
-        return bool(report.chunks and report.basis.copies) and not report.basis.covers(self._basis())
+    def with_later_changes(self, state: str, reasons: list[Problem], basis: CountBasis) -> tuple[str, list[Problem]]:
+        """Lower HEALTHY if this node knows of a change that may have cost copies, and that `basis` does not include."""
+        if state == HEALTHY and basis.copies and not basis.covers(self._basis()):
+            return DEGRADED, [COUNTING("copies are being counted again"), *reasons]
+        return state, reasons
 
     def _slow_nodes(self) -> list[NodeId]:
         context = self._context
@@ -331,6 +333,8 @@ class HealthSharer:
             self._crowded(),
             self._chunk_bytes(),
         )
+        if totals.chunks:  # other nodes may not hear from the node that has lost copies
+            state, reasons = self._board.with_later_changes(state, reasons, audit.basis)
         report = HealthReport(
             state=state,
             term=self._consensus.term,

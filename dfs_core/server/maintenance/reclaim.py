@@ -14,7 +14,7 @@ from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.space_messages import CompactPacks, ErasePurged, FreeableFound, FreeSpace
 from dfs_core.errors import InvalidInput, PeerTooOld, Refused
-from dfs_core.limits import COMMIT_TIMEOUT_S, ENTRY_COMMANDS_MAX
+from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.layout import LEVEL_S3
 from dfs_core.model.space_account import COPIES, KINDS, REMOVED, UNFINISHED, VERSIONS
 from dfs_core.replication.chunks.condemnation import ID_BYTES
@@ -75,20 +75,20 @@ class ReclaimApi:
                 await self._gc.free_now()  # an older leader leaves the deleted chunks in the packs
             if request.kinds and not peers.supports(leader, ErasePurged):
                 assert isinstance(answer, FreeableFound)
-                return await self._erasures.erase(answer)
+                return await self._erasures.erase(answer, progress)
             return answer
         if request.kinds and (why := self._forbidden()):
             raise Refused("held", why)
         if not request.kinds:
             await consensus.catch_up()
-        elif not await consensus.catch_up(leader_wait_s=COMMIT_TIMEOUT_S):  # as patient as any other deletion
+        elif not await consensus.catch_up(patient=True):  # as patient as any other deletion
             raise consensus.no_majority()  # a deposed leader may take a current version for old
         found = FreeableFound([], [])
         if request.report:
             found = await self._survey.measure(progress, directories=not request.kinds)
         if request.kinds:
             await self._delete(request.kinds, request.as_of, progress)
-            found = await self._erasures.erase(found)
+            found = await self._erasures.erase(found, progress)
         return found
 
     async def _delete(self, kinds: Collection[str], as_of: int, progress: WorkProgress) -> None:
