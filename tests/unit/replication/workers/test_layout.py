@@ -210,12 +210,17 @@ class LevelBench:
     def __post_init__(self):
         self.clock = ManualClock()
         self.reports: dict[NodeId, Any] = {OTHER: report(FEATURE_LEVEL), VAULT: report(FEATURE_LEVEL)}
-        here = context(node=ME, consensus=self, catalog=self, reports=self.reports, token=bytes, clock=self.clock)
+        here = context(
+            node=ME, consensus=self, catalog=self, peers=self, reports=self.reports, token=bytes, clock=self.clock
+        )
         self.levels = FeatureLevels(here)
         self.worker = FeatureLevelWorker(here, self.levels)
 
     def layout(self):
         return self.layout_now
+
+    def alive(self):
+        return frozenset(self.reports)
 
     def level(self):
         return self.level_now
