@@ -209,6 +209,7 @@ class Eraser:
 
     async def _step(self) -> float:
         """Erase if that is due and possible. Return the seconds until the next step."""
+        self.stats.obstacle = ""
         if not self._is_pending:
             return math.inf
         if not self.purges.is_requested and (due_s := await self._due_in_s()) > 0:
@@ -216,6 +217,7 @@ class Eraser:
         purge = self.purges.scheduled
         self.stats.detail = await self._obstacle(purge)
         if self.stats.detail:
+            self.stats.obstacle = "" if self._forbidden() else self.stats.detail  # a pause is a problem of its own
             return STEP_S
         await self._erase(purge)
         return HURRIED_STEP_S

@@ -17,7 +17,7 @@ from tests.support.advice_patterns import pattern_of
 from tests.support.virtual_time import advance_until
 
 for module in pkgutil.iter_modules([str(Path(__file__).parent)]):
-    if module.name.endswith("_rows"):
+    if module.name.endswith("rows"):
         import_module(f"tests.cluster.problems.{module.name}")
 
 SEEN_ON_ITS_NODE = {
