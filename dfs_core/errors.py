@@ -55,7 +55,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Self
 
-from dfs_core.advice import (
+from dfs_core.problems.advice import (
     ADD,
     AWAIT_LEADER,
     FOLLOW_HEALTH,
@@ -69,8 +69,8 @@ from dfs_core.advice import (
     explained,
     it,
 )
-from dfs_core.name_lists import some_names
-from dfs_core.released_texts import STALE_MARK, decode_error
+from dfs_core.problems.name_lists import some_names
+from dfs_core.problems.released_texts import STALE_MARK, decode_error
 
 
 class DfsError(Exception):

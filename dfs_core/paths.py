@@ -25,7 +25,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from dfs_core.advice import MAKE_NODE, MOUNT_NODE_DISK, START_NODE, START_SERVICE
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.node_record import (
@@ -38,6 +37,7 @@ from dfs_core.node_record import (
     system_record_path,
     write_record,
 )
+from dfs_core.problems.advice import MAKE_NODE, MOUNT_NODE_DISK, START_NODE, START_SERVICE
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.system_node import may_use, system_node_in
 from dfs_core.util.format import shell_word

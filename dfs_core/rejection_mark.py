@@ -13,16 +13,16 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from dfs_core.advice import (
+from dfs_core.disk import fsync, presence
+from dfs_core.disk.damage_tolerant_open import open_file, read_small
+from dfs_core.problems.advice import (
     FIND_LOST_FILES,
     FORCE_FIRST,
     REJOIN_AGAIN,
     REJOIN_HERE,
     with_advice,
 )
-from dfs_core.disk import fsync, presence
-from dfs_core.disk.damage_tolerant_open import open_file, read_small
-from dfs_core.released_texts import decode_message, decode_refusal
+from dfs_core.problems.released_texts import decode_message, decode_refusal
 from dfs_core.util.format import shell_word
 
 REJECTED_NAME = "rejected"

@@ -11,7 +11,6 @@ import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import Explanation
 from dfs_core.cli.command_hints import (
     is_marked_remote,
     is_top_level_command,
@@ -28,6 +27,7 @@ from dfs_core.cli.transfer_arguments import STREAM, is_on_disk
 from dfs_core.client.filename_key_mapping import file_name
 from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.model.ids import slash_error
+from dfs_core.problems.advice import Explanation
 
 if TYPE_CHECKING:
     from dfs_core.client import Client

@@ -29,9 +29,9 @@ from dfs_core.client.local_files.found_files import Found, PackedStat, has_mtime
 from dfs_core.client.local_files.own_mounts import is_own_mount
 from dfs_core.client.local_files.symlink_following import STORED_LINK, is_from_cluster, is_stored_link, stat_followed
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
-from dfs_core.macos_privacy import file_error_text
 from dfs_core.model.ids import as_list, check_key
 from dfs_core.paths import CLUSTER_NAME
+from dfs_core.problems.macos_privacy import file_error_text
 
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import KeyEntry

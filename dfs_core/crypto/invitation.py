@@ -23,7 +23,6 @@ from dataclasses import dataclass
 
 from blake3 import blake3
 
-from dfs_core.advice import GET_NEW_INVITATION
 from dfs_core.crypto.identity import (
     Identity,
     node_id_of_public_key,
@@ -35,6 +34,7 @@ from dfs_core.crypto.identity import (
 from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import ROLES, Role, check_addresses, check_role
+from dfs_core.problems.advice import GET_NEW_INVITATION
 
 PREFIX = "dfs1-"
 INVITATION_SECRET_BYTES = 16

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from dfs_core.disk.damage_tolerant_open import SMALL_BYTES_MAX, read_small
 from dfs_core.errors import StoreError, StoreFull
-from dfs_core.macos_privacy import disk_advice
+from dfs_core.problems.macos_privacy import disk_advice
 
 _log = logging.getLogger(__name__)
 

@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import SEE_HEALTH_ITEMS, with_labels
 from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.doctor.finding import Finding, Result, noted, passed
+from dfs_core.problems.advice import SEE_HEALTH_ITEMS, with_labels
 from dfs_core.problems.cluster_kinds import SNAPSHOT_STUCK
 from dfs_core.problems.kinds import kind_of
 from dfs_core.problems.problem import Problem, condensed

@@ -7,7 +7,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import (
+from dfs_core.client.texts.problem_list import problems_of
+from dfs_core.doctor.finding import Result, noted, passed
+from dfs_core.problems import machine_kinds as kinds
+from dfs_core.problems import suggestion_kinds
+from dfs_core.problems.advice import (
     INVITE,
     OPEN_PORT,
     SET_CLOCK,
@@ -15,14 +19,10 @@ from dfs_core.advice import (
     USE_DYNAMIC_DNS,
     with_labels,
 )
-from dfs_core.client.texts.problem_list import problems_of
-from dfs_core.doctor.finding import Result, noted, passed
-from dfs_core.name_lists import some_names
-from dfs_core.problems import machine_kinds as kinds
-from dfs_core.problems import suggestion_kinds
+from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import Problem, condensed
+from dfs_core.problems.released_texts import decode_refusal
 from dfs_core.problems.wordings import unreachable_node
-from dfs_core.released_texts import decode_refusal
 from dfs_core.util.format import counted, format_duration, short_id
 
 if TYPE_CHECKING:

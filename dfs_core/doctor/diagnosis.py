@@ -10,7 +10,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dfs_core.advice import JOIN_AS_OPERATOR_AGAIN, START
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.client.texts.problem_list import dismissal_hint
 from dfs_core.doctor.cluster_report import report_cluster
@@ -21,6 +20,7 @@ from dfs_core.doctor.user_services import check_user_services
 from dfs_core.errors import ConfigError, DfsError, NodeLocked, NodeNotRunning, NotAdmitted, PeerError
 from dfs_core.paths import is_practice
 from dfs_core.problems import machine_kinds as kinds
+from dfs_core.problems.advice import JOIN_AS_OPERATOR_AGAIN, START
 from dfs_core.problems.node_kinds import FOLDER_FAILING
 from dfs_core.problems.problem import SUGGESTION, Problem
 

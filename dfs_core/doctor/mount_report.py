@@ -8,12 +8,12 @@ from typing import Literal
 
 import msgspec
 
-from dfs_core.advice import MOUNT_AGAIN, START_MOUNT
 from dfs_core.disk.mounts import dfs_mounts
 from dfs_core.errors import DfsError
 from dfs_core.local.mount_service import installed_mounts, mount_service
 from dfs_core.local.service_plan import MountPlan
 from dfs_core.mount import mount_point, registry
+from dfs_core.problems.advice import MOUNT_AGAIN, START_MOUNT
 from dfs_core.util.format import shell_word, tilde
 
 

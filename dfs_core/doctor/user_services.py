@@ -8,7 +8,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import (
+from dfs_core.doctor.finding import Result, passed
+from dfs_core.errors import ConfigError, DfsError
+from dfs_core.problems import machine_kinds as kinds
+from dfs_core.problems import suggestion_kinds
+from dfs_core.problems.advice import (
     FIX_FOLDER,
     KEEP_RUNNING,
     REPAIR_SERVICE,
@@ -17,12 +21,8 @@ from dfs_core.advice import (
     STORE_AGAIN,
     explained,
 )
-from dfs_core.doctor.finding import Result, passed
-from dfs_core.errors import ConfigError, DfsError
-from dfs_core.problems import machine_kinds as kinds
-from dfs_core.problems import suggestion_kinds
 from dfs_core.problems.problem import WARNING
-from dfs_core.released_texts import decode_message
+from dfs_core.problems.released_texts import decode_message
 
 if TYPE_CHECKING:
     from dfs_core.client.sync_service.state import FolderState

@@ -20,10 +20,10 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import NoReturn
 
-from dfs_core.advice import REMOVE_PASSWORD, explained
 from dfs_core.client import ConfigError, InvalidInput, NodeLocked, StoreError
 from dfs_core.gateway.certificate_authority import Authority, authorities_in, create_authority, load_server_file
 from dfs_core.gateway.endpoint import Endpoint
+from dfs_core.problems.advice import REMOVE_PASSWORD, explained
 from dfs_core.util.format import shell_word
 from dfs_core.util.host_names import certified_host, is_address
 from dfs_core.util.machine_addresses import machine_addresses

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from urllib.parse import parse_qsl
 
-from dfs_core.advice import explained
 from dfs_core.client import DfsError, NoMajority
 from dfs_core.gateway.buckets import NULL
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import s3_error, subresources
+from dfs_core.problems.advice import explained
 
 MARK = {"x-dfs-stale": "true"}  # the response header
 _READS = ("GET", "HEAD", "OPTIONS")

@@ -23,7 +23,6 @@ from typing import TypeVar
 
 import msgspec
 
-from dfs_core.advice import with_labels
 from dfs_core.client import Client, DfsError, InvalidInput, NodeNotRunning
 from dfs_core.disk import presence
 from dfs_core.errors import NodeFailed, NoMajority, StoreError
@@ -44,7 +43,8 @@ from dfs_core.local.state import (
     with_defaults,
 )
 from dfs_core.paths import DATA_NAME, local_root
-from dfs_core.released_texts import WAS_REMOVED
+from dfs_core.problems.advice import with_labels
+from dfs_core.problems.released_texts import WAS_REMOVED
 from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.store.disk_list import added_disks
 from dfs_core.util.format import short_id

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dfs_core.client import Client, DfsError
 from dfs_core.errors import NodeFailed
 from dfs_core.local.nodes import LocalNode
-from dfs_core.name_lists import some_names
+from dfs_core.problems.name_lists import some_names
 
 
 class Readiness:

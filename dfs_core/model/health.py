@@ -28,7 +28,18 @@ from dataclasses import dataclass, field
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import (
+from dfs_core.limits import SNAPSHOTS_KEPT
+from dfs_core.model.fullness import why_full
+from dfs_core.model.health_finding import as_finding
+from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
+from dfs_core.model.layout import Layout
+from dfs_core.model.member import Member
+from dfs_core.model.placement import holders
+from dfs_core.model.receipt import Receipt
+from dfs_core.model.single_copies import single_copy_suggestions
+from dfs_core.model.storage_state import WHY_SLOW, Storage
+from dfs_core.problems import health_kinds as kinds
+from dfs_core.problems.advice import (
     ADD,
     ADD_OR_FEWER,
     ADD_OR_FEWER_IN,
@@ -50,19 +61,8 @@ from dfs_core.advice import (
     it,
     with_advice,
 )
-from dfs_core.limits import SNAPSHOTS_KEPT
-from dfs_core.model.fullness import why_full
-from dfs_core.model.health_finding import as_finding
-from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
-from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member
-from dfs_core.model.placement import holders
-from dfs_core.model.receipt import Receipt
-from dfs_core.model.single_copies import single_copy_suggestions
-from dfs_core.model.storage_state import WHY_SLOW, Storage
-from dfs_core.name_lists import some_names
-from dfs_core.problems import health_kinds as kinds
 from dfs_core.problems.cluster_kinds import DISK_CROWDED, NODE_FULL, REJECTED, UNREACHABLE
+from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import Problem
 
 _MODULUS = 2**128

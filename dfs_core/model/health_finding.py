@@ -10,12 +10,12 @@ from typing import Protocol
 
 import msgspec
 
-from dfs_core.advice import with_advice
+from dfs_core.problems.advice import with_advice
 from dfs_core.problems.cluster_kinds import NODE_FULL
 from dfs_core.problems.health_kinds import UNCLASSIFIED
 from dfs_core.problems.kinds import KINDS
 from dfs_core.problems.problem import Problem
-from dfs_core.released_texts import decode_full_nodes, decode_health_reason
+from dfs_core.problems.released_texts import decode_full_nodes, decode_health_reason
 
 # The kinds of problem behind each kind of finding. A finding of an older node becomes the first of them.
 _PROBLEM_KINDS = {

@@ -15,9 +15,9 @@ from typing import ClassVar, NamedTuple, Self, TypeVar
 import msgspec
 from blake3 import blake3
 
-from dfs_core.advice import Explanation
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import KEY_BYTES_MAX
+from dfs_core.problems.advice import Explanation
 
 PARTITION_COUNT = 4096
 SHORT_HEX = 12

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dfs_core.advice import UNLOCK, UNLOCK_EACH
 from dfs_core.model.autolock_report import UnlockRefusal
 from dfs_core.model.health_finding import as_finding
-from dfs_core.name_lists import NAMES_MAX, some_names
+from dfs_core.problems.advice import UNLOCK, UNLOCK_EACH
 from dfs_core.problems.health_kinds import LOCKED
+from dfs_core.problems.name_lists import NAMES_MAX, some_names
 from dfs_core.problems.problem import Problem
 
 

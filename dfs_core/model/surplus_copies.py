@@ -10,11 +10,11 @@ import datetime
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
 
-from dfs_core.advice import FREE_COPIES, START, it, with_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import FREE_COPIES, START, it, with_advice
+from dfs_core.problems.name_lists import some_names
 
 # For the report of a leader that counts surplus copies, but does not explain them.
 OLDER_LEADER_TEXT = with_advice(

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import REMOVE_AFTERWARDS, REPLACE_OR_GIVE_UP, START, Explanation, explained
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import REMOVE_AFTERWARDS, REPLACE_OR_GIVE_UP, START, Explanation, explained
+from dfs_core.problems.name_lists import some_names
 
 if TYPE_CHECKING:
     from dfs_core.encoding.admin_messages import HealthItem

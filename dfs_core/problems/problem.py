@@ -8,8 +8,8 @@ from itertools import groupby
 import msgspec
 from msgspec.structs import replace
 
-from dfs_core.advice import with_advice
-from dfs_core.name_lists import NAMES_MAX
+from dfs_core.problems.advice import with_advice
+from dfs_core.problems.name_lists import NAMES_MAX
 
 ERROR = "error"  # something does not work; `doctor` exits with 1
 WARNING = "warning"  # it may pass by itself

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import (
+from dfs_core.problems.advice import (
     ALLOW,
     FINISH_MOVE,
     KEEP_SHEET,
@@ -18,8 +18,8 @@ from dfs_core.advice import (
 from dfs_core.problems.cluster_kinds import MOVE_INTERRUPTED, SHEET_UNCONFIRMED, SNAPSHOT_STUCK, UNREACHABLE
 from dfs_core.problems.node_kinds import DAMAGED_COPIES, PEER_BANNED, WORKER_PAUSED
 from dfs_core.problems.problem import ERROR, WARNING, Problem
+from dfs_core.problems.released_texts import decode_message, reworded
 from dfs_core.problems.suggestion_kinds import RELAXED_DURABILITY
-from dfs_core.released_texts import decode_message, reworded
 from dfs_core.util.format import counted, escaped, format_wall, shell_word, short_id
 
 if TYPE_CHECKING:

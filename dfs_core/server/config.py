@@ -20,12 +20,12 @@ from dfs_core.disk.damage_tolerant_open import read_small
 from dfs_core.disk.io_error_classification import read_or_empty
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.limits import MIB, ZONE_BYTES_MAX
-from dfs_core.macos_privacy import file_error_text
 from dfs_core.model.ids import as_list
 from dfs_core.model.member import check_listen, check_zone, split_host_port
 from dfs_core.model.quantities import parse_duration, parse_size
 from dfs_core.model.shared_links import check_drive_url
 from dfs_core.paths import expand_path
+from dfs_core.problems.macos_privacy import file_error_text
 from dfs_core.store.object_url import ObjectUrl
 from dfs_core.util.host_names import certified_host
 from dfs_core.util.typed_text import TypingMistake, decode, encoding_of

@@ -26,7 +26,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from dfs_core.advice import FORCE_AGAIN, REJOIN_AS_NEW_NODE, explained
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.log_salvage import readable_entries
@@ -45,6 +44,7 @@ from dfs_core.model.raft_types import (
     SnapshotPlace,
     SnapshotWanted,
 )
+from dfs_core.problems.advice import FORCE_AGAIN, REJOIN_AS_NEW_NODE, explained
 from dfs_core.problems.node_kinds import CATALOG_MISSING
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import NodeContext

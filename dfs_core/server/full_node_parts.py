@@ -12,7 +12,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from dfs_core.advice import INVITE
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
@@ -23,6 +22,7 @@ from dfs_core.limits import CHUNK_BYTES_DEFAULT
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
 from dfs_core.paths import local_add_command
+from dfs_core.problems.advice import INVITE
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.transfer_limits import WindowSizes

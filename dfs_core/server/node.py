@@ -21,8 +21,8 @@ from dfs_core.encoding.control_messages import FileStored, NodeStatus
 from dfs_core.errors import FileDamaged, IntegrityError, NotAllowed, StoreError
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
 from dfs_core.model.member import check_listen
+from dfs_core.problems.released_texts import reworded
 from dfs_core.rejection_mark import mark_rejected
-from dfs_core.released_texts import reworded
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from dfs_core.replication.log.node_context import NodeContext

@@ -14,11 +14,11 @@ from dataclasses import dataclass
 
 from blake3 import blake3
 
-from dfs_core.advice import REJOIN_HERE, explained
 from dfs_core.crypto.identity import Identity
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, InvalidInput, StoreError
 from dfs_core.model.storage_state import StorageWatch
+from dfs_core.problems.advice import REJOIN_HERE, explained
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.missing_copies import ReportingStore
 from dfs_core.replication.log.member_admission import TimedInvitations

@@ -38,7 +38,6 @@ from typing import Literal, Self
 import msgspec
 from blake3 import blake3
 
-from dfs_core.advice import REJOIN_AS_NEW_NODE, explained
 from dfs_core.autolock import conversion_commit
 from dfs_core.autolock.disk_key import available_key, key_of, using_key
 from dfs_core.autolock.encrypted_file import from_stored, to_stored
@@ -50,6 +49,7 @@ from dfs_core.encoding.operator_file_format import OPERATOR_NAME
 from dfs_core.errors import Expelled, InvalidInput, StoreError
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import check_role
+from dfs_core.problems.advice import REJOIN_AS_NEW_NODE, explained
 from dfs_core.rejection_mark import is_marked, why_rejected
 from dfs_core.store.durable_io import Disk
 from dfs_core.util.format import shell_word

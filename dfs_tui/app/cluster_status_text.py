@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from rich.cells import cell_len
 
-from dfs_core.name_lists import some_names
+from dfs_core.problems.name_lists import some_names
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.connect import is_path
 from dfs_tui.cluster.empty_view_placeholders import how_to_unlock

@@ -12,7 +12,7 @@ from functools import partial
 
 from dfs_core.client import NodeStatus
 from dfs_core.client.progress.job_progress import job_name
-from dfs_core.name_lists import some_names
+from dfs_core.problems.name_lists import some_names
 from dfs_tui.app.clusters_dialog import ClustersDialog
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import local_fs

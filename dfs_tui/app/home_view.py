@@ -15,7 +15,7 @@ from textual.app import ComposeResult
 from textual.containers import Container
 from textual.widget import Widget
 
-from dfs_core.released_texts import decode_event, says_invited
+from dfs_core.problems.released_texts import decode_event, says_invited
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.pane_base import Pane

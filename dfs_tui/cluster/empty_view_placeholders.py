@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import GET_CERTIFICATE
+from dfs_core.problems.advice import GET_CERTIFICATE
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, cell

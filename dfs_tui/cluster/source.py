@@ -11,10 +11,10 @@ import re
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, TypeVar
 
-from dfs_core.advice import with_labels
 from dfs_core.client import DfsError, OutcomeUnknown, PeerTimeout, PeerUnreachable
 from dfs_core.clock import Clock as Clock
 from dfs_core.clock import SystemClock as SystemClock
+from dfs_core.problems.advice import with_labels
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.events import SourceEvent
 

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, cast
 
 from textual.app import ComposeResult
 
-from dfs_core.advice import MAKE_KEY
 from dfs_core.client import AccessEntry
 from dfs_core.client.texts.change_preview_text import describe_access
+from dfs_core.problems.advice import MAKE_KEY
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.gateways.detail import client_section, links_section, selected_section

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import START, it
 from dfs_core.client import NodeStatus
 from dfs_core.client.texts.problem_list import offline_as_expected
 from dfs_core.problems import health_kinds
+from dfs_core.problems.advice import START, it
 from dfs_core.problems.cluster_kinds import LINK_BROKEN, SHEET_UNCONFIRMED, UNREACHABLE
 from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_core.util.format import short_id

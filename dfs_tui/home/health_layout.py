@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from rich.cells import cell_len
 
-from dfs_core.advice import with_advice
+from dfs_core.problems.advice import with_advice
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell, clip_cell, text_of
 

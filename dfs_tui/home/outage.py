@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import START
 from dfs_core.client import NodeStatus
+from dfs_core.problems.advice import START
 from dfs_core.problems.problem import Problem
 from dfs_tui.home.problem_list import short_advice
 from dfs_tui.nodes.state import HEALTH_LAG_S, RESPONDING, NodeRow, NodeState, node_rows

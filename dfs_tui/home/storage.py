@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import ADD_VAULT
 from dfs_core.client import NodeStatus
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.client.texts.space_text import saving_text
+from dfs_core.problems.advice import ADD_VAULT
+from dfs_core.problems.released_texts import decode_vault_summary
 from dfs_core.problems.suggestion_kinds import NO_VAULT
-from dfs_core.released_texts import decode_vault_summary
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.nodes.state import GONE, node_rows
 from dfs_tui.widgets import charts

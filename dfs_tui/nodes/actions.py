@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client import LayoutPreviewed, MemberChange, OperatorStatus
-from dfs_core.name_lists import some_names
+from dfs_core.problems.name_lists import some_names
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
 from dfs_tui.cluster.events import OperatorsListed

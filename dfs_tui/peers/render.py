@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from rich.cells import cell_len
 
-from dfs_core.name_lists import NAMES_MAX, some_names
+from dfs_core.problems.name_lists import NAMES_MAX, some_names
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.nodes.metrics_history import BUSY_BYTES_S, Traffic
 from dfs_tui.peers.pairs import EVERY_PAIR_MAX

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from itertools import chain, islice
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import ARROW
 from dfs_core.client import KeyEntry, NodeStatus
-from dfs_core.name_lists import some_names
-from dfs_core.released_texts import decode_message
+from dfs_core.problems.advice import ARROW
+from dfs_core.problems.name_lists import some_names
+from dfs_core.problems.released_texts import decode_message
 from dfs_tui.cluster.trends import CounterId
 from dfs_tui.nodes.state import GONE, count_writable, node_rows
 from dfs_tui.widgets import charts

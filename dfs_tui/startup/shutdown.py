@@ -18,7 +18,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, NoReturn
 
-from dfs_core.name_lists import some_names
+from dfs_core.problems.name_lists import some_names
 from dfs_core.util.format import shell_word
 
 SIGNALS = tuple(

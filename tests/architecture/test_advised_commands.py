@@ -87,4 +87,6 @@ def test_health_checks_take_their_advice_from_the_advice_module(module):
     found = [each for each in sources() if each.path.startswith(f"dfs_core/{module}")]
     assert found
     own = [line for source in found for text in texts(source.nodes) for line in COMMAND.findall(text)]
-    assert [line for line in own if not line.startswith("alerts list")] == [], "move this advice to dfs_core/advice.py"
+    assert [line for line in own if not line.startswith("alerts list")] == [], (
+        "move this advice to dfs_core/problems/advice.py"
+    )

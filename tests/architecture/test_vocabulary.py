@@ -32,7 +32,7 @@ RETIRED = {  # a pattern, and what to write instead
 }
 MAY_USE_RETIRED_WORDS = {
     "tests/architecture/test_vocabulary.py",
-    "dfs_core/released_texts.py",  # nodes of older releases match one of its texts
+    "dfs_core/problems/released_texts.py",  # nodes of older releases match one of its texts
 }
 
 

@@ -1,4 +1,4 @@
-"""Test that every piece of advice in `dfs_core/advice.py` appears in its situation and is safe to follow.
+"""Test that every piece of advice in `dfs_core/problems/advice.py` appears in its situation and is safe to follow.
 
 After following it, every chunk must have at least as many copies as before, and health must be no worse. The nodes are
 real, and the commands are run exactly as the advice prints them. Advice that is followed outside dfs is at the end.
@@ -24,8 +24,6 @@ from unittest.mock import AsyncMock, patch
 import pytest
 import pytest_asyncio
 
-from dfs_core import advice
-from dfs_core.advice import Advice
 from dfs_core.catalog.log import LogStore
 from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.client.sync_service.state import FolderState
@@ -41,6 +39,8 @@ from dfs_core.model import locked_findings
 from dfs_core.model.health import STATES
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.paths import record_node
+from dfs_core.problems import advice
+from dfs_core.problems.advice import Advice
 from dfs_core.rejection_mark import REJOINING_NAME, mark_rejected, why_rejected
 from dfs_core.replication.log import consensus, rollback_detection
 from dfs_core.replication.log.consensus import Consensus

@@ -2,7 +2,7 @@
 
 import re
 
-from dfs_core.advice import Advice
+from dfs_core.problems.advice import Advice
 
 
 def pattern_of(step: Advice, **names: object) -> re.Pattern[str]:

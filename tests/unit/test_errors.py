@@ -2,9 +2,9 @@ import msgspec
 import pytest
 
 from dfs_core import errors
-from dfs_core.advice import explained
 from dfs_core.client.progress.error_text import plain_message
 from dfs_core.errors import DfsError, KeyNotFound, NoMajority, NotEnoughCopies, PeerError, PeerRefused, from_wire
+from dfs_core.problems.advice import explained
 
 NODE = "ab" * 32
 

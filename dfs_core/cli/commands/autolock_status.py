@@ -17,8 +17,8 @@ from dfs_core.errors import InvalidInput
 from dfs_core.model import autolock_assessment as assessment
 from dfs_core.model.autolock_assessment import AssessedNode, Exposure, PowerCut
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
-from dfs_core.name_lists import some_names
 from dfs_core.natural_order import natural_key, sorted_naturally
+from dfs_core.problems.name_lists import some_names
 from dfs_core.util.format import short_id
 
 if TYPE_CHECKING:

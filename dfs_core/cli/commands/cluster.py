@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 import msgspec
 
-from dfs_core.advice import ADD, ADD_OR_FEWER, ADD_OR_FEWER_IN, with_advice, with_labels
 from dfs_core.cli.command_hints import retyped, with_commands
 from dfs_core.cli.commands.maintenance import format_repair
 from dfs_core.cli.key_lookup import file_entry, is_folder
@@ -55,11 +54,12 @@ from dfs_core.encoding.space_messages import Room
 from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.model.health_finding import findings_of
-from dfs_core.name_lists import some_names
 from dfs_core.natural_order import natural_key
 from dfs_core.paths import local_add_command
+from dfs_core.problems.advice import ADD, ADD_OR_FEWER, ADD_OR_FEWER_IN, with_advice, with_labels
+from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import SUGGESTION
-from dfs_core.released_texts import decode_removal_refusal
+from dfs_core.problems.released_texts import decode_removal_refusal
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 from dfs_core.util.sudo import with_sudo
 

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from dfs_core.advice import ADD, with_advice
 from dfs_core.cli.options import KEY, WholeNumber, json_option, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
@@ -15,6 +14,7 @@ from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.client.texts.change_preview_text import change_of_copies, disk_usage_notes, few_nodes, no_files_note
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
+from dfs_core.problems.advice import ADD, with_advice
 from dfs_core.util.format import command_line, format_size, suggest
 
 if TYPE_CHECKING:

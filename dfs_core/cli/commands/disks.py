@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.advice import with_advice
 from dfs_core.cli.options import CAPACITY, PATH, json_option, local_options, node_options, not_empty
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.disk_advice import lost_disk_advice
 from dfs_core.errors import InvalidInput, StoreError
+from dfs_core.problems.advice import with_advice
+from dfs_core.problems.disk_advice import lost_disk_advice
 from dfs_core.util.format import format_size, shell_word
 
 if TYPE_CHECKING:

@@ -16,8 +16,8 @@ from dfs_core.errors import InvalidInput, NodeFailed
 from dfs_core.local import NODES_DEFAULT, LocalCluster, LocalNode, NodeWish
 from dfs_core.local.cluster import SHEET_NAME
 from dfs_core.local.state import PORT_MAX, PORT_MIN
-from dfs_core.name_lists import some_names
 from dfs_core.paths import default_node
+from dfs_core.problems.name_lists import some_names
 from dfs_core.util.format import command_line, shell_word, short_id, suggest
 
 root_option = click.option(

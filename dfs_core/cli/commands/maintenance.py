@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.advice import IMPORT_CHUNKS, RESTORE_LOST
 from dfs_core.cli.missing_key_hints import refuse_folders, with_advice
 from dfs_core.cli.options import KEY, PATH, WholeNumber, json_option, node_options, with_node, yes_option
 from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, out_table, problem_lines
@@ -25,7 +24,8 @@ from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound, N
 from dfs_core.limits import CHUNKS_LISTED_MAX
 from dfs_core.model.health_finding import findings_of
 from dfs_core.model.ids import to_nfc
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import IMPORT_CHUNKS, RESTORE_LOST
+from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import SUGGESTION
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 
 import click
 
-from dfs_core.advice import with_advice
 from dfs_core.cli.command_hints import is_marked_remote, retyped, with_commands
 from dfs_core.cli.copy_arguments import check_arguments
 from dfs_core.cli.key_lookup import has_existed, is_folder
@@ -26,6 +25,7 @@ from dfs_core.client.operations.transfer import Pair, Transfer, TransferPlan, pl
 from dfs_core.client.operations.warning_types import Overwrite
 from dfs_core.client.texts.unfinished_move_text import finish_advice
 from dfs_core.model.ids import slash_error
+from dfs_core.problems.advice import with_advice
 from dfs_core.util.format import counted, shell_word
 
 OVERWRITTEN_NAMED = 10  # overwritten files that are listed by name; the rest are only counted

@@ -12,7 +12,6 @@ from pathlib import Path
 
 import click
 
-from dfs_core.advice import MOVE_NODE
 from dfs_core.cli.autolock_input import UnlockOptions, report_new_node, unlock_options
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option, warn_if_empty
@@ -20,6 +19,7 @@ from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, DfsError, Expelled, InvalidInput
 from dfs_core.paths import default_node, operator_dir, service_restart, uses_operator
+from dfs_core.problems.advice import MOVE_NODE
 from dfs_core.util.format import format_size, shell_word, short_id
 from dfs_core.util.sudo import with_sudo
 

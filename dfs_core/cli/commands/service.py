@@ -13,7 +13,6 @@ from pathlib import Path
 
 import click
 
-from dfs_core.advice import REPAIR_SERVICE, with_advice
 from dfs_core.cli import service_setup, user_services
 from dfs_core.cli.commands.node import data_dir_option, node
 from dfs_core.cli.commands.node_option_hint import PassesNodeOptions
@@ -29,6 +28,7 @@ from dfs_core.local.service import Service, ServicePlan, SystemdUnit, runs_node_
 from dfs_core.local.service_text import state_text
 from dfs_core.node_record import DEFAULT_SERVICE, is_disabled
 from dfs_core.paths import forget_service, is_prepared, missing_node, own_node
+from dfs_core.problems.advice import REPAIR_SERVICE, with_advice
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.system_node import system_node
 from dfs_core.util.format import counted, shell_word

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.advice import ADD_OR_FEWER, UPGRADE, explained, with_advice
 from dfs_core.cli.options import json_option, label_of, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
@@ -16,6 +15,7 @@ from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
 from dfs_core.model.quantities import parse_duration, parse_size
 from dfs_core.model.setting_values import WORDS, is_duration
+from dfs_core.problems.advice import ADD_OR_FEWER, UPGRADE, explained, with_advice
 from dfs_core.util.format import counted, format_size
 
 if TYPE_CHECKING:

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dfs_core.advice import Explanation
 from dfs_core.client.connections.connection import Calls
 from dfs_core.client.connections.read_scope import confirmed_reads, track_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
@@ -31,6 +30,7 @@ from dfs_core.encoding.trash_messages import PlanRemoval, RemovalPage
 from dfs_core.errors import InvalidInput, NotFound
 from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.ids import as_list, check_key, normal_forms
+from dfs_core.problems.advice import Explanation
 
 if TYPE_CHECKING:
     from datetime import datetime

@@ -31,7 +31,7 @@ from dfs_core.errors import (
     PeerUnreachable,
 )
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, DIAL_STAGGER_S, NODE_SILENT_S
-from dfs_core.released_texts import reworded
+from dfs_core.problems.released_texts import reworded
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -21,7 +21,6 @@ from typing import NoReturn
 
 from msgspec.structs import replace
 
-from dfs_core.advice import Explanation
 from dfs_core.client.connections.connection import first_link
 from dfs_core.crypto.identity import Identity
 from dfs_core.disk.fsync import fsync_path
@@ -32,7 +31,8 @@ from dfs_core.encoding.peer_messages import AskMembers, MembersKnown
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAdmitted, PeerUnreachable
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import check_addresses, split_host_port
-from dfs_core.released_texts import decode_refusal
+from dfs_core.problems.advice import Explanation
+from dfs_core.problems.released_texts import decode_refusal
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.link_state_machine import Timing

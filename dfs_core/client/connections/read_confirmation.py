@@ -11,11 +11,11 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import explained
 from dfs_core.encoding.control_messages import KeyPage, ListKeys
 from dfs_core.errors import DfsError, NoMajority
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S
 from dfs_core.model.health_finding import findings_of
+from dfs_core.problems.advice import explained
 
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import NodeStatus

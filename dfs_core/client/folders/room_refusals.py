@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import bisect
 
-from dfs_core.advice import explained
 from dfs_core.errors import NotEnoughCopies
+from dfs_core.problems.advice import explained
 from dfs_core.util.format import format_size
 
 REFUSALS_MAX = 10  # more than one, since a file of the same size fits if the cluster has its content already

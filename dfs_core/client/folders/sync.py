@@ -16,7 +16,6 @@ from functools import partial
 from pathlib import Path
 from time import monotonic
 
-from dfs_core.advice import WRITABLE, with_advice
 from dfs_core.client.api.client import Client
 from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.connections.read_confirmation import unconfirmed_error
@@ -57,6 +56,7 @@ from dfs_core.encoding.control_messages import NodeStatus
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 from dfs_core.errors import Unconfirmed as Unconfirmed  # the question that a run may end with
 from dfs_core.model.ids import check_key
+from dfs_core.problems.advice import WRITABLE, with_advice
 
 PASSES_MAX = 3  # passes per run, if files change during the sync
 

@@ -13,7 +13,7 @@ import msgspec
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.tree import Problem
 from dfs_core.errors import FileThere, FileUnusable, VersionChanged
-from dfs_core.macos_privacy import file_error_text
+from dfs_core.problems.macos_privacy import file_error_text
 
 
 class SyncOutcome(msgspec.Struct, frozen=True):

@@ -28,7 +28,7 @@ from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.tree import Root, Walked, folders_in, is_folder, is_partial
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged
 from dfs_core.errors import DfsError, FileUnusable, Unconfirmed
-from dfs_core.macos_privacy import file_error_text
+from dfs_core.problems.macos_privacy import file_error_text
 
 if TYPE_CHECKING:
     from dfs_core.client.folders.fsevents import TreeEvents

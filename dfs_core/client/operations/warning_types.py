@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, TypeVar
 
-from dfs_core.advice import KEEP_COPIES, with_advice
+from dfs_core.problems.advice import KEEP_COPIES, with_advice
 from dfs_core.util.format import counted, shell_word
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dfs_core.advice import no_majority_summary
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, DfsError, NoMajority
+from dfs_core.problems.advice import no_majority_summary
 
 
 def plain_message(error: BaseException | str) -> str:

@@ -10,7 +10,6 @@ from typing import Literal
 
 import msgspec
 
-from dfs_core.advice import RENEW_SYNC
 from dfs_core.client.sync_service.config import (
     SyncedFolder,
     daemon_is_outdated,
@@ -18,6 +17,7 @@ from dfs_core.client.sync_service.config import (
     default_config_dir,
     replace_file,
 )
+from dfs_core.problems.advice import RENEW_SYNC
 from dfs_core.util.format import shell_word
 
 LISTED_MAX = 200  # maximum number of pending files, and of problems, in a state

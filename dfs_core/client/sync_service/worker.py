@@ -20,8 +20,6 @@ from typing import Any, NoReturn
 
 import msgspec
 
-from dfs_core import macos_privacy
-from dfs_core.advice import Explanation
 from dfs_core.client.api.client import Client
 from dfs_core.client.api.gateway_sync_registration import FolderAnnouncement
 from dfs_core.client.connections.read_confirmation import unconfirmed_error
@@ -55,6 +53,8 @@ from dfs_core.errors import (
     PeerError,
     Unconfirmed,
 )
+from dfs_core.problems import macos_privacy
+from dfs_core.problems.advice import Explanation
 from dfs_core.util.format import shell_word
 
 UNAVAILABLE_RETRY_S = (1.0, 2.0, 5.0, 10.0, 30.0)  # retry delays while a node, a majority or a disk is unavailable

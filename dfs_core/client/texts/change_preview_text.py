@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from dfs_core.advice import FREE_SPACE, with_advice
 from dfs_core.model.access_rules import ADD, OBJECTS, POLICY, WRITE_ONLY, BucketScope, KeyPolicy, has_expired
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import FREE_SPACE, with_advice
+from dfs_core.problems.name_lists import some_names
 from dfs_core.util.format import counted, escaped, format_size
 
 if TYPE_CHECKING:

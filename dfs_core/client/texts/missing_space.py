@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from dfs_core.advice import FREE_SPACE, with_advice
 from dfs_core.encoding.control_messages import FileStored, PeerStatus
 from dfs_core.limits import COPIES_MAX
 from dfs_core.model.disk_report import are_all_lost
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import FREE_SPACE, with_advice
+from dfs_core.problems.name_lists import some_names
 from dfs_core.util.format import counted
 
 
@@ -56,7 +56,7 @@ class SpaceForCopies:
             if missing > 0 and sum(peer.free for peer in lacking if not peer.full) < missing * max(1, size):
                 if peer := next((each for each in lacking if are_all_lost(each.disks)), None):
                     name = peer.name or peer.node
-                    from dfs_core.disk_advice import lost_disk_advice  # imported late: it slows every upload
+                    from dfs_core.problems.disk_advice import lost_disk_advice  # imported late: it slows every upload
 
                     advice = lost_disk_advice(peer.disks[0], where=f" on {name}")
                     return with_advice(f"warning: not all {target} copies fit; {name} has no working disk", advice)

@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dfs_core.advice import no_majority_summary
 from dfs_core.client.texts.practice_cluster import is_practice_cluster, needs_recovery_sheet
 from dfs_core.model.health_finding import as_problem, findings_of
 from dfs_core.natural_order import sorted_naturally
 from dfs_core.problems import wordings
+from dfs_core.problems.advice import no_majority_summary
 from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, LINK_BROKEN, REJECTED, UNREACHABLE
 from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY, UNCLASSIFIED
 from dfs_core.problems.kinds import gravest_first
 from dfs_core.problems.problem import ERROR, SUGGESTION, Problem
-from dfs_core.released_texts import decode_message
+from dfs_core.problems.released_texts import decode_message
 from dfs_core.util.format import short_id
 
 if TYPE_CHECKING:

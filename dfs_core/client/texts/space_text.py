@@ -18,7 +18,7 @@ from dfs_core.model.space_account import (
     UNLISTED,
     UNUSED_PAGES,
 )
-from dfs_core.name_lists import some_names
+from dfs_core.problems.name_lists import some_names
 from dfs_core.util.format import counted, format_size, short_id
 
 if TYPE_CHECKING:

@@ -25,7 +25,6 @@ from contextlib import aclosing, suppress
 from itertools import accumulate
 from typing import Any
 
-from dfs_core.advice import Explanation
 from dfs_core.encoding.peer_messages import (
     CheckChunk,
     ChunkChecked,
@@ -45,6 +44,7 @@ from dfs_core.errors import (
 from dfs_core.limits import ASK_CHUNKS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders, ranked
+from dfs_core.problems.advice import Explanation
 from dfs_core.replication.chunks.arrivals import Arrivals, Claim, ReadCopyWriter
 from dfs_core.replication.chunks.chunk_requests import (
     CHECK_TIMEOUT_S,

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from dfs_core.advice import FOLLOW_HEALTH, explained
 from dfs_core.errors import ChunksCondemned, NotEnoughCopies
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, is_hidden, split_addresses
+from dfs_core.problems.advice import FOLLOW_HEALTH, explained
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.writer import FileWriter
 

@@ -23,21 +23,6 @@ from functools import partial
 from random import Random
 from typing import Protocol, TypeVar
 
-from dfs_core.advice import (
-    AWAIT_LEADER,
-    CHECK_VOTERS,
-    FORCE,
-    FORCE_NOW,
-    FREE_DISK,
-    SEE_HEALTH,
-    SEE_TWO_HISTORIES,
-    START,
-    STILL_READABLE,
-    Explanation,
-    explained,
-    it,
-    no_majority_summary,
-)
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.log import LogStore
 from dfs_core.clock import Clock
@@ -88,7 +73,22 @@ from dfs_core.model.raft_types import (
 from dfs_core.model.raft_witness import committed_here, shared_position
 from dfs_core.model.round_trips import FAR_S
 from dfs_core.model.storage_state import Operations
-from dfs_core.released_texts import decode_refusal
+from dfs_core.problems.advice import (
+    AWAIT_LEADER,
+    CHECK_VOTERS,
+    FORCE,
+    FORCE_NOW,
+    FREE_DISK,
+    SEE_HEALTH,
+    SEE_TWO_HISTORIES,
+    START,
+    STILL_READABLE,
+    Explanation,
+    explained,
+    it,
+    no_majority_summary,
+)
+from dfs_core.problems.released_texts import decode_refusal
 from dfs_core.replication.log.follower_relay import EntryCipher, EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox
 from dfs_core.replication.log.proposals import EXTRA_SUBMITTERS, Proposals

@@ -8,13 +8,13 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from dfs_core.advice import START, UPGRADE, it, with_advice
 from dfs_core.encoding.commands import PlaceGroups, RaiseLevel
 from dfs_core.errors import NoMajority, OutcomeUnknown, Refused
 from dfs_core.limits import SLOW_WAIT_S_MAX
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_PLACEMENT_GROUPS, Layout, members_below
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import START, UPGRADE, it, with_advice
+from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext
 
 REPORT_WAIT_S = 3.0  # for members that have just started; they report once a second

@@ -8,7 +8,6 @@ import threading
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple, Self
 
-from dfs_core.advice import GET_NEW_INVITATION, explained
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import Identity, node_id_of_certificate
 from dfs_core.crypto.invitation import (
@@ -26,6 +25,7 @@ from dfs_core.limits import INVITATION_EXPIRES_S_MAX, UPTIME_LOST_PART, UPTIME_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES
 from dfs_core.model.member import Member, Role, check_permission, check_role
+from dfs_core.problems.advice import GET_NEW_INVITATION, explained
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_list import members_in, record_of
 from dfs_core.replication.log.node_context import FullContext

@@ -17,7 +17,6 @@ from collections.abc import Callable, Mapping, Sequence
 from heapq import nlargest
 from math import inf
 
-from dfs_core.advice import FREE_DISK, USE_ANOTHER_NODE, explained
 from dfs_core.encoding.commands import AnyCommand, BeginMove, Commit, KeepSnapshot
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NO_ROOM, NotEnoughCopies
@@ -25,8 +24,9 @@ from dfs_core.limits import REPORT_LAG_S
 from dfs_core.model.fullness import has_room
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import Address, NodeId, is_hidden
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import FREE_DISK, USE_ANOTHER_NODE, explained
 from dfs_core.problems.cluster_kinds import LOG_FULL
+from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import NodeContext

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from dfs_core.advice import FORCE_ON, START, Explanation, explained, it
 from dfs_core.model.ids import NodeId
+from dfs_core.problems.advice import FORCE_ON, START, Explanation, explained, it
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.refusing_voters import why_refused
 

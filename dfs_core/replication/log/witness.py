@@ -23,7 +23,6 @@ from random import Random
 
 import msgspec
 
-from dfs_core.advice import FREE_DISK, LET_ANOTHER_VOTE, START
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.log import LogStore
 from dfs_core.crypto.seal import open_log_entry, seal_log_entry
@@ -44,6 +43,7 @@ from dfs_core.model.raft_types import (
     SnapshotWanted,
 )
 from dfs_core.model.raft_witness import WitnessCompaction
+from dfs_core.problems.advice import FREE_DISK, LET_ANOTHER_VOTE, START
 from dfs_core.problems.node_kinds import WITNESS_FILLING, WITNESS_STOPPED
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.consensus import Consensus

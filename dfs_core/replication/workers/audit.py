@@ -32,7 +32,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import islice, takewhile
 from typing import NamedTuple
 
-from dfs_core.advice import RETRY_SOON, explained
 from dfs_core.encoding.admin_messages import SEARCHING
 from dfs_core.encoding.control_messages import Repair
 from dfs_core.encoding.peer_messages import AskRepairs, RepairsListed
@@ -62,6 +61,7 @@ from dfs_core.model.layout import Layout
 from dfs_core.model.partition_audit import audit_partition, keep_surplus
 from dfs_core.model.storage_state import Storage
 from dfs_core.model.surplus_copies import GracePeriod, why_surplus_waits
+from dfs_core.problems.advice import RETRY_SOON, explained
 from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.log.node_context import FullContext

@@ -15,7 +15,6 @@ from typing import BinaryIO, NamedTuple
 
 import msgspec
 
-from dfs_core.advice import MAKE_SPACE, explained
 from dfs_core.autolock.encrypted_file import BinaryFile, open_private
 from dfs_core.catalog.query import ClusterInfo, KeptSnapshot
 from dfs_core.catalog.snapshot import CatalogState, catalog_state, write_snapshot
@@ -39,6 +38,7 @@ from dfs_core.model.fullness import has_room, log_room
 from dfs_core.model.ids import Address, NodeId, VersionId
 from dfs_core.model.layout import LEVEL_LOG_SEGMENTS
 from dfs_core.model.snapshot_note import SnapshotNote
+from dfs_core.problems.advice import MAKE_SPACE, explained
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest
 from dfs_core.replication.log.changes import LogChanges

@@ -10,7 +10,6 @@ import asyncio
 import logging
 from dataclasses import replace
 
-from dfs_core.advice import UPGRADE, it, with_advice
 from dfs_core.encoding.commands import PlaceOnVaults, RaiseLevel, Recount, Tick
 from dfs_core.model.capacity import capacities, estimate_capacity
 from dfs_core.model.layout import (
@@ -22,7 +21,8 @@ from dfs_core.model.layout import (
     members_below,
     needed_level,
 )
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import UPGRADE, it, with_advice
+from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats

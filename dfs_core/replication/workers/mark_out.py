@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from dfs_core.encoding.commands import SetMember
 from dfs_core.model.ids import NodeId
 from dfs_core.model.liveness import OutDecision, decide_out
-from dfs_core.name_lists import some_names
+from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats
 

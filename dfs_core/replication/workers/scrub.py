@@ -30,11 +30,11 @@ from itertools import accumulate
 
 import msgspec
 
-from dfs_core.advice import SCRUB_AGAIN, SEE_WORKERS
 from dfs_core.encoding.admin_messages import ScrubStatus
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, FileDamaged, StoreError
 from dfs_core.limits import MIB
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address
+from dfs_core.problems.advice import SCRUB_AGAIN, SEE_WORKERS
 from dfs_core.problems.node_kinds import DATABASE_UNCHECKED, SCRUB_INCOMPLETE, SCRUB_OVERDUE
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.wordings import damaged_copies

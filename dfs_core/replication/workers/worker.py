@@ -19,10 +19,10 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from dfs_core.advice import Explanation
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import WorkerReported, WorkerStatus
 from dfs_core.errors import DfsError, InvalidInput, NotFound
+from dfs_core.problems.advice import Explanation
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.wordings import paused_worker
 from dfs_core.replication.log.node_context import NodeContext

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
-from dfs_core.advice import explained
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NO_ROOM, NotEnoughCopies
@@ -17,7 +16,8 @@ from dfs_core.model.copy_shortage import Held, NeededCopies, missing_bytes, requ
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import explained
+from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.server.cluster_space import lacking_bytes
 from dfs_core.util.format import format_size

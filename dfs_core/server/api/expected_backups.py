@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 
-from dfs_core.advice import CHECK_BACKUP
 from dfs_core.encoding.choice_messages import (
     Choice,
     ExpectBackup,
@@ -21,6 +20,7 @@ from dfs_core.encoding.choice_messages import (
 from dfs_core.errors import InvalidInput, NotFound
 from dfs_core.model.expected_backups import check_expectation, folder_error
 from dfs_core.model.quantities import exact_duration
+from dfs_core.problems.advice import CHECK_BACKUP
 from dfs_core.problems.cluster_kinds import BACKUP_OVERDUE
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import FullContext

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from dfs_core.disk_advice import lost_disk_advice
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.disk_report import DISKS_MAX, DiskReport
 from dfs_core.model.ids import NodeId
 from dfs_core.model.storage_state import REASON_LENGTH_MAX
+from dfs_core.problems.disk_advice import lost_disk_advice
 from dfs_core.problems.health_kinds import DISK_LOST
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.member_list import MemberList

@@ -16,7 +16,6 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.advice import with_labels
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.signed_node_names import NameRecord
 from dfs_core.encoding.admin_messages import RenameNode
@@ -33,6 +32,7 @@ from dfs_core.model.node_names import (
     own_name,
     resolve_node,
 )
+from dfs_core.problems.advice import with_labels
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.dispatch import answers

@@ -20,9 +20,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import asynccontextmanager, contextmanager
 from typing import NamedTuple
 
-from dfs_core.advice import FREE_SPACE, START, explained
 from dfs_core.clock import Clock
-from dfs_core.disk_advice import lost_disk_advice
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import MakeRoom, PromiseRoom, Reservation, RoomPromised
 from dfs_core.errors import (
@@ -40,7 +38,9 @@ from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import FREE_SPACE, START, explained
+from dfs_core.problems.disk_advice import lost_disk_advice
+from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.stored_content import StoredContent

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from dfs_core.advice import RESTORE_KEY_FILE
 from dfs_core.autolock.passphrases import read_key_file
 from dfs_core.errors import FileUnusable
+from dfs_core.problems.advice import RESTORE_KEY_FILE
 from dfs_core.problems.node_kinds import KEY_FILE_UNUSABLE
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import NodeContext

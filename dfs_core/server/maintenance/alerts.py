@@ -21,7 +21,6 @@ from typing import NamedTuple
 import msgspec
 from blake3 import blake3
 
-from dfs_core.advice import ADD_ALERTS
 from dfs_core.encoding.alert_messages import (
     AddAlert,
     AlertBook,
@@ -40,6 +39,7 @@ from dfs_core.encoding.control_messages import EventRecorded
 from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.model.alerts import AlertEvaluator, ReportedCondition
 from dfs_core.model.ids import NodeId
+from dfs_core.problems.advice import ADD_ALERTS
 from dfs_core.problems.node_kinds import ALERT_UNDELIVERED
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import NO_ALERTS

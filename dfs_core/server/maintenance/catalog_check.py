@@ -24,7 +24,6 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.advice import SEE_TWO_HISTORIES, with_advice
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.given_up import keep_copy
 from dfs_core.db.connection import record_damage
@@ -32,10 +31,11 @@ from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import SEE_TWO_HISTORIES, with_advice
+from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.node_kinds import CATALOG_DIFFERS
 from dfs_core.problems.problem import Problem
-from dfs_core.released_texts import decode_message
+from dfs_core.problems.released_texts import decode_message
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
-from dfs_core.advice import Explanation
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
@@ -17,6 +16,7 @@ from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
 from dfs_core.model.storage_state import FAILED
+from dfs_core.problems.advice import Explanation
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, DeletionRecordSource, GcFence, VoterRecordSource
 from dfs_core.replication.chunks.inventory_checksums import Inventory

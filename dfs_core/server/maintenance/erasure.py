@@ -26,7 +26,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from dfs_core.advice import START_OR_REMOVE, it, with_advice
 from dfs_core.catalog.apply import LogMoment
 from dfs_core.catalog.apply_context import ApplyResult, SettingChanged
 from dfs_core.catalog.settings import SETTINGS
@@ -37,7 +36,8 @@ from dfs_core.encoding.space_messages import ErasePurged, ErasureKnown
 from dfs_core.errors import DfsError, FenceBehind
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import START_OR_REMOVE, it, with_advice
+from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
-from dfs_core.advice import INVITE, RESTORE, START, Explanation, explained, with_advice
 from dfs_core.encoding.admin_messages import HealthChanged, HealthFound, HealthReport, ShareHealth
 from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover, VaultReceipt
 from dfs_core.limits import SHARE_PACKET_S
@@ -38,6 +37,7 @@ from dfs_core.model.locked_findings import with_locked_nodes
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.storage_state import SLOW
 from dfs_core.model.surplus_copies import OLDER_LEADER_TEXT
+from dfs_core.problems.advice import INVITE, RESTORE, START, Explanation, explained, with_advice
 from dfs_core.problems.health_kinds import COUNTING, NO_LEADER, NO_MAJORITY, STORAGE_FAILED
 from dfs_core.problems.kinds import without_names
 from dfs_core.problems.problem import Problem

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from dfs_core.advice import RESUME, explained
 from dfs_core.encoding.admin_messages import (
     GetScrub,
     GetWorkers,
@@ -25,6 +24,7 @@ from dfs_core.encoding.peer_messages import HurryRepair
 from dfs_core.errors import DfsError, InvalidInput, VersionNotFound
 from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.ids import NodeId, check_key
+from dfs_core.problems.advice import RESUME, explained
 from dfs_core.replication.chunks.verify import Verifier
 from dfs_core.replication.files.version_operations import FileRepairer
 from dfs_core.replication.log.node_context import FullContext, NodeContext

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Mapping
 
-from dfs_core.advice import ADD_VAULT, FIT_CAPACITY, HOLD, SEE_HELD, explained
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import FindHeld, HeldDay, HeldFound
 from dfs_core.encoding.peer_messages import Arrival, ArrivalsTold, AskArrivals
@@ -19,6 +18,7 @@ from dfs_core.limits import ARRIVALS_MAX
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import Address
 from dfs_core.problems import node_kinds
+from dfs_core.problems.advice import ADD_VAULT, FIT_CAPACITY, HOLD, SEE_HELD, explained
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import NO_HOLD
 from dfs_core.replication.event_bus import EventBus

@@ -9,7 +9,7 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.ids import NodeId
 from dfs_core.model.machine_zones import ZoneChange, zone_changes
 from dfs_core.model.member import split_host_port
-from dfs_core.name_lists import some_names
+from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.store.node_state import NodeState

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
-from dfs_core.advice import ADD, DRAIN, FORCE_REMOVE, RETRY_SOON, START, UNDO_DRAIN, Explanation, explained
 from dfs_core.encoding.admin_messages import SEARCHING, ItemsListed
 from dfs_core.encoding.commands import SetMember
 from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
@@ -17,7 +16,8 @@ from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PERMISSIONS
 from dfs_core.model.member import Member, split_host_port
 from dfs_core.model.single_copies import warnings_before_join
 from dfs_core.model.unmovable_files import NAMED_MAX, explain_unmovable, name_files
-from dfs_core.name_lists import some_names
+from dfs_core.problems.advice import ADD, DRAIN, FORCE_REMOVE, RETRY_SOON, START, UNDO_DRAIN, Explanation, explained
+from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_admission import WITNESS, Admission
 from dfs_core.replication.log.node_context import FullContext

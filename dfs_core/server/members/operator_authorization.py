@@ -12,13 +12,13 @@ from collections.abc import Awaitable, Callable, Mapping
 
 import msgspec
 
-from dfs_core.advice import Explanation
 from dfs_core.clock import Clock
 from dfs_core.encoding.control_messages import ComposeFile, OperatorStatus, RemoveKeys, StoreFileWith, Watch
 from dfs_core.encoding.messages import permission_for
 from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import PERMISSIONS
+from dfs_core.problems.advice import Explanation
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.store.node_state import NodeState

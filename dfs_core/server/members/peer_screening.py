@@ -21,15 +21,15 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from dfs_core.advice import STOP_CLONE
 from dfs_core.clock import Clock
 from dfs_core.errors import StoreError
 from dfs_core.limits import DIAL_BACKOFF_S_MAX, SUSPECT_AFTER_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import KNOWN_LOSS, clone_refusal
+from dfs_core.problems.advice import STOP_CLONE
 from dfs_core.problems.node_kinds import CLONED
 from dfs_core.problems.problem import Problem
-from dfs_core.released_texts import WAIT, decode_refusal
+from dfs_core.problems.released_texts import WAIT, decode_refusal
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.link import Link

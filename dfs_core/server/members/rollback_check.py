@@ -21,17 +21,17 @@ from typing import Any, Protocol
 
 import msgspec
 
-from dfs_core.advice import AWAIT_REJOIN, REJOIN_HERE, with_advice
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import AddressRecord
 from dfs_core.encoding.peer_messages import MembersKnown, Met
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import KNOWN_LOSS, Incarnation, Incarnations
-from dfs_core.name_lists import some_names
 from dfs_core.problems import node_kinds
+from dfs_core.problems.advice import AWAIT_REJOIN, REJOIN_HERE, with_advice
+from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import Problem
-from dfs_core.released_texts import (
+from dfs_core.problems.released_texts import (
     GIVEN_UP,
     REFUSED,
     STILL_MEMBER,

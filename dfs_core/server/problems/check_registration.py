@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import INVITE, SEE_FOLDERS
 from dfs_core.catalog.settings import SETTINGS
 from dfs_core.paths import local_add_command
+from dfs_core.problems.advice import INVITE, SEE_FOLDERS
 from dfs_core.problems.node_kinds import FOLDER_FAILING, GATEWAY_DOWN
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.wordings import relaxed_durability, unconfirmed_sheet

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 
-from dfs_core.advice import FREE_SPACE, SEE_FOLDERS, START
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.limits import DOWN_AFTER_S
 from dfs_core.model.disk_report import are_all_lost
@@ -12,10 +11,11 @@ from dfs_core.model.fullness import is_full
 from dfs_core.model.health import rejected_node, space_reasons
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
+from dfs_core.problems.advice import FREE_SPACE, SEE_FOLDERS, START
 from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, FOLDER_WAITING, LINK_BROKEN, NEARLY_FULL
 from dfs_core.problems.problem import Problem
+from dfs_core.problems.released_texts import decode_refusal
 from dfs_core.problems.wordings import unreachable_node
-from dfs_core.released_texts import decode_refusal
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.api.broken_links import find_broken_links

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from dfs_core import __version__, advice
+from dfs_core import __version__
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
-from dfs_core.name_lists import some_names
+from dfs_core.problems import advice
 from dfs_core.problems import suggestion_kinds as kinds
+from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.status import NodeInfo

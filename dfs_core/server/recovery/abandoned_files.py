@@ -18,7 +18,6 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.advice import RECOVER_FILES
 from dfs_core.catalog.given_up import files_only_in
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.disk import presence
@@ -27,6 +26,7 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import StoreError
 from dfs_core.limits import REQUEST_TIMEOUT_S
 from dfs_core.model.ids import NodeId
+from dfs_core.problems.advice import RECOVER_FILES
 from dfs_core.problems.cluster_kinds import FILES_ABANDONED
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import FullContext

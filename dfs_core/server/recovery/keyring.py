@@ -17,11 +17,11 @@ from contextlib import closing
 from pathlib import Path
 from typing import Protocol
 
-from dfs_core.advice import RESTORE_SECRETS, explained
 from dfs_core.catalog.query import CatalogReader, SecretEpochRecord
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.disk import presence
 from dfs_core.errors import InvalidInput, Refused, StoreError
+from dfs_core.problems.advice import RESTORE_SECRETS, explained
 from dfs_core.server.config import SECRETS_NAME
 from dfs_core.store.data_dir import SecretKind
 from dfs_core.util.format import shell_word

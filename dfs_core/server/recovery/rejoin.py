@@ -35,8 +35,8 @@ from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAllowed
 from dfs_core.model.member import check_zone
 from dfs_core.model.node_names import check_name
 from dfs_core.paths import expand_path
+from dfs_core.problems.released_texts import decode_refusal
 from dfs_core.rejection_mark import REJOINING_NAME, rejection_reason
-from dfs_core.released_texts import decode_refusal
 from dfs_core.server.api.node_names import name_at_start
 from dfs_core.server.cluster_join import JoinAttempt, check_away, join_request, redeem, write_member_files
 from dfs_core.server.config import IDENTITY_NAME, OBJECTS_NAME, NodeConfig

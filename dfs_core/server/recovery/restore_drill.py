@@ -26,7 +26,7 @@ from dfs_core.encoding.control_messages import Drilled, VaultCover
 from dfs_core.errors import DfsError, StoreError
 from dfs_core.limits import REQUEST_TIMEOUT_S
 from dfs_core.model.ids import NodeId
-from dfs_core.name_lists import some_names
+from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import DRILL_IMPOSSIBLE
 from dfs_core.replication.log.node_context import FullContext

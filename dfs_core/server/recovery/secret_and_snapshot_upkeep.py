@@ -19,7 +19,6 @@ from typing import Any
 
 import msgspec
 
-from dfs_core.advice import LIFT
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.apply_context import ApplyResult, RecoveryChanged
 from dfs_core.catalog.log import LogStore
@@ -51,6 +50,7 @@ from dfs_core.errors import DfsError, InvalidInput, NotAllowed, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import split_host_port
 from dfs_core.problems import cluster_kinds
+from dfs_core.problems.advice import LIFT
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.changes import LogChanges

@@ -13,7 +13,6 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 
-from dfs_core.advice import RESTORE_LOST_SECRET
 from dfs_core.catalog.query import SecretEpochRecord
 from dfs_core.crypto.recovery import recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
@@ -23,6 +22,7 @@ from dfs_core.encoding.peer_messages import AskSecret, HoldSecret, SecretTold
 from dfs_core.errors import DfsError, NoMajority, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.manifest import SECRET_BYTES
+from dfs_core.problems.advice import RESTORE_LOST_SECRET
 from dfs_core.problems.node_kinds import SECRET_MISSING
 from dfs_core.problems.problem import ERROR, WARNING, Problem
 from dfs_core.replication.log.node_context import FullContext

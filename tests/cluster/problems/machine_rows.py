@@ -10,7 +10,6 @@ import time
 from subprocess import CompletedProcess
 from unittest.mock import patch
 
-from dfs_core import advice
 from dfs_core.autolock.slots import SLOTS_COPY, SLOTS_NAME
 from dfs_core.disk import mounts
 from dfs_core.limits import GIB, MIB
@@ -18,6 +17,7 @@ from dfs_core.local import disk_checks
 from dfs_core.local.folder_service import folder_service
 from dfs_core.local.mount_service import mount_service, plan_for
 from dfs_core.local.queued_jobs import Job, now_ms, save_job
+from dfs_core.problems import advice
 from tests.cluster.problems.machine_setup import (
     Systemd,
     add_synced_folder,

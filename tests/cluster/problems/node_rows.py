@@ -7,10 +7,10 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from dfs_core import advice
 from dfs_core.catalog.log import LogStore
 from dfs_core.errors import StoreError
 from dfs_core.limits import KIB
+from dfs_core.problems import advice
 from dfs_core.replication.log import witness
 from dfs_core.replication.workers import scrub
 from dfs_core.server import Node, NodeConfig, db_repair

@@ -9,12 +9,12 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from dfs_core import advice
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.db import page_checksums
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.local import disk_checks
 from dfs_core.model.ids import ClusterId
+from dfs_core.problems import advice
 from dfs_core.server import open_data_dir
 from dfs_core.server.api import status
 from dfs_core.server.members import surplus_copy_grace

@@ -3,8 +3,8 @@
 import asyncio
 from unittest.mock import AsyncMock, Mock, patch
 
-from dfs_core import advice
 from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.problems import advice
 from dfs_core.server.autolock import key_file_check
 from dfs_core.server.recovery import restore_drill
 from dfs_core.util import task_record

@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from dfs_core.advice import START, with_advice
 from dfs_core.client import FreeableFound, SpaceAccount
 from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
 from dfs_core.encoding.space_messages import Room
@@ -14,6 +13,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.problems import wordings
+from dfs_core.problems.advice import START, with_advice
 from dfs_core.problems.cluster_kinds import UNREACHABLE
 from dfs_core.problems.health_kinds import FEW_COPIES, NO_MAJORITY
 from dfs_core.problems.node_kinds import GATEWAY_DOWN

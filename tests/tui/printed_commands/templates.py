@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import Path
 
 import dfs_tui
-from dfs_core import advice
+from dfs_core.problems import advice
 from dfs_tui.app.command_parser import ALIASES, BY_NAME
 
 FIELD = "{}"
@@ -43,7 +43,7 @@ def _strings(node: ast.AST) -> Iterator[str]:
         case ast.Constant(value=str()):
             yield _text(node)
             return
-        case ast.ImportFrom(module="dfs_core.advice"):
+        case ast.ImportFrom(module="dfs_core.problems.advice"):
             imported = (getattr(advice, name.name) for name in node.names)
             yield from (_text(ast.Constant(one.template)) for one in imported if isinstance(one, advice.Advice))
             return

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.advice import Explanation
 from dfs_core.client import (
     Cancelled,
     ChunkCorrupt,
@@ -28,6 +27,7 @@ from dfs_core.client import Found as FoundFile
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.progress.error_text import plain_message
 from dfs_core.client.progress.jobs import RunningJob
+from dfs_core.problems.advice import Explanation
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock, with_names

@@ -7,13 +7,13 @@ import aiohttp
 import pytest
 from aiohttp.test_utils import RawTestServer
 
-from dfs_core.advice import STILL_READABLE
 from dfs_core.client import Client, InvalidInput, NoMajority
 from dfs_core.errors import from_wire
 from dfs_core.gateway import buckets, server
 from dfs_core.gateway.server import S3Gateway
 from dfs_core.gateway.share_links import link_to
 from dfs_core.gateway.stale_reads import refusal
+from dfs_core.problems.advice import STILL_READABLE
 from dfs_core.server.config import NodeConfig
 from tests.support.rights_model import signed
 

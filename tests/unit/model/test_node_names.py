@@ -2,7 +2,6 @@
 
 import pytest
 
-from dfs_core.advice import with_labels
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import NODE_NAME_BYTES_MAX
 from dfs_core.model.ids import NodeId
@@ -14,6 +13,7 @@ from dfs_core.model.node_names import (
     own_name,
     resolve_node,
 )
+from dfs_core.problems.advice import with_labels
 
 ONE, TWO, THREE = (NodeId(bytes.fromhex(start) + bytes(29)) for start in ("1a2b3c", "1a2bff", "9f0000"))
 

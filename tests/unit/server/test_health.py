@@ -7,7 +7,6 @@ from unittest.mock import patch
 
 import pytest
 
-from dfs_core.advice import Explanation
 from dfs_core.encoding.admin_messages import HealthChanged, HealthItem, HealthReport, ListItems, Repair
 from dfs_core.encoding.control_messages import EventRecorded
 from dfs_core.errors import InvalidInput, NoMajority
@@ -16,6 +15,7 @@ from dfs_core.model.count_basis import CountBasis
 from dfs_core.model.health import Totals
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
+from dfs_core.problems.advice import Explanation
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server.maintenance.health import CHECK_INTERVAL_S, REPEAT_S, SHARE_S, SILENT_S, HealthBoard, HealthSharer

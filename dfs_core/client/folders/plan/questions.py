@@ -7,7 +7,6 @@ from collections.abc import Collection, Mapping
 from datetime import datetime
 from pathlib import Path
 
-from dfs_core.advice import Explanation
 from dfs_core.client.folders.delete_confirmation import keys_digest
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.foreign_files import ForeignSteps
@@ -15,6 +14,7 @@ from dfs_core.client.folders.plan.losses import Loss
 from dfs_core.client.folders.plan.steps import SyncAction
 from dfs_core.client.tree import has_files
 from dfs_core.errors import Unconfirmed
+from dfs_core.problems.advice import Explanation
 from dfs_core.util.format import counted, shell_line
 
 _NAMES_SHOWN = 3

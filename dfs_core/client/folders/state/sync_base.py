@@ -20,7 +20,6 @@ from typing import Any
 
 from blake3 import blake3
 
-from dfs_core.advice import WRITABLE, explained, with_advice
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.state.state_file import StateFile, default_path, remove_database
 from dfs_core.client.folders.state.sync_base_rows import (
@@ -36,6 +35,7 @@ from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.encoding.sync_checkpoint_messages import BASE_ID_BYTES
 from dfs_core.errors import FileUnusable
 from dfs_core.model.file_version import VersionsLost
+from dfs_core.problems.advice import WRITABLE, explained, with_advice
 
 _FOLDER = "sync"
 _GONE_PATHS_MAX = 5000

@@ -13,7 +13,7 @@ import re
 from functools import lru_cache
 from typing import NamedTuple
 
-from dfs_core.advice import ARROW, REJOIN_HERE, Explanation, with_advice
+from dfs_core.problems.advice import ARROW, REJOIN_HERE, Explanation, with_advice
 
 # -- errors and findings
 
