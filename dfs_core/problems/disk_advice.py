@@ -10,7 +10,7 @@ from dfs_core.util.format import escaped, shell_word
 if TYPE_CHECKING:
     from dfs_core.model.disk_report import DiskReport
 
-_PATH_LENGTH_MAX = 300  # the path may come from a vault
+_PATH_LENGTH_MAX = 400  # the path may come from a vault
 
 
 def lost_disk_advice(disk: DiskReport, where: str = "") -> str:
