@@ -99,8 +99,7 @@ TASK_OVERDUE = Kind(
     WARNING,
     "node",
     "Due work of a background worker has not advanced for two days, and no other problem explains it. The message"
-    " names the obstacle. If a step does not end, restart the node. If the leader cannot connect to a vault for the"
-    " restore test, open the vault's port, or run `dfs-core recovery drill` yourself.",
+    " names the obstacle. If a step does not end, restart the node.",
     names_files=True,
 )
 SECRET_MISSING = Kind(
