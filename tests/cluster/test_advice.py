@@ -681,6 +681,7 @@ async def test_a_node_with_the_only_copies_is_drained_before_it_is_removed(own_w
 async def test_a_node_whose_last_copy_has_rotted_can_be_removed(own_world, way):
     old = await own_world.join()
     await run_command(own_world, "dfs-core settings copies 1")
+    await advance_until(lambda: own_world.node.context.members.layout.vault_copies)  # the vault gets the only copy
     await own_world.client.store("rotten", FILES["file 0"])
     chunks = own_world.chunks[old.node_id].chunks
     chunks[next(iter(chunks))] = b"rot"

@@ -309,7 +309,10 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
     code, output = await world.run("recovery", "rejoin", await world.node.invite("full", 600), "--yes", folder="n2")
     assert code == 0 and "recovery files" not in output, output
     other = await world.start("n2")
-    alarms = world.node.full.recovery.abandoned_files.alarms
+
+    def alarms():
+        return [each.text for each in world.node.full.recovery.abandoned_files.problems()]
+
     await advance_until(lambda: "knows 1 file" in "".join(alarms()))
     assert f"{(await other.status()).name}" in (output := (await world.run("collect"))[1]), output
     assert other.node_id.short not in output

@@ -51,7 +51,7 @@ EXPIRY = (
 # These name a key or need the permission to store, but neither add nor delete a readable version of a file.
 CHANGE_NO_VERSION = {
     *("SettleStore", "FindBases", "SignVersions", "MendFile", "LockKeyVersion", "GiveUpVersions", "DeleteAccess"),
-    *("PrepareFolderCopy", "AnnounceFolderMove", "EndFolderMove"),
+    *("PrepareFolderCopy", "AnnounceFolderMove", "EndFolderMove", "ExpectBackup", "RemoveExpectedBackup"),
 }
 
 
