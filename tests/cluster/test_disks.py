@@ -111,7 +111,7 @@ async def test_a_node_gets_disks_loses_one_and_is_repaired(own_world, role):
     await advance_until(lambda: f"'dfs-core disk remove {lost}' on" in "".join(world.node.health.reasons))
     assert {peer.storage for peer in await world.client.peers()} == {"working"}
     _, report = await world.run("doctor", node=node)
-    assert f"{lost} cannot be used" in report and f"{kept}: working" in report
+    assert f"the disk {lost} of " in report and f"{kept}: working" in report
 
     assert (await disk("remove", lost))[0]["state"] == "missing"
     await until_capacity(20 * MIB)

@@ -34,9 +34,9 @@ def problems_of(status: NodeStatus) -> list[Problem]:
 
 
 def dismissal_hint(status: NodeStatus, problems: Iterable[Problem]) -> str:
-    """Return how to dismiss the suggestions among `problems`. Returns "" if there are none, or the node is too old."""
+    """Return how to dismiss the suggestions among `problems`. Returns "" if there are none, or the node cannot."""
     kinds = list(dict.fromkeys(each.kind for each in problems if each.severity == SUGGESTION))
-    if not kinds or status.problems is None:
+    if not kinds or status.problems is None or status.role != "full":
         return ""
     if len(kinds) == 1:
         return f"to hide this suggestion: 'dfs-core dismiss {kinds[0]}'"
