@@ -201,6 +201,10 @@ FIT_CAPACITY = Advice("correct the layout: 'dfs-core layout set {node} --capacit
 SEE_HELD = Advice(
     "add a vault ('dfs-core invite --role vault'), or wait for the deletion hold to end ('dfs-core held' shows when)"
 )
+CHECK_DELETION = Advice(
+    "if you ordered that, do nothing: this ends within a day. Otherwise, 'dfs-core held' on the vault shows what it"
+    " still keeps; see 'If a machine is stolen or taken over' in emergencies.md"
+)
 HOLD = Advice('set hold = "30d" in {file}, then restart the node')
 REPAIR_STORAGE = Advice("repair its disk or bucket (a running node then returns by itself), or replace the node")
 REPLACE_DISK = Advice("if more damaged copies are found, replace the disk")

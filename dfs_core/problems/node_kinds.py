@@ -143,8 +143,9 @@ MASS_DELETION = Kind(
     "mass_deletion",
     ERROR,
     "node",
-    "The cluster has deleted more than a tenth of a vault's data within a day. If you did not order that, act before"
-    " the [deletion hold](../vaults.md) ends.",
+    "Within a day, the cluster has deleted more than a tenth of a vault's data, plus 337 MiB for old snapshots. The"
+    " problem ends a day later, and cannot be dismissed, because an attacker could do that too. If you did not order"
+    " the deletion, [act](../emergencies.md#if-a-machine-is-stolen-or-taken-over) before the deletion hold ends.",
 )
 NO_SNAPSHOTS = Kind(
     "no_snapshots",

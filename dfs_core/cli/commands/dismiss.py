@@ -36,7 +36,7 @@ async def dismiss(client: Client, kinds: tuple[str, ...], undo: bool, as_json: b
 
     This applies to 'status', 'doctor' and the dashboard on all full nodes. Errors and warnings cannot be dismissed.
 
-    Without KIND, list the current suggestions and the dismissed ones.
+    Without KIND, list the suggestions of 'status' and the dismissed ones.
     """
     if undo and not kinds:
         raise InvalidInput("--undo needs a KIND: 'dfs-core dismiss' lists them")

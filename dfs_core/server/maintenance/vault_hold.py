@@ -18,7 +18,7 @@ from dfs_core.limits import ARRIVALS_MAX
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import Address
 from dfs_core.problems import node_kinds
-from dfs_core.problems.advice import ADD_VAULT, FIT_CAPACITY, HOLD, SEE_HELD, explained
+from dfs_core.problems.advice import ADD_VAULT, CHECK_DELETION, FIT_CAPACITY, HOLD, SEE_HELD, explained
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import NO_HOLD
 from dfs_core.replication.event_bus import EventBus
@@ -182,7 +182,7 @@ class VaultHold:
         found = []
         if gone.size_bytes > MASS_DELETION_FRACTION * whole + SNAPSHOTS_BYTES:
             summary = f"{gone.size_bytes * 100 // whole}% of this vault's data was deleted by the cluster within a day"
-            found.append(node_kinds.MASS_DELETION(summary))
+            found.append(node_kinds.MASS_DELETION(summary, CHECK_DELETION()))
         if up_s - index.snapshot_s > NO_SNAPSHOT_S:
             found.append(node_kinds.NO_SNAPSHOTS("this vault has received no new catalog snapshot for two days"))
         if usage.held_bytes and is_full(usage.free_bytes, usage.capacity_bytes):

@@ -112,7 +112,7 @@ def _condition(
     context: NodeContext, health: HealthFound, problem: Problem, node: NodeId | None, delay_s: float
 ) -> tuple[str, Condition]:
     name = problem.kind
-    resolved = f"no longer reported: {problem.summary}"
+    resolved = f"resolved (was: {problem.summary})"
     part_of = ""
     if topic := _TOPICS.get(problem.kind):
         name = topic.name

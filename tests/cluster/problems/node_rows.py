@@ -213,7 +213,7 @@ async def store_and_purge(world):
     await succeed(world, "free", "deleted")
 
 
-@row("mass_deletion")
+@row("mass_deletion", advice.CHECK_DELETION)
 async def everything_purged(world, monkeypatch):
     monkeypatch.setattr(vault_hold, "SNAPSHOTS_BYTES", 0)
     vault = await watchful_vault(world, monkeypatch)

@@ -56,7 +56,7 @@ async def test_the_problem_of_another_node_is_sent_once_and_its_absence_does_not
     problems = (await own_world.client.status()).problems
     assert "on n2, when last seen: the worker audit is paused" in [each.summary for each in problems]
     await own_world.run("workers", "resume", "audit", node=await own_world.start("n2"))
-    await advance_until(lambda: "no longer reported: on n2: the worker audit is paused" in str(sent))
+    await advance_until(lambda: "resolved (was: on n2: the worker audit is paused)" in str(sent))
 
 
 async def test_a_rolling_restart_and_a_sleeping_laptop_send_nothing(own_world, sent):
