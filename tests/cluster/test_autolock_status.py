@@ -21,7 +21,7 @@ async def output_with(world, text, *command, **where):
 
 async def test_status_follows_the_setup_of_other_nodes_and_does_not_guess_that_of_an_offline_one(own_world):
     world = own_world
-    assert "autolock" not in (await world.run("doctor"))[1].replace(str(world.place), "")
+    assert "note   autolock         autolock is off on " in (await world.run("doctor"))[1]
     world.machines["n3"] = "another machine"
     locked, vault = await join_with_autolock(world), await world.join("vault")
     first, second, third = [(await (await world.client_of(each)).status()).name for each in (world.node, locked, vault)]

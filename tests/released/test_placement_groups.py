@@ -86,6 +86,9 @@ class Cluster:
 
         await until("all copies are in place", is_settled, SETTLED_WITHIN_S)
 
+    async def has_one_release(self) -> bool:
+        return len({peer.version for peer in await self.ask(Client.peers)}) == 1
+
     def copies(self) -> Copies:
         return {(node.name, chunk) for node in self.nodes for chunk in chunks_on_disk(node.data_dir)}
 
@@ -182,6 +185,7 @@ async def test_an_upgraded_cluster_switches_under_load_and_kills_and_its_vaults_
         before = cluster.copies()
 
         await upgrade(cluster)
+        await until("the last node has reported its new release", cluster.has_one_release, SETTLED_WITHIN_S)
         estimate = json.loads(await cluster.dfs("layout", "groups", "--json"))
         assert not (await cluster.ask(Client.layout)).placement_groups
         assert cluster.copies_made(before) == 0
