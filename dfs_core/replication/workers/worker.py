@@ -41,10 +41,10 @@ OFF_HOURS_POLL_S = 600.0  # recheck the working hours this often, in case the sy
 
 _WORK = {
     "audit": "count the copies of all files",
+    "collect": "free the space of deleted files",
     "drill": "test the restore from the vaults",
     "erase": "erase the traces of purged files",
     "expire": "delete expired versions",
-    "gc": "free the space of deleted files",
     "rebalance": "move copies between nodes",
     "resync": "make missing copies",
     "scrub": "check the copies for damage",
