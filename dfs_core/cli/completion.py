@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 SHELL, LINE, BREAKS = "_DFS_CORE_COMPLETE", "_DFS_CORE_LINE", "_DFS_CORE_BREAKS"  # variables that the scripts set
 
-QUERY_TIMEOUT_S = 1.0
+_QUERY_TIMEOUT_S = 1.0
 _KEYS_MAX = 1000
 
 _SPECIAL = frozenset(" \t\n\"'`$\\!*?[](){}<>|&;#~^")  # to be escaped outside of quotes
@@ -215,7 +215,7 @@ def _query_node(ctx: click.Context, query: Callable[[Client], Awaitable[list[Any
 
     async def run() -> list[Any]:
         async with (
-            asyncio.timeout(QUERY_TIMEOUT_S),
+            asyncio.timeout(_QUERY_TIMEOUT_S),
             await connected(ctx.params.get("where") or NodeSelector(None, None)) as client,
         ):
             return await query(client)

@@ -205,6 +205,7 @@ async def failed_mount_service(world, monkeypatch):
     mount_service(directory).install(plan_for(directory, "", ()))
     systemd.state = "failed"
     yield Caused()
+    monkeypatch.chdir(".")  # so that it is restored: `unmount` leaves the working directory
     await succeed(world, "unmount", "--forget", directory)
 
 

@@ -35,7 +35,6 @@ def test_an_unfinished_line_is_split_as_the_shell_splits_it(line, typed):
 @pytest.fixture
 def tab(monkeypatch, world):
     """`await tab("ls a", "bash")`: the answer for this line."""
-    monkeypatch.setattr("dfs_core.cli.completion.QUERY_TIMEOUT_S", 60.0)  # it runs in real time
 
     async def press(line: str, shell: str = "bash") -> list[str]:
         name, _, rest = line.partition(" ")
