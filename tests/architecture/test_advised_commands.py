@@ -82,7 +82,10 @@ def test_metrics_in_the_alerting_rules_exist():
     assert named <= {f"{name}_total" if figure.is_counter else name for name, figure in METRICS.items()}
 
 
-@pytest.mark.parametrize("module", ["model/health", "server/maintenance/health", "server/maintenance/alerts"])
+@pytest.mark.parametrize(
+    "module",
+    ["model/health", "cli/commands/doctor", "doctor/", "server/maintenance/health", "server/maintenance/alerts"],
+)
 def test_health_checks_take_their_advice_from_the_advice_module(module):
     found = [each for each in sources() if each.path.startswith(f"dfs_core/{module}")]
     assert found
