@@ -75,7 +75,7 @@ class Problem(msgspec.Struct, frozen=True):
 
 
 def condensed(problems: Iterable[Problem]) -> list[Problem]:
-    """Return a sorted list for a terminal, in which a count stands for all but the first few problems of a kind."""
+    """Shorten a sorted list for a terminal: a count stands for all but the first few problems of a kind."""
     shown: list[Problem] = []
     for (kind, severity), group in groupby(problems, key=lambda each: (each.kind, each.severity)):
         alike = list(group)

@@ -362,7 +362,7 @@ class StatusSource:
         crowded = crowded_nodes(reports)
         proposed = {change.node: change for change in self._zone_changes() if not change.is_automatic}
         locked = locked_nodes(self._context, reports)
-        health = await self._problems.health()
+        health, alarms = await self._problems.health_and_alarms()
         missing = find_broken_links(self._context)
         named = info.names.in_text
         return NodeStatus(
@@ -431,7 +431,7 @@ class StatusSource:
             most_copies=health.report.most_copies,
             vaults=health.report.vaults,
             health_age_s=health.age_s,
-            alarms=[named(text) for text in self._problems.alarms()],
+            alarms=[named(text) for text in alarms],
             repair_bytes_s=self._agreed.repair_bytes_s,
             folders=list(info.folders),
             held=HeldHere(info.hold_s, usage.held_chunks, usage.held_bytes),

@@ -65,23 +65,39 @@ class ProblemList:
 
     def alarms(self) -> list[str]:
         """Return the released field `NodeStatus.alarms`. Damaged copies have a field of their own."""
-        own = [each for each in self.own() if each.severity == ERROR and each.kind != node_kinds.DAMAGED_COPIES.name]
-        here = self._context.node.short
-        shared = [
-            each
-            for each in self._of_cluster()
-            if each.kind in _ALARMS_OF_ALL or (each.kind in _ALARMS_OF_ONE and here in each.nodes)
-        ]
-        return [each.text for each in (*own, *shared)]
+        return self._alarms(self.own(), self._of_cluster())
 
     async def health(self, *, with_brief: bool = False) -> HealthFound:
         """Return the health state with the whole list. `with_brief` adds the problems that are too young to show."""
+        await self._refresh()
+        return self._health(self.own(), self._of_cluster(), with_brief=with_brief)
+
+    async def health_and_alarms(self) -> tuple[HealthFound, list[str]]:
+        """Return both from one run of the checks, because dashboards ask for the status all the time."""
+        await self._refresh()
+        own = self.own()
+        of_cluster = self._of_cluster()
+        return self._health(own, of_cluster, with_brief=False), self._alarms(own, of_cluster)
+
+    async def _refresh(self) -> None:
         for refresh in self._refreshes:
             await refresh()
+
+    def _alarms(self, own: Sequence[Problem], of_cluster: Sequence[Problem]) -> list[str]:
+        errors = [each for each in own if each.severity == ERROR and each.kind != node_kinds.DAMAGED_COPIES.name]
+        here = self._context.node.short
+        shared = [
+            each
+            for each in of_cluster
+            if each.kind in _ALARMS_OF_ALL or (each.kind in _ALARMS_OF_ONE and here in each.nodes)
+        ]
+        return [each.text for each in (*errors, *shared)]
+
+    def _health(self, own: Sequence[Problem], of_cluster: Sequence[Problem], *, with_brief: bool) -> HealthFound:
         found = self._board.current()
         dismissed = self.dismissed()
         reasons = [each for each in found.problems if each.severity != SUGGESTION or each.kind not in dismissed]
-        problems = gravest_first(self._collect(reasons))
+        problems = gravest_first(self._collect(reasons, own, of_cluster))
         is_practice_cluster = self.is_practice_cluster()
         problems = [
             each
@@ -111,7 +127,9 @@ class ProblemList:
         )
         return is_practice(str(self._info.config.data_dir), [each.role for each in nodes], addresses)
 
-    def _collect(self, reasons: Sequence[Problem]) -> Iterator[Problem]:
+    def _collect(
+        self, reasons: Sequence[Problem], own: Sequence[Problem], of_cluster: Sequence[Problem]
+    ) -> Iterator[Problem]:
         context = self._context
         is_outdated = any(reason.kind == health_kinds.EARLIER.name for reason in reasons)
         earlier = self._board.last_counted() if is_outdated else []
@@ -120,11 +138,11 @@ class ProblemList:
             if reason.kind not in CLUSTER_KINDS:
                 yield replace(reason, in_health=True)
         cited = {(reason.kind, node) for reason in reasons for node in reason.nodes}
-        for problem in self._of_cluster():
+        for problem in of_cluster:
             is_cited = any((problem.kind, node) in cited for node in problem.nodes)
             yield replace(problem, in_health=is_cited).map(context.events.name_nodes)
-        own = [attributed(each, context.node) for each in self.own()]
-        for problem in (*own, *reported_by_peers(context)):
+        here = [attributed(each, context.node) for each in own]
+        for problem in (*here, *reported_by_peers(context)):
             yield problem.map(context.events.name_nodes)
 
     def _of_cluster(self) -> list[Problem]:
