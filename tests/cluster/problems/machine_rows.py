@@ -191,7 +191,7 @@ async def service_of_a_deleted_installation(world, monkeypatch):
     add_synced_folder(world)
     install_sync_service(world)
     unit = folder_service().path
-    unit.write_text(re.sub(r"ExecStart=\S+", f"ExecStart={world.place}/deleted/dfs-core", unit.read_text()))
+    unit.write_text(re.sub(r"ExecStart=.*", f"ExecStart={world.place}/deleted/dfs-core", unit.read_text()))
     yield Caused()
     install_sync_service(world)
 
