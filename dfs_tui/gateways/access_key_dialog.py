@@ -9,11 +9,11 @@ from textual import events
 from textual.app import ComposeResult
 
 from dfs_core.gateway.key_mapping import SIGNER
-from dfs_tui.gateways.form_dialog import FormDialog
 from dfs_tui.gateways.render import unbroken
 from dfs_tui.gateways.state import CreatedKey, NewAccessKey, Permission
 from dfs_tui.widgets.cells import Glyphs, cell
 from dfs_tui.widgets.fields import Field
+from dfs_tui.widgets.form_dialog import FormDialog
 from dfs_tui.widgets.text_lines import Lines
 
 

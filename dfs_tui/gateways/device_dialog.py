@@ -17,12 +17,12 @@ from dfs_core.gateway.drive.login_token import LINK_S, login_link
 from dfs_core.gateway.endpoint import AUTHORITY_PATH
 from dfs_core.gateway.key_mapping import SIGNER
 from dfs_core.gateway.share_links import Reach, normalise_url, reach_of
-from dfs_tui.gateways.form_dialog import FormDialog
 from dfs_tui.gateways.render import unbroken
 from dfs_tui.gateways.state import DeviceLogin, DriveAudience, DriveRoute, NewAccessKey, Permission
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.fields import Field
+from dfs_tui.widgets.form_dialog import FormDialog
 from dfs_tui.widgets.qr_code import QrCode, code_within, size_of
 from dfs_tui.widgets.text_lines import Lines
 

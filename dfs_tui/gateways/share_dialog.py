@@ -12,12 +12,12 @@ from textual.containers import Center
 from dfs_core.client import InvalidInput
 from dfs_core.client.texts.timespec import parse_duration
 from dfs_core.gateway.share_links import check_duration
-from dfs_tui.gateways.form_dialog import FormDialog
 from dfs_tui.gateways.render import terms, unbroken
 from dfs_tui.gateways.state import Audience, Route, SharedLink
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.dialog import MARGIN
 from dfs_tui.widgets.fields import Field
+from dfs_tui.widgets.form_dialog import FormDialog
 from dfs_tui.widgets.plain_text import show_plain_text
 from dfs_tui.widgets.qr_code import Code, QrCode, code_within, size_of
 from dfs_tui.widgets.text_lines import Lines

@@ -1,4 +1,4 @@
-"""The base of the dialogs of Sharing: a form that carries out its request itself, and then shows the result.
+"""A form that carries out its request itself, and then shows the result.
 
 The result appears in the same dialog because a second one might not open (see `Controller.show_dialog`), and the
 secret of a new access key would then be lost.
