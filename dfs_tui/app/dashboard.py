@@ -33,6 +33,7 @@ from dfs_tui.app.list_actions import ListActions
 from dfs_tui.app.nodes_view import NodesPane
 from dfs_tui.app.preferences import THEMES, Preferences
 from dfs_tui.app.status_bars import Status
+from dfs_tui.app.terminal_commands import TerminalCommands
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.app.view_switcher import HOME_VIEW, ViewSwitcher
 from dfs_tui.cluster.controller_base import Controller
@@ -142,6 +143,7 @@ class DfsApp(BaseApp):
         self.status = Status(self)
         self.errors = ErrorReports(self)
         self.views = ViewSwitcher(self)
+        self.terminal = TerminalCommands(self)
         self.lists = ListActions(self)
         self.keys = KeyActions(self)
         self.inspector = KeyInspector(self)

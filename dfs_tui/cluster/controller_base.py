@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import signal
 import sys
 import time
 from collections.abc import Callable, Coroutine, Sequence
@@ -23,6 +22,7 @@ from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, Glyphs, MenuItem
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog, MenuDialog
 from dfs_tui.widgets.dialog import Dialog
+from dfs_tui.widgets.lent_terminal import lent_terminal
 
 if TYPE_CHECKING:
     from dfs_tui.app.dashboard import DfsApp
@@ -171,13 +171,9 @@ class Controller:
 
         While the command runs, ctrl+c interrupts only the command.
         """
-        with self.app.batch_update(), self.app.suspend():
-            before = signal.signal(signal.SIGINT, lambda *_: None)  # not SIG_IGN, which the program would inherit
-            try:
-                process = await asyncio.create_subprocess_exec(*argv, env=user_environment())
-                return await process.wait()
-            finally:
-                signal.signal(signal.SIGINT, before)
+        with lent_terminal(self.app):
+            process = await asyncio.create_subprocess_exec(*argv, env=user_environment())
+            return await process.wait()
 
     def run(
         self, work: Coroutine[Any, Any, T], name: str, group: str = "actions", *, exclusive: bool = False

@@ -1,0 +1,34 @@
+"""A command of `dfs-core` that the dashboard runs for the user, or shows where it cannot run it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+
+class CoreCommand(NamedTuple):
+    """The `arguments` of `dfs-core`. They are shown and recorded, so they never contain a secret.
+
+    With `selects_node`, the command gets the options that select the cluster on screen. `machine` is the name of
+    another machine on which it must run.
+    """
+
+    arguments: tuple[str, ...]
+    sudo: bool = False
+    machine: str = ""
+    selects_node: bool = True
+
+    def words(self, program: Sequence[str], node_options: Sequence[str]) -> list[str]:
+        """Return the whole command line."""
+        arguments = list(self.arguments)
+        if self.selects_node and not self.machine:
+            end = arguments.index("--") if "--" in arguments else len(arguments)
+            arguments[end:end] = node_options
+        return ["sudo", *program, *arguments] if self.sudo else [*program, *arguments]
+
+
+class Outcome(NamedTuple):
+    """The exit code of a command, and its standard output if that was captured."""
+
+    code: int
+    output: str = ""
