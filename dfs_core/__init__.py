@@ -10,6 +10,7 @@ __version__ = "0.14.0"
 
 # Old path -> new path of the moved modules that programs written for an earlier release may import.
 _MOVED = {
+    "dfs_core.catalog.settings": "dfs_core.model.settings",
     "dfs_core.client.connecting": "dfs_core.client.connections.connection",
     "dfs_core.client.excluding": "dfs_core.client.exclusions.excludes",
     "dfs_core.client.moments": "dfs_core.client.texts.timespec",

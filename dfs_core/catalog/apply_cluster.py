@@ -52,7 +52,6 @@ from dfs_core.catalog.schema import (
     SPENT,
     VERSION,
 )
-from dfs_core.catalog.settings import refusal
 from dfs_core.encoding.commands import (
     Admit,
     ConfirmSheet,
@@ -101,6 +100,7 @@ from dfs_core.model.layout import (
     LEVEL_VAULT_COPIES,
 )
 from dfs_core.model.member import PERMISSIONS, ROLES, STATES, check_addresses
+from dfs_core.model.settings import refusal
 from dfs_core.model.shared_links import LINK, PER_ISSUER_MAX, is_link_id
 
 REMOVED = "removed"

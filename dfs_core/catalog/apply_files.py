@@ -39,7 +39,6 @@ from dfs_core.catalog.folder_target_copies import (
 )
 from dfs_core.catalog.moves import Moves, record_move, update_links
 from dfs_core.catalog.schema import CURRENT, FOLDER_COPIES, HEAD, LOCKED, PAGE, PAGE_COPIES, UPLOAD, VERSION, Row
-from dfs_core.catalog.settings import SETTINGS
 from dfs_core.encoding.commands import Abandon, Commit, Expire, ManifestPage, Outcome, PurgePlanned, Refer, Remove
 from dfs_core.errors import ChunksCondemned, Refused
 from dfs_core.limits import (
@@ -57,6 +56,7 @@ from dfs_core.limits import (
 from dfs_core.model.file_history import FileHistory, Move, changed_text, expired, locked_text
 from dfs_core.model.ids import NodeId, VersionId, check_key, is_hidden, split_addresses
 from dfs_core.model.layout import LEVEL_COMPRESSION, LEVEL_FOLDER_COPIES, LEVEL_MOVES, LEVEL_PLANNED_PURGES, LEVEL_S3
+from dfs_core.model.settings import SETTINGS
 from dfs_core.model.version_retention import Policy
 
 ADDRESS_BYTES = 32

@@ -53,7 +53,6 @@ from dfs_core.catalog.schema import (
     check_rows,
     open_catalog,
 )
-from dfs_core.catalog.settings import default_settings
 from dfs_core.catalog.snapshot_chunks import SnapshotChunks, chunks_between
 from dfs_core.db.connection import Connection, batched_in_clauses, record_damage, snapshot, translate_errors
 from dfs_core.encoding.commands import ManifestPage, Outcome
@@ -78,6 +77,7 @@ from dfs_core.model.locked_version import LockedVersion
 from dfs_core.model.member import STATES, Member, check_permission, check_role
 from dfs_core.model.placement import GROUP_COUNT
 from dfs_core.model.receipt import Receipt
+from dfs_core.model.settings import default_settings
 from dfs_core.model.shared_links import ID_PREFIX, LINK, is_link_id
 from dfs_core.model.snapshot_note import SnapshotNote
 

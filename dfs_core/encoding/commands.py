@@ -69,7 +69,7 @@ class SetMember(Command, frozen=True, tag="set_member"):
 
 
 class SetSetting(Command, frozen=True, tag="set_setting"):
-    """Change one cluster setting. `catalog.settings.SETTINGS` defines the names and bounds."""
+    """Change one cluster setting. `model.settings.SETTINGS` defines the names and bounds."""
 
     name: str
     value: int

@@ -17,7 +17,6 @@ import msgspec
 
 from dfs_core.autolock.passphrases import Passphrases
 from dfs_core.catalog.log import LogStore
-from dfs_core.catalog.settings import refusal
 from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
@@ -34,6 +33,7 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import check_zone
 from dfs_core.model.node_names import check_name
 from dfs_core.model.raft_types import COMMAND, Configuration, HardState, LogEntry
+from dfs_core.model.settings import refusal
 from dfs_core.paths import expand_path
 from dfs_core.server.config import IDENTITY_NAME, SECRETS_NAME, NodeConfig, merged_config
 from dfs_core.server.config_file import save_config

@@ -15,12 +15,12 @@ from typing import Any
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.catalog.settings import SETTINGS
 from dfs_core.encoding.control_messages import Drilled
 from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.limits import CHUNK_BYTES_DEFAULT
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
+from dfs_core.model.settings import SETTINGS
 from dfs_core.paths import local_add_command
 from dfs_core.problems.advice import INVITE
 from dfs_core.problems.problem import Problem

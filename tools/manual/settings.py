@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import MISSING, fields
 from pathlib import Path
 
-from dfs_core.catalog.settings import SETTINGS, format_setting, user_minimums
+from dfs_core.model.settings import SETTINGS, format_setting, user_minimums
 from dfs_core.server.config import CONFIG_NAME, NodeConfig
 
 PLACE = Path(__file__).parents[2] / "docs/reference/settings.md"

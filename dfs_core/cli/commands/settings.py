@@ -106,7 +106,7 @@ async def _warning(client: Client, name: str, new_value: int) -> str:
         return "" if _select(await client.settings(), name)[0].value else _COMPRESSION_WARNING
     if name not in _RETENTION:
         return ""
-    from dfs_core.catalog.settings import user_refusal  # imported late: other commands start faster without it
+    from dfs_core.model.settings import user_refusal  # imported late: other commands start faster without it
 
     if why := user_refusal(name, new_value):
         raise InvalidInput(why)

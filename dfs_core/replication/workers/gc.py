@@ -29,11 +29,11 @@ from typing import NamedTuple
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.apply_context import ApplyResult
-from dfs_core.catalog.settings import SETTINGS
 from dfs_core.encoding.commands import Abandon, Forget
 from dfs_core.errors import DfsError, PeerError, PeerTooOld, StoreError
 from dfs_core.limits import CONDEMN_CHUNKS_MAX, PACKED_BYTES_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import partition_of
+from dfs_core.model.settings import SETTINGS
 from dfs_core.replication.chunks.condemnation import ID_BYTES, Condemnation, Consent
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.gc_candidates import Candidate, Candidates, Reason

@@ -1,7 +1,7 @@
 """The leader's worker that marks a node "out" once it has been unreachable for too long, so that its copies are
 rebuilt.
 
-The setting `out_ms` is the timeout (`catalog/settings.py`), and `model/liveness.py` has the rules.
+The setting `out_ms` is the timeout (`model/settings.py`), and `model/liveness.py` has the rules.
 """
 
 from __future__ import annotations

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
-from dfs_core.catalog.settings import SETTINGS, format_setting, user_refusal
 from dfs_core.encoding.commands import SetSetting
 from dfs_core.encoding.control_messages import ChangeSetting, GetSettings, SettingEntry, SettingsListed
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import InvalidInput
+from dfs_core.model.settings import SETTINGS, format_setting, user_refusal
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext

@@ -13,11 +13,11 @@ from collections.abc import Mapping
 import msgspec
 
 from dfs_core.autolock.encrypted_file import from_stored, to_stored
-from dfs_core.catalog.settings import SETTINGS
 from dfs_core.disk.io_error_classification import read_or_empty, translate_os_errors
 from dfs_core.encoding.autolock_messages import UnlockRules
 from dfs_core.errors import StoreError
 from dfs_core.model.setting_values import UNLOCK_FROM, UNLOCK_WITHIN
+from dfs_core.model.settings import SETTINGS
 from dfs_core.store.data_dir import DataDir
 
 _log = logging.getLogger(__name__)

@@ -28,7 +28,6 @@ from typing import NamedTuple
 
 from dfs_core.catalog.apply import LogMoment
 from dfs_core.catalog.apply_context import ApplyResult, SettingChanged
-from dfs_core.catalog.settings import SETTINGS
 from dfs_core.db.rewrite import Rewrite
 from dfs_core.db.unused_space import UnusedSpace
 from dfs_core.disk.io_error_classification import translate_os_errors
@@ -36,6 +35,7 @@ from dfs_core.encoding.space_messages import ErasePurged, ErasureKnown
 from dfs_core.errors import DfsError, FenceBehind
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
+from dfs_core.model.settings import SETTINGS
 from dfs_core.problems.advice import START_OR_REMOVE, it, with_advice
 from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from dfs_core.catalog.settings import SETTINGS
+from dfs_core.model.settings import SETTINGS
 from dfs_core.paths import local_add_command
 from dfs_core.problems.advice import INVITE, SEE_FOLDERS
 from dfs_core.problems.node_kinds import FOLDER_FAILING, GATEWAY_DOWN

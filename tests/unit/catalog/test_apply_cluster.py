@@ -4,7 +4,6 @@ import pytest
 
 from dfs_core.catalog.apply_context import CopiesLowered, MembersChanged, RecoveryChanged, SettingChanged
 from dfs_core.catalog.schema import MARKER, SCHEMA_VERSION
-from dfs_core.catalog.settings import SETTINGS, refusal, user_minimums, user_refusal
 from dfs_core.catalog.snapshot import check_snapshot, write_snapshot
 from dfs_core.db.connection import open_readonly
 from dfs_core.encoding.commands import ConfirmSheet, DropSnapshot, Outcome, PlaceOnVaults, RaiseLevel, SetPresence
@@ -12,6 +11,7 @@ from dfs_core.errors import CatalogHalted, StoreError
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import split_addresses
 from dfs_core.model.layout import FEATURE_LEVEL
+from dfs_core.model.settings import SETTINGS, refusal, user_minimums, user_refusal
 
 
 def test_the_founder_is_the_first_member(empty, drafts):

@@ -5,10 +5,10 @@ import pytest
 
 from dfs_core.catalog.query import ClusterInfo, PendingDeletions
 from dfs_core.catalog.schema import IS_FOLDER
-from dfs_core.catalog.settings import SETTINGS
 from dfs_core.errors import StoreError
 from dfs_core.limits import CONDEMN_CHUNKS_MAX
 from dfs_core.model.ids import split_addresses
+from dfs_core.model.settings import SETTINGS
 
 ODD_KEYS = [
     "a", "a/b", "a/b/c", "a b", "a-b", "a.b", "aa", "ab", "b", "B", "Z", "z", "é", "e\u0301", "ä", "日本", "日本/語",

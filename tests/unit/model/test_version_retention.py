@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dfs_core.catalog.settings import SETTINGS
 from dfs_core.model import file_history
+from dfs_core.model.settings import SETTINGS
 from dfs_core.model.version_retention import THINNED_ABOVE, Policy, VersionAge, deletable, expired
 
 DAY = 86_400_000

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from dfs_core.catalog.query import ClusterInfo
-from dfs_core.catalog.settings import SETTINGS
 from dfs_core.encoding.commands import AnyCommand, Outcome, PlaceOnVaults, RaiseLevel, SetMember
 from dfs_core.encoding.peer_messages import NodeReport, Silence
 from dfs_core.errors import NoMajority, Refused
@@ -18,6 +17,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_VAULT_COPIES, Layout
 from dfs_core.model.liveness import HELD_FACTOR
 from dfs_core.model.member import Member, State
+from dfs_core.model.settings import SETTINGS
 from dfs_core.replication.log.feature_level import POLL_S, REPORT_WAIT_S, FeatureLevels
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.replication.workers.feature_level import FeatureLevelWorker, copies_on_vaults
