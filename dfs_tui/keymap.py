@@ -263,6 +263,8 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("edit_place", "ctrl+l", "Edit address", "connect to the cluster at another address", _LOST, 2),
         ReadAction("stop_trying", "x", "Cancel retries", "stop reconnecting until you press R", (RECONNECTING,), 3),
         ReadAction("to_do", "C", "To do", "list all problems and suggestions, with their remedies"),
+        ReadAction("settings", "", "Settings", "the cluster's settings, such as copies and history"),
+        ReadAction("alerts", "", "Alerts", "who is told about problems: add, test, remove"),
         Action("recovery", "E", "Recovery sheet", "show the recovery sheet; confirm that it is kept safe"),
         ReadAction("suspend", "ctrl+z", "Suspend", "suspend to the shell; fg resumes"),
         ReadAction("help", "question_mark f1", "Help", "list the key bindings", hint=90),

@@ -10,3 +10,8 @@ WORDS = {"compress": ("off", "on"), UNLOCK_FROM: ("same-network", "anywhere")}  
 def is_duration(name: str) -> bool:
     """Return whether the setting is a number of milliseconds."""
     return name.endswith("_ms") or name == UNLOCK_WITHIN
+
+
+def is_size(name: str) -> bool:
+    """Return whether the setting is a number of bytes, or of bytes per second."""
+    return name.endswith(("_bytes", "_bytes_s"))

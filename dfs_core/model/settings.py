@@ -21,7 +21,7 @@ from dfs_core.limits import (
 )
 from dfs_core.model.ids import ClusterId
 from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_COMPRESSION, LEVEL_UNLOCK_SETTINGS
-from dfs_core.model.setting_values import UNLOCK_FROM, UNLOCK_WITHIN, WORDS, is_duration
+from dfs_core.model.setting_values import UNLOCK_FROM, UNLOCK_WITHIN, WORDS, is_duration, is_size
 
 _MINUTE_MS = 60_000
 _DAY_MS = 86_400_000
@@ -158,7 +158,7 @@ def format_setting(name: str, value: int) -> str:
     units: tuple[tuple[int, str], ...] = ()
     if is_duration(name):
         units = ((_DAY_MS, "d"), (_MINUTE_MS, "min"), (1000, "s"))
-    if name.endswith(("_bytes", "_bytes_s")):
+    if is_size(name):
         units = ((GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB"))
     for size, unit in units:
         if value and value % size == 0:

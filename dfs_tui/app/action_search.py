@@ -36,6 +36,8 @@ SYNONYMS: Mapping[str, str] = {
     "compare": "diff",
     "synchronise": "synchronize synchronise mirror rsync",
     "to_do": "todo doctor health alarms warnings advice dismiss",
+    "settings": "configure configuration options preferences retention compression defaults",
+    "alerts": "notifications notify mail email webhook ntfy slack discord receivers monitoring",
     "ban": "block",
     "start": "run launch boot",
     "stop": "shutdown halt",

@@ -74,6 +74,8 @@ COMMANDS: tuple[CommandSpec, ...] = (  # descriptions have at most 40 characters
     CommandSpec("workers", "workers [ACTION WORKER [NODE]]", "pause, resume or throttle workers", "worker"),
     CommandSpec("scrub", "scrub [NODE]", "check all chunks for damage now", "node"),
     CommandSpec("recovery", "recovery", "show and confirm the recovery sheet"),
+    CommandSpec("settings", "settings", "show and change the cluster's settings"),
+    CommandSpec("alerts", "alerts", "add, test and remove receivers of alerts"),
     CommandSpec("collect", "collect", "run garbage collection now"),
     CommandSpec("space", "space", "show what uses the disk space"),
     CommandSpec("free", "free", "free up space: see what can be deleted"),

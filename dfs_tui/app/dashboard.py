@@ -75,6 +75,7 @@ from dfs_tui.nodes.state import node_rows
 from dfs_tui.nodes.unlock_actions import UnlockActions
 from dfs_tui.peers.actions import PeerActions
 from dfs_tui.repair.actions import RepairActions
+from dfs_tui.settings.actions import ClusterSettings
 from dfs_tui.space.actions import SpaceActions
 from dfs_tui.sync.actions import SyncedFolders
 from dfs_tui.sync.view import SyncedPane
@@ -162,6 +163,7 @@ class DfsApp(BaseApp):
         self.to_do = ToDoActions(self)
         self.logs = LogActions(self)
         self.access = AccessPoller(self)
+        self.cluster_settings = ClusterSettings(self)
         self.space = SpaceActions(self)
         self.access_keys = AccessActions(self)
         self.devices = DeviceActions(self)

@@ -148,7 +148,11 @@ class Controller:
                 self.app.lists.end_filter_line()
                 main.set_focus(self.app.pane.main_table(), scroll_visible=False)
             dialog.opened_by = self.app.last_key
-            self.app.push_screen(dialog, closed)
+            before = TASK_ORIGIN.set(None)  # or the dialog would count as part of the task, and could open no other
+            try:
+                self.app.push_screen(dialog, closed)
+            finally:
+                TASK_ORIGIN.reset(before)
 
     def _report_cluster_changed(self) -> None:
         self.show_message("Nothing was done, because the dashboard has switched to another cluster.", Level.WARNING)

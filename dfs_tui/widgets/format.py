@@ -61,6 +61,11 @@ def printable(text: str) -> str:
     return "".join(parts)
 
 
+def sentence(message: str) -> str:
+    """Return a message of the command line as a printable sentence, with a capital letter and a full stop."""
+    return printable(f"{message[:1].upper()}{message[1:]}.")
+
+
 def clip(text: str, width: int, ellipsis: str = "…") -> str:
     """Clip `text` to `width` cells, with an ellipsis at the end."""
     if len(text) <= width and text.isascii():

@@ -12,7 +12,7 @@ from dfs_tui.widgets.format import quote_path
 # excluded act on this machine, and select no node.
 _COMMAND = re.compile(
     r"'[^']*'|\\.|(?P<command>(?:^|; )dfs-core (?!local |folder (?!add ))"
-    r"(?:(?:access|folder|peers|recovery|serve) (?!-))?[a-z0-9-]+)"
+    r"(?:(?:access|alerts|folder|peers|recovery|serve) (?!-))?[a-z0-9-]+)"
 )
 
 

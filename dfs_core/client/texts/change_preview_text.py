@@ -206,6 +206,11 @@ def few_nodes(nodes: int) -> str:
     return f"only {counted(nodes, 'node')} {'stores' if nodes == 1 else 'store'} chunks"
 
 
+def fewer_copies(possible: int, copies: int) -> str:
+    """Return the warning that the cluster has nodes for only `possible` of the wanted copies."""
+    return f"{few_nodes(possible)}, so files get {possible} of {copies} copies"
+
+
 async def change_of_copies(client: Client, path: str, copies: int) -> str:
     """Describe the effect of setting a folder's number of copies to `copies` (0 inherits the parent's number).
 

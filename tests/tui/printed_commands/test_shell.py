@@ -5,6 +5,7 @@ The names need quoting and begin with a dash, and no node is the default, so a c
 """
 
 import asyncio
+import io
 import os
 import re
 import subprocess
@@ -12,6 +13,7 @@ import sys
 import time
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -37,6 +39,7 @@ from dfs_tui.local_pane.state import Comparison
 from dfs_tui.peers import actions as peers
 from dfs_tui.peers.state import peer_links
 from dfs_tui.repair import actions as repair
+from dfs_tui.settings import tasks as settings
 from dfs_tui.space import actions as space
 from dfs_tui.sync import tasks as sync
 from dfs_tui.sync.questions import prompt_for
@@ -218,6 +221,17 @@ async def _cluster(user):
     await user.run(allow)  # fails unless the node is banned
 
 
+async def _settings(user):
+    await user.repeat(settings.change_setting(user.bridge, "out_ms", 1_200_000, "20 min"))
+    add = await user.shown_for(settings.add_receiver(user.bridge, "mail", "true"))
+    (receiver,) = (await user.client.alerts()).receivers
+    await user.repeat(settings.try_receiver(user.bridge, receiver))
+    remove = await user.shown_for(settings.remove_receiver(user.bridge, receiver))
+    with mock.patch("sys.stdin", io.StringIO("true\n")):
+        await user.run(add)
+    await user.run(remove)  # fails unless the same receiver was added again
+
+
 async def _access_keys(user):
     create = await user.shown_for(sharing.create_access(user.bridge, NewAccessKey("-my nas", Permission.ADD, "box")))
     (made,) = await user.client.list_access()
@@ -267,6 +281,7 @@ async def test_every_shell_command_of_the_dashboard_runs(own_world, tmp_path, mo
         _restore,
         _transfers,
         _synced_folders,
+        _settings,
         _incomplete,
         _fixed,
         _cluster,

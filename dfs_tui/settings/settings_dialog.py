@@ -1,0 +1,109 @@
+"""The dialog Settings. Its rows are whatever the node lists, so a new setting needs no code here."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from dfs_core.client.texts.setting_preview import SettingPreview, preview_setting
+from dfs_core.client.texts.setting_text import expected_input, format_value
+from dfs_tui.cluster.core_command import CoreCommand
+from dfs_tui.settings.fetched_list_dialog import FetchedListDialog
+from dfs_tui.settings.tasks import change_setting
+from dfs_tui.settings.value_dialog import ValueDialog
+from dfs_tui.widgets.answers import Answer
+from dfs_tui.widgets.cells import Cell, Column, Row, cell
+from dfs_tui.widgets.format import printable, sentence
+
+if TYPE_CHECKING:
+    from dfs_core.client import SettingEntry
+    from dfs_tui.cluster.controller_base import Controller
+
+_COLUMNS = (
+    Column("setting", "SETTING", 17),
+    Column("value", "VALUE", 12),
+    Column("default", "DEFAULT", 12),
+    Column("means", "MEANS", 10, flex=1, priority=1),
+)
+_VALUE_CHARS_MAX = 40
+
+
+class _Change(NamedTuple):
+    typed: str
+    preview: SettingPreview
+
+
+class SettingsDialog(FetchedListDialog):
+    """The settings of the cluster. Enter asks for a new value, and previews it."""
+
+    width_max = 156
+
+    def __init__(self, controller: Controller, selected: str) -> None:
+        super().__init__("Settings of the cluster", _COLUMNS, controller.bridge, controller.glyphs)
+        self.wanted_row = selected
+        self._controller = controller
+        self._read_only = controller.app.read_only
+        self._settings: dict[str, SettingEntry] = {}
+        self._is_stale = False
+
+    async def fetch(self) -> Mapping[str, Row]:
+        found = await self.bridge.source.call(lambda client: client.settings())
+        self._settings = {each.name: each for each in found.settings}
+        self._is_stale = found.stale
+        return {each.name: _cells(each) for each in found.settings}
+
+    def details(self, row: str) -> list[Cell]:
+        lines = [cell(sentence(self._settings[row].means))]
+        if self._is_stale:
+            lines.append(cell("No majority has confirmed these values, so they may be out of date.", "warn"))
+        return lines
+
+    def key_hints(self, row: str) -> str:
+        return "enter shows the command" if self._read_only else "enter changes it"
+
+    def choose(self, row: str) -> None:
+        setting = self._settings[row]
+        text = [
+            sentence(setting.means),
+            "",
+            f"It is {format_value(row, setting.value)} now; the default is {format_value(row, setting.default)}.",
+            f"Type {expected_input(row)}.",
+        ]
+        verb = "Show the command" if self._read_only else "Change it"
+        prompt: ValueDialog[_Change] = ValueDialog(
+            row, text, partial(self._preview, row), self.glyphs, label="value", verb=verb, max_length=_VALUE_CHARS_MAX
+        )
+        self._controller.ask(prompt, self._confirm)
+
+    async def _preview(self, name: str, typed: str) -> _Change | str:
+        request = self.bridge.source.call(lambda client: preview_setting(client, name, typed))
+        found = await self.bridge.result_or_error(request)
+        return found if isinstance(found, str) else _Change(typed, found)
+
+    def _confirm(self, change: _Change) -> None:
+        preview = change.preview
+        lines = [cell(sentence(effect.problem)) for effect in preview.effects]
+        if preview.warning:
+            lines.append(cell(sentence(preview.warning), "warn"))
+        if self._read_only:
+            command = CoreCommand(("settings", preview.name, change.typed))
+            self._controller.app.terminal.offer(preview.question, lines, command)
+        elif lines:
+            answer = Answer("Change it", partial(self._apply, change), harmless=not preview.warning)
+            self._controller.confirm(preview.question, lines, answer, danger=bool(preview.warning))
+        else:
+            self._apply(change)
+
+    def _apply(self, change: _Change) -> None:
+        request = change_setting(self.bridge, change.preview.name, change.preview.value, change.typed)
+        self._controller.run(self.follow(request), "setting")
+
+
+def _cells(setting: SettingEntry) -> Row:
+    return {
+        "setting": cell(printable(setting.name), "strong"),
+        "value": cell(format_value(setting.name, setting.value), "" if setting.value == setting.default else "accent"),
+        "default": cell(format_value(setting.name, setting.default), "dim"),
+        "means": cell(printable(setting.means), "dim"),
+    }

@@ -1,0 +1,79 @@
+"""The requests that change settings and receivers of alerts. Each is listed among the user's actions.
+
+The address of a receiver is a secret. Commands have "-" in its place, and messages the part that the node shows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, NamedTuple
+
+from dfs_core.client.texts.setting_text import format_with_unit
+from dfs_core.util.format import shell_line, shell_word
+from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.cluster.source import SourceError
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client, Receiver
+    from dfs_tui.app.event_bridge import Bridge
+
+
+class Report(NamedTuple):
+    """The result of a request, as the open dialog shows it."""
+
+    text: str
+    failed: bool = False
+
+
+async def change_setting(bridge: Bridge, name: str, value: int, typed: str) -> Report:
+    async def change(client: Client) -> str:
+        await client.change_setting(name, value)
+        return f"{name} is now {format_with_unit(name, value)}"
+
+    return await _tracked(bridge, f"dfs-core settings {shell_line([name, typed])}", f"Changing {name} failed", change)
+
+
+async def add_receiver(bridge: Bridge, kind: str, address: str) -> Report:
+    async def add(client: Client) -> str:
+        return f"Alerts now go to {label_of(await client.add_alert(kind, address))}"
+
+    return await _tracked(bridge, f"dfs-core alerts add {kind} -", "Adding the receiver failed", add)
+
+
+async def try_receiver(bridge: Bridge, receiver: Receiver, link: str = "") -> Report:
+    """Send a test alert through the node of `link`."""
+
+    async def send(client: Client) -> str:
+        results = await client.try_alerts(receiver.id)
+        # The same mail receiver may be on several nodes, and all but this one then report that they were not tested.
+        if all(each.error for each in results):
+            raise SourceError("; ".join(each.error for each in results))
+        return f"A test alert was sent to {label_of(receiver)}"
+
+    return await _tracked(bridge, f"dfs-core alerts test {shell_word(receiver.id)}", "The test failed", send, link)
+
+
+async def remove_receiver(bridge: Bridge, receiver: Receiver) -> Report:
+    async def remove(client: Client) -> str:
+        await client.remove_alert(receiver.id)
+        return f"Alerts no longer go to {label_of(receiver)}"
+
+    line = f"dfs-core alerts remove {shell_word(receiver.id)}"
+    return await _tracked(bridge, line, "Removing the receiver failed", remove)
+
+
+def label_of(receiver: Receiver) -> str:
+    return f"{receiver.kind} {receiver.shown}"
+
+
+async def _tracked(
+    bridge: Bridge, line: str, error_prefix: str, request: Callable[[Client], Awaitable[str]], link: str = ""
+) -> Report:
+    with bridge.track_action(line, error_prefix) as action:
+        try:
+            action.message = await bridge.source.call(request, link)
+        except SourceError as error:
+            action.message = f"{error_prefix}: {error}"
+            action.level = Level.ERROR
+            action.failed = True
+    return Report(action.message, action.failed)
