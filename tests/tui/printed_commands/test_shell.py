@@ -5,7 +5,6 @@ The names need quoting and begin with a dash, and no node is the default, so a c
 """
 
 import asyncio
-import io
 import os
 import re
 import subprocess
@@ -13,7 +12,6 @@ import sys
 import time
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -67,13 +65,13 @@ class User:
         self.node_options = ("--data-dir", str(world.place / "n1"))
         self.lines = []
 
-    async def run(self, line, *, more="", selects=True):
+    async def run(self, line, *, more="", selects=True, given=""):
         """Run `line`, completed by `more`, and return the output."""
         script = _SPLIT + with_node_options(line + more, self.node_options if selects else ())
         split = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=True)  # noqa: ASYNC221
         assert split.stdout, line
         for command in split.stdout.split("\1")[:-1]:
-            code, output = await self.world.run(*command.split("\0")[:-1], folder="no such node")
+            code, output = await self.world.run(*command.split("\0")[:-1], folder="no such node", given=given)
             assert code == 0, f"{line}: {output}"
         self.lines.append(line)
         return output
@@ -227,8 +225,7 @@ async def _settings(user):
     (receiver,) = (await user.client.alerts()).receivers
     await user.repeat(settings.try_receiver(user.bridge, receiver))
     remove = await user.shown_for(settings.remove_receiver(user.bridge, receiver))
-    with mock.patch("sys.stdin", io.StringIO("true\n")):
-        await user.run(add)
+    await user.run(add, given="true\n")
     await user.run(remove)  # fails unless the same receiver was added again
 
 

@@ -1,0 +1,63 @@
+"""The dialog Settings on real nodes."""
+
+import pytest
+
+from dfs_core.model.settings import SETTINGS
+from tests.tui.settings.real_node import dashboard_of, dialog_text
+
+
+async def value_of(world, name):
+    return next(each.value for each in (await world.client.settings()).settings if each.name == name)
+
+
+async def test_every_setting_is_explained_and_a_refused_value_can_be_corrected(own_world):
+    async with dashboard_of(own_world) as drive:
+        await drive.command("settings")
+        await drive.sees("unlock_from")
+        for setting in SETTINGS.values():
+            assert setting.means[1:] in dialog_text(drive)
+            await drive.press("down")
+        await drive.press("enter")
+        await drive.enter("any")
+        await drive.sees("must be same-network or anywhere")
+        await drive.enter("where")
+        await drive.sees("unlock_from is now anywhere")
+        assert "unlock_from anywhere same-network" in " ".join(drive.text.split())
+        assert await value_of(own_world, "unlock_from") == 1
+
+
+@pytest.mark.parametrize("name", ["copies", "history_versions"])
+async def test_a_loss_has_the_preview_of_the_command_and_needs_consent(own_world, name):
+    await own_world.join()
+    await own_world.client.store("a", b"old")
+    await own_world.client.store("a", b"new")
+    _, output = await own_world.run("settings", name, "1", given="n\n")
+    *preview, refusal = [line.removeprefix("dfs-core: ") for line in output.splitlines()]
+    assert preview
+    assert "--yes" in refusal
+    async with dashboard_of(own_world) as drive:
+        drive.app.cluster_settings.open(name)
+        await drive.sees("unlock_from")
+        await drive.press("enter")
+        await drive.enter("1")
+        await drive.sees(f"Reduce {name} to 1?")
+        assert [line for line in preview if line[1:] not in dialog_text(drive)] == []
+        await drive.press("enter")
+        assert await value_of(own_world, name) == SETTINGS[name].default
+        await drive.press("y")
+        await drive.sees(f"{name} is now 1")
+        assert await value_of(own_world, name) == 1
+
+
+async def test_read_only_shows_the_preview_and_the_command(own_world):
+    await own_world.join()
+    await own_world.client.change_setting("copies", 1)
+    async with dashboard_of(own_world, read_only=True) as drive:
+        await drive.command("settings")
+        await drive.sees("unlock_from")
+        await drive.press("enter")
+        await drive.enter("2")
+        await drive.sees("$ dfs-core settings copies 2")
+        assert "2 copies instead of 1" in dialog_text(drive)
+        await drive.press("y")
+        assert await value_of(own_world, "copies") == 1
