@@ -86,7 +86,7 @@ class FetchedListDialog(ListDialog[None]):
         if report is not None:
             self._status = cell(printable(report.text), "bad" if report.failed else "good")
         if self.is_attached:
-            self.run_worker(self._load, name="fetch", group="fetch", exclusive=True, exit_on_error=False)
+            self.run_worker(self._load(), name="fetch", group="fetch", exclusive=True, exit_on_error=False)
 
     async def _load(self) -> None:
         try:
