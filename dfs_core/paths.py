@@ -104,7 +104,7 @@ def _user_data_dir() -> Path:
 def mount_cache_dir() -> Path:
     """Return the directory in which mounts cache file contents: ~/.cache/dfs/mount, or a directory in `DFS_HOME`."""
     base = home()  # raises if the user has no home directory
-    if not _is_default_home():
+    if not is_default_home():
         return base / "mount-cache"
     from platformdirs import user_cache_path  # imported late: other commands do not need it
 
@@ -123,7 +123,7 @@ def recorded_node(*, system: bool) -> RecordedNode | None:
     """
     if record := read_record(_record_path(system)):
         return record
-    if system or (_is_default_home() and not _exists(home() / "node")):
+    if system or (is_default_home() and not _exists(home() / "node")):
         return record_of_service(system=system)
     return None
 
@@ -147,6 +147,12 @@ def record_node(
         user, prepared = user or str(data_dir.stat().st_uid), not _exists(data_dir / MARKER_NAME)
         record = msgspec.structs.replace(record, user=user, cluster=cluster, prepared=prepared)
     write_record(_record_path(system), record)
+
+
+def record_own_node(data_dir: Path) -> None:
+    """Make the node in `data_dir`, which has no service, this user's own. Raises ConfigError like `record_node`."""
+    if data_dir != node_data_dir():
+        write_record(_record_path(system=False), RecordedNode(str(data_dir)))
 
 
 def forget_service(service: str, *, system: bool) -> Path | None:
@@ -173,7 +179,7 @@ def _record_path(system: bool) -> Path:
     return system_record_path() if system else home() / RECORD_NAME
 
 
-def _is_default_home() -> bool:
+def is_default_home() -> bool:
     """Return whether `home()` is the usual directory. Another `DFS_HOME` is isolated from this machine's services."""
     with contextlib.suppress(RuntimeError):
         return _from_environment("DFS_HOME") in (None, _user_data_dir())
@@ -218,18 +224,18 @@ def default_node() -> Path | None:
     """
     if (own := own_node()) is not None:
         return own
-    record = recorded_node(system=True) if _is_default_home() else None
+    record = recorded_node(system=True) if is_default_home() else None
     if record is None:
         return None
     with contextlib.suppress(ConfigError):  # an unreadable home directory does not hide the system node
-        if (_has_local_cluster() or _is_operator()) and not may_use(record, os.getuid()):
+        if (_has_local_cluster() or is_operator()) and not may_use(record, os.getuid()):
             return None
     return record.directory
 
 
 def uses_operator() -> bool:
     """Return whether commands that name no node use the cluster that this user has joined as an operator."""
-    return _is_operator() and default_node() is None and not _has_local_cluster()
+    return is_operator() and default_node() is None and not _has_local_cluster()
 
 
 def uses_local_cluster() -> bool:
@@ -242,7 +248,7 @@ def local_cluster_warning() -> str:
 
     Scripts rely on that choice. But the user may have created the local cluster only to try dfs, and forgotten it.
     """
-    if not (_is_operator() and uses_local_cluster()):
+    if not (is_operator() and uses_local_cluster()):
         return ""
     return (
         "this uses the local cluster. For the cluster that you have joined, add --operator-dir"
@@ -251,7 +257,7 @@ def local_cluster_warning() -> str:
     )
 
 
-def _is_operator() -> bool:
+def is_operator() -> bool:
     try:
         return _exists(operator_dir())
     except ConfigError:  # the user has no home directory
@@ -360,7 +366,7 @@ def _local_node(root: Path) -> SelectedNode:
     nodes = _local_data_dirs(root)
     if not nodes and (user := _sudo_user_with_node()):
         return SelectedNode((), f"root has no node, but {user} has one: run the same command without sudo")
-    if not nodes and _is_operator():
+    if not nodes and is_operator():
         return SelectedNode((), "this machine is an operator: reach its cluster with --connect or Client.connect_tls")
     if not nodes:
         return SelectedNode((), f"{MAKE_NODE()}, or try dfs out with 'dfs-core local up'")
@@ -373,7 +379,7 @@ def _sudo_user_with_node() -> str:
     from dfs_core.util.sudo import sudo_user
 
     user = sudo_user()
-    if user is None or not _is_default_home():
+    if user is None or not is_default_home():
         return ""
     base = Path(user.pw_dir, "Library/Application Support" if sys.platform == "darwin" else ".local/share", "dfs")
     signs = (base / RECORD_NAME, base / "node" / MARKER_NAME, base / "local" / CLUSTER_NAME)

@@ -12,21 +12,15 @@ import gc
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dfs_tui.cluster.known_clusters import LOCAL, Cluster, joined_cluster, own_cluster
+
 if TYPE_CHECKING:
     from dfs_tui.app.dashboard import DfsApp
     from dfs_tui.cluster.recording import Recorder
-    from dfs_tui.cluster.source import Clock, Source
-
-LOCAL = "local"  # label of the cluster of `dfs-core local`
-
-OWN_NODE_LABEL = "this machine"  # label of the cluster of the node that 'dfs-core init' or 'join' created here
-
-JOINED_LABEL = "joined cluster"  # label of the cluster that this machine has joined as an operator
 
 EPILOG = """\
 Without options, dfs-tui shows this machine's own node, if 'dfs-core init' or 'dfs-core join' has created one.
@@ -207,8 +201,7 @@ def _run(options: argparse.Namespace) -> int:
         others = [each for each in others_of(options, app.settings.clusters) if each.location not in places]
         for each in (*clusters, *others):
             if each.label not in app.clusters.known:
-                app.clusters.known[each.label] = partial(each.make, clock)
-                app.clusters.locations[each.label] = each.label if each.location is None else each.location
+                app.clusters.add(each)
         app.preferences.load()
         app.unfinished_jobs.directory = state.with_name(f"{state.stem}-jobs") if (state := state_path()) else None
         app.takes_mouse = app.settings.mouse and not options.no_mouse
@@ -267,19 +260,6 @@ def _recorder(path: str) -> Recorder | None:
         return None
 
 
-@dataclass(frozen=True)
-class Cluster:
-    """A cluster that the dashboard can show. Nothing is connected or started until `make` is called.
-
-    `location` is the cluster's network address or path, in the form that `cluster.connect.dial` takes. It is None if
-    `label` is also the location.
-    """
-
-    label: str
-    make: Callable[[Clock], Source]
-    location: str | None = None
-
-
 def _as_path(name: str) -> str:
     """Return the path with "./" in front if it has no slash, so that it cannot be mistaken for a network address."""
     return name if "/" in name else f"./{name}"
@@ -298,7 +278,8 @@ def clusters_of(options: argparse.Namespace) -> list[Cluster]:
 
     found = [Cluster("demo", places.demo)] if options.demo else []
     for data_dir in options.data_dir or ():
-        found.append(Cluster(printable(data_dir), partial(places.attached, data_dir=data_dir), _as_path(data_dir)))
+        made = partial(places.attached, data_dir=data_dir, can_start=not options.read_only)
+        found.append(Cluster(printable(data_dir), made, _as_path(data_dir)))
     for control in options.control or ():
         found.append(Cluster(printable(control), partial(places.attached, control=control), _as_path(control)))
     for address in options.connect or ():
@@ -311,33 +292,13 @@ def clusters_of(options: argparse.Namespace) -> list[Cluster]:
     wants_local = options.local or options.nodes or options.base_port
     own = None if found or wants_local else default_node()
     if own is not None:
-        found.append(_own_cluster(own))
+        found.append(own_cluster(own, can_start=not options.read_only))
     if not (found or wants_local) and uses_operator():
-        found.append(_joined_cluster(options))
+        found.append(joined_cluster(options.operator_dir))
     if not found or wants_local:
         local_root()  # raises DfsError, with the reason, if the local cluster has no directory to live in
         found.append(_local_cluster(options))
     return found
-
-
-def _own_cluster(data_dir: Path) -> Cluster:
-    from dfs_tui.cluster.connect import attached
-
-    return Cluster(OWN_NODE_LABEL, partial(attached, data_dir=str(data_dir), label=OWN_NODE_LABEL), str(data_dir))
-
-
-def _joined_cluster(options: argparse.Namespace) -> Cluster:
-    """Return the cluster of this machine's operator certificate. Raises ConfigError if no node's address is known."""
-    from dfs_core.client import ConfigError
-    from dfs_core.client.connections.operator_connection import Operator
-    from dfs_core.paths import expand_path, operator_dir
-    from dfs_tui.cluster.connect import connected
-
-    operator = Operator.load(expand_path(options.operator_dir) if options.operator_dir else operator_dir())
-    if not (addresses := ",".join(operator.candidates("", others=True))):
-        raise ConfigError("this machine is an operator, but knows no node's address: add --connect HOST:PORT")
-    make = partial(connected, address=addresses, operator_folder=options.operator_dir, label=JOINED_LABEL)
-    return Cluster(JOINED_LABEL, make, addresses)
 
 
 def _local_cluster(options: argparse.Namespace) -> Cluster:
@@ -355,15 +316,17 @@ def others_of(options: argparse.Namespace, named: Mapping[str, str]) -> list[Clu
     if options.demo or options.replay:
         return []
     from dfs_core.local import DfsError, local_root
-    from dfs_core.paths import default_node, read_cluster
+    from dfs_core.paths import default_node, is_operator, read_cluster
     from dfs_tui.cluster.connect import source_at
 
     found = []
     with contextlib.suppress(DfsError):  # skip clusters that this user cannot read
         if (own := default_node()) is not None:
-            found.append(_own_cluster(own))
+            found.append(own_cluster(own, can_start=not options.read_only))
         if read_cluster(local_root()) is not None:
             found.append(_local_cluster(options))
+        if is_operator():
+            found.append(joined_cluster(options.operator_dir))
     at = partial(source_at, operator_folder=options.operator_dir)
     return [*found, *(Cluster(label, partial(at, location=where), where) for label, where in named.items())]
 

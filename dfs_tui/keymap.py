@@ -157,7 +157,7 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         "Nodes",
-        Action("start", "S", "Start", "start the selected local nodes, or the only stopped one", hint=85),
+        Action("start", "S", "Start", "start the selected nodes here, or the only stopped one", hint=85),
         Action("stop", "", "Stop", "stop the marked local nodes cleanly, or the selected one", ("nodes",)),
         Action("kill", "ctrl+k", "Kill", "kill the node's process, as in a crash", _NODES, 26),
         Action("drain", "D", "Drain", "move all data off the node, or stop draining it", _NODES, 27),
@@ -167,6 +167,8 @@ ACTIONS: tuple[Action, ...] = (
         Action("remove_node", "", "Remove", "remove the node from the cluster permanently", _NODES),
         ReadAction("node_log", "l", "Open log", "show the end of the node's own log", _NODES, 28),
         Action("actions", "a", "Actions", "list all actions for the selected nodes", _NODES, 34),
+        ReadAction("create_cluster", "", "Create a cluster on this machine", "set up the first real node"),
+        ReadAction("join_cluster", "", "Join with an invitation", "make this machine part of a cluster"),
         Action("disconnect", "", "Disconnect", "drop the connection; the nodes reconnect", _PEERS),
         Action("ban", "", "Ban", "block this connection for a while, or lift the ban", _PEERS),
     ),

@@ -56,6 +56,8 @@ class NodePlace:
         assert self.system_service is not None
         managed, plan = self.system_service
         try:
+            # Record the node before the slow checks: after Ctrl-C, users could otherwise not find out that it exists.
+            service_setup.prepare_service(managed, plan)
             service_setup.install_service(managed, plan)
         except DfsError:
             say(f"the node was created, but it has no service yet: {_install_command(self.directory)} tries again")

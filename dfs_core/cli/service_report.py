@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import time
-from contextlib import suppress
-from pathlib import Path
 
 from dfs_core.cli.run import EXIT_CODES
 from dfs_core.cli.terminal import say
-from dfs_core.errors import DfsError
 from dfs_core.local.launchd_permissions import peers_warning, start_advice
 from dfs_core.local.service import Service
 from dfs_core.local.service_text import state_text
-from dfs_core.local.state import is_listening
-from dfs_core.transport.control_socket import find_control_socket
+from dfs_core.local.state import is_node_running
 
 NOT_RUNNING = EXIT_CODES["not_running"]
 START_S = 30.0
@@ -21,18 +17,11 @@ _STOP_S = 70.0  # the service manager kills a node after a minute
 _POLL_S = 0.2
 
 
-def is_running(data_dir: Path) -> bool:
-    """Return whether the node in `data_dir` responds on its control socket."""
-    with suppress(DfsError):
-        return is_listening(find_control_socket(data_dir))
-    return False
-
-
 def wait_for_node(managed: Service) -> int:
     """Wait until the service's node responds. Returns the exit code: 0, or 13 if it fails or takes too long."""
     plan, began = managed.installed_plan(), time.monotonic()
     data_dir, stopped_at = plan.data_dir if plan else None, began
-    while (state := managed.state()).state != "active" or (data_dir and not is_running(data_dir)):
+    while (state := managed.state()).state != "active" or (data_dir and not is_node_running(data_dir)):
         now = time.monotonic()
         if state.state == "deactivating" and now < began + _STOP_S:
             stopped_at = now

@@ -10,7 +10,6 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from dfs_core.cli.service_report import is_running
 from dfs_core.cli.terminal import say
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, Expelled, InvalidInput, StoreError
@@ -20,6 +19,7 @@ from dfs_core.local.outdated_copy import is_outdated_copy
 from dfs_core.local.service import Service, ServicePlan, SystemdUnit, data_dir_of, program, runs_node_in
 from dfs_core.local.service_host import owner_name
 from dfs_core.local.service_plan import SYSTEM_DATA_DIR, SYSTEM_USER
+from dfs_core.local.state import is_node_running
 from dfs_core.local.systemd import user_units
 from dfs_core.node_record import DEFAULT_SERVICE, system_path
 from dfs_core.paths import (
@@ -122,7 +122,7 @@ def _check_not_outdated(data_dir: Path, installed: Path) -> None:
     with suppress(ConfigError):
         known += filter(None, [own_node(), home() / "node"])
     for current in dict.fromkeys(known):
-        if is_outdated_copy(data_dir, current, current_runs=is_running(current)):
+        if is_outdated_copy(data_dir, current, current_runs=is_node_running(current)):
             raise InvalidInput(
                 f"{data_dir} is an outdated copy of the node in {current}, which has run since the copy was made;"
                 f" nothing was changed. To move the node, stop it, and replace the copy with a new one of {current}"
@@ -324,7 +324,7 @@ def install_service(managed: Service, plan: ServicePlan) -> None:
     """Install the service of an existing node, record where the node is, and start it. The start may still fail."""
     _check_no_other_service(managed, plan.data_dir)
     state = managed.state()
-    if not state.pid and state.state != "active" and is_running(plan.data_dir):
+    if not state.pid and state.state != "active" and is_node_running(plan.data_dir):
         raise InvalidInput(
             "this node is already running outside the service: stop it first (Ctrl-C in its terminal, or 'kill' with"
             " the pid in 'dfs-core status --json'), then run this again"

@@ -34,7 +34,7 @@ from dfs_core.crypto.identity import (
 from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import ROLES, Role, check_addresses, check_role
-from dfs_core.problems.advice import GET_NEW_INVITATION
+from dfs_core.problems.advice import GET_NEW_INVITATION, Explanation
 
 PREFIX = "dfs1-"
 INVITATION_SECRET_BYTES = 16
@@ -96,18 +96,18 @@ class Invitation:
         """
         text = "".join(line.split()).lower()
         if not text.startswith(PREFIX):
-            raise InvalidInput(f"this text is not an invitation: an invitation starts with {PREFIX!r}; {_ASK_AGAIN}")
+            raise _unreadable(f"this text is not an invitation: an invitation starts with {PREFIX!r}")
         body = _decode_base32(text)
         if body[0] != _VERSION:
             raise InvalidInput(
                 f"this invitation has format {body[0]}, written by a newer dfs: upgrade dfs on this machine"
             )
         if body[1] >= len(ROLES):
-            raise InvalidInput(f"this invitation names an unknown role; {_ASK_AGAIN}")
+            raise _unreadable("this invitation names an unknown role")
         inviter, secret = body[2 : 2 + NodeId.size], body[2 + NodeId.size : _FIXED_BYTES - 1]
         addresses, rest = unpack_addresses(body[_FIXED_BYTES:], body[_FIXED_BYTES - 1])
         if rest:
-            raise InvalidInput(f"this invitation has extra bytes at its end; {_ASK_AGAIN}")
+            raise _unreadable("this invitation has extra bytes at its end")
         return cls(addresses, NodeId(inviter), ROLES[body[1]], secret)
 
 
@@ -131,6 +131,10 @@ def verify_redeem_proof(proof: bytes, *, certificate: bytes, secret_hash: bytes,
     return node_id_of_public_key(public_key)
 
 
+def _unreadable(problem: str) -> InvalidInput:
+    return InvalidInput(Explanation(problem, _ASK_AGAIN, "; "))
+
+
 def _transcript(secret_hash: bytes, inviter: NodeId, certificate: bytes, role: Role) -> bytes:
     fields = (secret_hash, inviter.digest, certificate, role.encode())
     return b"".join(len(field).to_bytes(4, "big") + field for field in fields)
@@ -140,16 +144,16 @@ def _decode_base32(text: str) -> bytes:
     """Decode an invitation, verify its checksum, and return the bytes before the checksum."""
     letters = text[len(PREFIX) :].upper()
     if len(letters) > LINE_CHARACTERS_MAX:
-        raise InvalidInput(f"this text is too long for an invitation; {_ASK_AGAIN}")
+        raise _unreadable("this text is too long for an invitation")
     try:
         data = base64.b32decode(letters + "=" * (-len(letters) % 8))
     except (binascii.Error, ValueError):
-        raise InvalidInput(f"this invitation contains an invalid character or is incomplete; {_ASK_AGAIN}") from None
+        raise _unreadable("this invitation contains an invalid character or is incomplete") from None
     body, check = data[:-_CHECK_BYTES], data[-_CHECK_BYTES:]
     if len(body) < _FIXED_BYTES or check != _checksum(body):
-        raise InvalidInput(f"this invitation has a typing mistake or is cut short; {_ASK_AGAIN}")
+        raise _unreadable("this invitation has a typing mistake or is cut short")
     if base64.b32encode(data).decode("ascii").rstrip("=") != letters:  # unused bits, or padding inside the line
-        raise InvalidInput(f"this invitation has a typing mistake at its end; {_ASK_AGAIN}")
+        raise _unreadable("this invitation has a typing mistake at its end")
     return body
 
 

@@ -176,6 +176,10 @@ class LaunchdJob:
     def logs(self) -> str:
         return f"tail -f {self._log}"
 
+    def read_log(self, lines: int) -> list[str] | None:
+        done = run_program(["tail", "-n", str(lines), str(self._log)])
+        return None if done is None or done.returncode else done.stdout.splitlines()
+
     def start_at_boot(self) -> bool:
         return self._system
 

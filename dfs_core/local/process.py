@@ -17,7 +17,7 @@ import subprocess
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple, NoReturn, TypeVar
+from typing import BinaryIO, NamedTuple, NoReturn, TypeVar
 
 import msgspec
 
@@ -225,10 +225,7 @@ def spawn(plan: NodePlan, extra: Mapping[str, str]) -> subprocess.Popen[bytes]:
     arguments = ["node", "--data-dir", str(plan.data_dir), "--listen", plan.listen]
     for address in plan.bootstrap:
         arguments += ["--bootstrap", address]
-    log = plan.folder / LOG_NAME
-    if log.exists() and log.stat().st_size > NODE_LOG_BYTES_MAX:
-        log.replace(log.with_suffix(".log.1"))
-    with plan.folder.joinpath(READY_NAME).open("wb") as stdout, log.open("ab") as stderr:
+    with plan.folder.joinpath(READY_NAME).open("wb") as stdout, open_log(plan.folder) as stderr:
         return subprocess.Popen(
             command(*arguments),
             stdin=subprocess.DEVNULL,
@@ -238,6 +235,14 @@ def spawn(plan: NodePlan, extra: Mapping[str, str]) -> subprocess.Popen[bytes]:
             env=environment(plan.name, extra),
             start_new_session=True,
         )
+
+
+def open_log(folder: Path) -> BinaryIO:
+    """Open the log in `folder` for a node that is about to start. A large log is rotated first."""
+    log = folder / LOG_NAME
+    if log.exists() and log.stat().st_size > NODE_LOG_BYTES_MAX:
+        log.replace(log.with_suffix(".log.1"))
+    return log.open("ab")
 
 
 def read_ready(folder: Path) -> Ready | None:

@@ -29,6 +29,7 @@ from dfs_core.local.process import OWN_NAMES, wait_until
 from dfs_core.paths import CLUSTER_NAME, DATA_NAME, read_cluster, surviving_nodes
 from dfs_core.problems.released_texts import says_port_in_use
 from dfs_core.store.data_dir import IGNORED_NAMES, MARKER_NAME
+from dfs_core.transport.control_socket import find_control_socket
 
 STATE_NAME = CLUSTER_NAME
 
@@ -150,6 +151,14 @@ def is_listening(control: Path | str) -> bool:
         except OSError:
             return False
     return True
+
+
+def is_node_running(data_dir: Path) -> bool:
+    """Return whether the node in `data_dir` responds on its control socket."""
+    try:
+        return is_listening(find_control_socket(data_dir))
+    except DfsError:
+        return False
 
 
 def repair(root: Path) -> str:

@@ -42,6 +42,14 @@ def ensure_account(user: str) -> pwd.struct_passwd:
     return account_of(user)
 
 
+def admit(user: str, group: str) -> None:
+    """Add `user` to the group that may use the system node, and let that user's services run without a login."""
+    name = account_of(user).pw_name
+    _administer("groupadd", "--system", "--force", group)
+    _administer("usermod", "--append", "--groups", group, name)
+    _administer("loginctl", "enable-linger", name)
+
+
 def _administer(name: str, *words: str) -> None:
     if system_path("/") != Path("/"):  # a test, which must not change the accounts of this machine
         return

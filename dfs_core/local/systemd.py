@@ -223,6 +223,12 @@ class SystemdUnit:
         """Return the shell command that shows the service's log."""
         return f"{'sudo journalctl' if self.system else 'journalctl --user'} -u {self.name}"
 
+    def read_log(self, lines: int) -> list[str] | None:
+        """Return the last lines of the service's log, or None if this user cannot read it."""
+        scope = "--system" if self.system else "--user"
+        done = run_program(["journalctl", scope, "-u", self.name, f"--lines={lines}", "--no-hostname", "--quiet"])
+        return None if done is None or done.returncode else done.stdout.splitlines()
+
     def start_at_boot(self) -> bool:
         """Make the service start at boot and run without a login.
 

@@ -12,6 +12,7 @@ from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.connect import is_path
 from dfs_tui.cluster.empty_view_placeholders import how_to_unlock
 from dfs_tui.cluster.events import Noted
+from dfs_tui.cluster.known_clusters import title_of
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.home.health import HEALTH_TONES
@@ -55,7 +56,7 @@ def _cluster_title(view_model: ViewModel) -> str:
     view = view_model.view
     if is_path(view.attached) and view.reference is not None and view.reference.name:
         return view.reference.name
-    return view.label
+    return title_of(view.label, view.reference)
 
 
 def _state(view_model: ViewModel) -> list[Cell]:

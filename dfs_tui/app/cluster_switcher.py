@@ -18,6 +18,7 @@ from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.connect import DEMO, check_reachable, poll_status, source_at
 from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.known_clusters import Cluster
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import Source, SourceError
 from dfs_tui.cluster.state import Connection, KnownCluster
@@ -57,6 +58,11 @@ class Clusters(Controller):
         """The location (address or path) of the cluster on screen."""
         return self.locations.get(self.shown, self.shown)
 
+    def add(self, cluster: Cluster) -> None:
+        """Put `cluster` on the list, in the place of any other with its label."""
+        self.known[cluster.label] = partial(cluster.make, self.bridge.clock)
+        self.locations[cluster.label] = cluster.label if cluster.location is None else cluster.location
+
     async def switch_by_name(self, name: str) -> bool:
         """Switch to the cluster labelled `name`, or to the only one whose label contains `name`.
 
@@ -68,7 +74,7 @@ class Clusters(Controller):
             self.show_message(f"There is no cluster {name} here. {which}", Level.WARNING)
             return False
         if found[0] != self.shown:
-            if self._must_stay():
+            if self.must_stay():
                 return False
             await self.switch(found[0])
         return True
@@ -130,12 +136,12 @@ class Clusters(Controller):
     def _start_switch(self, label: str) -> bool:
         """Start switching to the cluster `label` in the background. Returns False if the current one cannot be left."""
         if label != self.shown:
-            if self._must_stay():
+            if self.must_stay():
                 return False
             self.run(self.switch(label), "switch", "switch", exclusive=True)
         return True
 
-    def _must_stay(self) -> bool:
+    def must_stay(self) -> bool:
         """Return True, and show the reason, if running transfers or key changes prevent leaving the current cluster."""
         if self.bridge.own_transfers.running:
             self.show_message("Transfers to this cluster are still running: wait, or cancel them first.", Level.WARNING)
@@ -155,7 +161,7 @@ class Clusters(Controller):
         if location in self.known:
             self._start_switch(location)
             return
-        if self._must_stay():
+        if self.must_stay():
             return
         self.show_message(f"Connecting to {location} ...")
         try:

@@ -8,6 +8,7 @@ from textual import events
 
 from dfs_core.client import NodeStatus, problems_of
 from dfs_core.problems.problem import SUGGESTION
+from dfs_tui.cluster.known_clusters import title_of
 from dfs_tui.cluster.state import KnownCluster
 from dfs_tui.home.health import HEALTH_TONES
 from dfs_tui.home.storage import space_of
@@ -32,8 +33,9 @@ _BAR = 6
 
 def cluster_cells(cluster: KnownCluster, glyphs: Glyphs) -> Row:
     """Return the table row for a cluster. If no node responds, the error message replaces the statistics."""
-    name: Cell = ((fmt.printable(cluster.label), "strong"), ("  shown" if cluster.shown else "", "dim"))
     status = cluster.status
+    title = title_of(cluster.label, status if isinstance(status, NodeStatus) else None)
+    name: Cell = ((fmt.printable(title), "strong"), ("  shown" if cluster.shown else "", "dim"))
     if status is None:
         return {"name": name, "health": cell(f"{glyphs.starting} checking", "dim")}
     if isinstance(status, str):

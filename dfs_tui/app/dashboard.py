@@ -73,6 +73,8 @@ from dfs_tui.logs.view import LogsPane
 from dfs_tui.nodes.actions import NodeActions
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.nodes.unlock_actions import UnlockActions
+from dfs_tui.own_node.actions import OwnNodeActions
+from dfs_tui.own_node.setup_actions import SetupActions
 from dfs_tui.peers.actions import PeerActions
 from dfs_tui.repair.actions import RepairActions
 from dfs_tui.settings.actions import ClusterSettings
@@ -170,6 +172,8 @@ class DfsApp(BaseApp):
         self.shares = ShareActions(self)
         self.synced = SyncedFolders(self)
         self.chaos = Chaos(self)
+        self.own_node = OwnNodeActions(self)
+        self.setup = SetupActions(self)
         self.clusters = Clusters(self)
         self.commands = Commands(self)
         self.preferences = Preferences(self)

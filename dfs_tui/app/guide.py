@@ -17,7 +17,7 @@ GUIDE_TEXTS = {
     KILL: "Press ctrl+k, then y, to kill the selected node.",
     RETRIEVE: "The node is dead. Press r, then enter, to retrieve a file.",
     START: "The other nodes had it. Press S to start the dead node.",
-    CLOSING: "Nothing was lost. 4 lists your files, ? the shortcuts.",
+    CLOSING: "Nothing was lost. C leads from practice to a real cluster.",
 }
 _VIEWS = {KILL: ("cluster", "nodes"), RETRIEVE: ("cluster", "keys"), START: ("cluster", "nodes")}  # where its keys work
 _DIRECTIONS = {STORE: Direction.STORE, RETRIEVE: Direction.RETRIEVE}

@@ -239,4 +239,4 @@ class Preferences(Controller):
 
     def note_action(self, action: str) -> None:
         """Record whether `action` shows that the user has moved on from the guide, which removes its closing line."""
-        self._moved_on = self._moved_on or action in ("help", "command", "recovery", "view_keys")
+        self._moved_on = self._moved_on or action in ("help", "command", "recovery", "to_do", "view_keys")

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from dfs_core.client import DfsError, NodeStatus
-from dfs_core.paths import default_node, is_recorded, operator_dir
+from dfs_core.paths import default_node, is_node_missing, is_recorded, operator_dir
 from dfs_tui.cluster.empty_view_placeholders import CERTIFICATE
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.recording import ReplaySource, is_recording
@@ -109,10 +109,13 @@ def _default_node() -> Path | None:
 
 
 @lazy
-def attached(clock: Clock, *, control: str = "", data_dir: str = "", label: str = "") -> Source:
+def attached(
+    clock: Clock, *, control: str = "", data_dir: str = "", label: str = "", can_start: bool = False
+) -> Source:
     """Return a source for a running node on this machine, given its control socket or data directory.
 
-    `label` is the name shown on screen. It defaults to the path of the socket.
+    `label` is the name shown on screen. It defaults to the path of the socket. With `can_start`, errors advise the
+    dashboard's keys instead of commands.
     """
     from dfs_core.client import Client, find_control_socket
     from dfs_tui.cluster.live_source import LiveSource
@@ -127,9 +130,29 @@ def attached(clock: Clock, *, control: str = "", data_dir: str = "", label: str 
     except DfsError as error:
         raise SourceError(str(error)) from error
     # Look up the socket on every connection attempt, because a restart may move it.
-    source = LiveSource(clock, shown, dial=partial(Client.connect, data_dir=directory, timeout_s=DIAL_S))
+    source = LiveSource(clock, shown, dial=partial(_dial_node_in, directory, can_start=can_start))
     source.selected_by = () if directory == _default_node() else ("--data-dir", str(directory.absolute()))
     return source
+
+
+async def _dial_node_in(data_dir: Path, *, can_start: bool) -> Client:
+    from dfs_core.client import Client, NodeLocked, NodeNotRunning, NotAllowed
+    from dfs_core.local import why_rejected
+
+    try:
+        return await Client.connect(data_dir=data_dir, timeout_s=DIAL_S)
+    except NodeLocked:
+        raise
+    except NodeNotRunning as error:
+        if not can_start or await asyncio.to_thread(lambda: is_node_missing(data_dir) or bool(why_rejected(data_dir))):
+            raise
+        raise NodeNotRunning("", "S starts it, l shows its log") from error
+    except NotAllowed as error:
+        if not (can_start and error.is_system_node):
+            raise
+        refusal = NotAllowed("you may not use this machine's node yet; S gives you access, with sudo")
+        refusal.is_system_node = True
+        raise refusal from error
 
 
 @lazy

@@ -154,6 +154,10 @@ class Controller:
             finally:
                 TASK_ORIGIN.reset(before)
 
+    def renew_origin(self) -> None:
+        """Let the running task open dialogs as if it had started now, with the cluster that is on screen."""
+        TASK_ORIGIN.set(TaskOrigin(self.bridge, self.app.last_key_at, self.app.focused))
+
     def _report_cluster_changed(self) -> None:
         self.show_message("Nothing was done, because the dashboard has switched to another cluster.", Level.WARNING)
 

@@ -145,6 +145,9 @@ class NodeActions(Controller):
             self.run(work, "up", "nodes")
 
     def do_start(self) -> None:
+        if self.app.own_node.is_selected:
+            self.app.own_node.ask_start()
+            return
         listed = self.app.pane.part in NODE_VIEWS
         found = self._selected_local("start", gone=True, among=self._to_start(listed=listed))
         for row in found:
@@ -220,6 +223,9 @@ class NodeActions(Controller):
 
     def do_node_log(self) -> None:
         """Show the log of the node under the cursor."""
+        if self.app.own_node.is_selected:
+            self.app.own_node.open_log()
+            return
         rows = [row for row in node_rows(self.bridge.view) if row.id == self.app.pane.selected_node()]
         found = self._selected_local("read the log of", among=rows)
         if found:

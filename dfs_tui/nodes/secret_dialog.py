@@ -30,7 +30,7 @@ class SecretField(Field):
     def on_paste(self, event: events.Paste) -> None:
         event.stop()
         event.prevent_default()
-        self.insert_text_at_cursor(" ".join(event.text.splitlines()))
+        self.replace(" ".join(event.text.splitlines()), *self.selection)
 
 
 class SecretDialog(Dialog[bool]):

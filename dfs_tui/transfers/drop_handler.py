@@ -11,6 +11,7 @@ instead, and `z` undoes the upload.
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Sequence
 
@@ -32,6 +33,7 @@ from dfs_tui.widgets.fields import DropInput
 
 INSTANT = frozenset("jk:@123456789tu")  # the default keys for the cursor, the command line and the views
 FIELD_KEYS = ("colon", "slash")  # these keys open a text field, which must receive the characters after them
+_INVITATION = re.compile(r"\bdfs1-[a-z2-7]{20}")
 PASTE_S = 0.08  # several dropped files may arrive as several pastes within this time
 
 
@@ -130,6 +132,8 @@ class DropHandler(Controller):
         if not paths:
             if field is not None:
                 field.insert_pasted(text)
+            elif _INVITATION.search(text):  # a secret, which the message below would quote
+                self.app.setup.do_join_cluster(text)
             elif not self._filter_by(text, typed):
                 self.show_message(
                     f"Not a file on this machine: {fmt.clip(fmt.printable(text.strip()), 60)}", Level.WARNING

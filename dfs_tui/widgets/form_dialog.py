@@ -97,7 +97,7 @@ class FormDialog(Dialog[None], Generic[Choice, Outcome]):
         """Return a line for each choice. The selected one has a mark, so that it is visible without colours."""
         return [
             (
-                (("" if number else label).ljust(8), "dim"),
+                (("" if number else label).ljust(max(len(label), 8)), "dim"),
                 (f"(*) {choice}", "strong") if choice == self.choice else (f"( ) {choice}", ""),
             )
             for number, choice in enumerate(self._choices)

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from dfs_core import __version__
-from dfs_core.cli.service_report import is_running
 from dfs_core.client.sync_service.config import SyncedFolder, daemon_pid, edit_folders
+from dfs_core.local.state import is_node_running
 from tests.support.cli import Cli
 from tests.support.programs import found
 from tests.support.systemd import install_systemd
@@ -141,7 +141,7 @@ def test_a_service_reports_that_it_is_ready_and_logs_with_priorities(systemd, tm
                 while b"READY=1" not in manager.recv(4096):
                     pass
                 if command == ("node",):
-                    assert is_running(tmp_path / "home/node")
+                    assert is_node_running(tmp_path / "home/node")
                     systemd.ok("status")
             finally:
                 process.terminate()

@@ -50,7 +50,7 @@ def restart_with(machine: Machine, lines: str) -> None:
 
 
 def follow_quick_start(nas: Machine, desk: Machine, laptop: Machine) -> None:
-    _, create, join, _, add_folder = blocks_under("quickstart.md", "Three machines")
+    create, join, _, add_folder = blocks_under("quickstart.md", "Commands on three machines")
     invitations = re.findall(r"dfs1-\w\S+", follow(nas, create))
     nas.run("dfs-core recovery show > sheet.txt && dfs-core recovery confirm")
     for machine, invitation in zip((desk, laptop), invitations, strict=True):

@@ -19,17 +19,17 @@ PASTE_BEGIN, PASTE_END = "\x1b[200~", "\x1b[201~"
 
 
 class Terminal:
-    """A terminal of 120 x 36 with one program in it."""
+    """A terminal with one program in it."""
 
-    def __init__(self, arguments, environment, *, program="", module="dfs_tui"):
+    def __init__(self, arguments, environment, *, program="", module="dfs_tui", size=(COLUMNS, ROWS)):
         """Run `python -m module` with `arguments`, or `program` if it is given."""
-        self.screen = pyte.Screen(COLUMNS, ROWS)
+        self.screen = pyte.Screen(*size)
         self._stream = pyte.ByteStream(self.screen)
         self.child = pexpect.spawn(
             program or sys.executable,
             arguments if program else ["-m", module, *arguments],
             env={**os.environ, **TERMINAL_VARIABLES, **environment},
-            dimensions=(ROWS, COLUMNS),
+            dimensions=size[::-1],
             timeout=DEADLINE_S,
         )
         self.child.ptyproc.delayafterterminate = 1.0  # on a busy machine, even a killed process needs time to end
@@ -73,12 +73,16 @@ class Terminal:
             self.child.send(key)
             self.read(0.1)
 
+    def wait_for_dialog(self) -> None:
+        """Wait until a dialog that has just appeared accepts keys."""
+        time.sleep(KEYS_IGNORED_S)
+
     def answer(self, key: str, question: str) -> None:
         """Press `key` until `question` disappears from the screen.
 
         A dialog that opens by itself ignores keys at first, and on a busy machine that period can end late.
         """
-        time.sleep(KEYS_IGNORED_S)
+        self.wait_for_dialog()
         for _ in range(9):
             self.press(key)
             end = time.monotonic() + DEADLINE_S / 9

@@ -21,6 +21,8 @@ from typing import TypeVar
 
 import psutil
 
+from tests.support.terminal import Terminal
+
 from . import images
 
 T = TypeVar("T")
@@ -168,6 +170,7 @@ printf '[Unit]\nDefaultDependencies=no\n[Service]\nType=oneshot\nExecStart=test 
 REMOVE_PYTHON = "dpkg --purge $(dpkg-query --show --showformat '${Package} ' '*python3*')"
 VARIABLES = ("LANG=C.UTF-8", "DFS_MDNS=off")
 ENVIRONMENT = ("env", "-i", "PATH=/usr/sbin:/usr/bin", *VARIABLES)
+SSH = ("ssh", "-q", "-i", "/etc/ssh/login_key", "-o", "StrictHostKeyChecking=no", "-o", "BatchMode=yes")
 
 
 class Machine:
@@ -247,18 +250,25 @@ class Machine:
         assert self.wait_until_off() == REBOOT
         self.start()
 
+    def _enter(self) -> list[str]:
+        return ["nsenter", f"--target={self._systemd().pid}", "--all", "--root", "--wd", *ENVIRONMENT]
+
+    def terminal(self, command: str, user: str = ADMIN) -> Terminal:
+        """Log in with a terminal of 80 x 24, and run `command` in it."""
+        program, *arguments = self._enter()
+        arguments += ["TERM=xterm-256color", *SSH, "-tt", f"{user}@127.0.0.1", f"LANG=C.UTF-8 exec {command}"]
+        return Terminal(arguments, {}, program=program, size=(80, 24))
+
     def attempt(self, script: str, user: str = "root", *, login: bool = False) -> subprocess.CompletedProcess[str]:
         """Run a shell script until a command fails. With `login`, it runs in an ssh session that ends afterwards."""
         command = ["bash", "-ec", script]
         if login:
-            ssh = ["ssh", "-q", "-i", "/etc/ssh/login_key", "-o", "StrictHostKeyChecking=no", "-o", "BatchMode=yes"]
-            command = [*ssh, f"{user}@127.0.0.1", shlex.join(["bash", "-lec", script])]
+            command = [*SSH, f"{user}@127.0.0.1", shlex.join(["bash", "-lec", script])]
         elif user != "root":  # unlike su and sudo, setpriv does not tell logind
             become = ["setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups", "--reset-env"]
             command = [*become, "env", f"--chdir=/home/{user}", *VARIABLES, *command]
-        enter = ["nsenter", f"--target={self._systemd().pid}", "--all", "--root", "--wd"]
         return subprocess.run(
-            [*enter, *ENVIRONMENT, *command], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=900
+            [*self._enter(), *command], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=900
         )
 
     def run(self, script: str, user: str = "root", *, login: bool = False) -> str:

@@ -39,8 +39,9 @@ def settings(text: str) -> str:
     return block
 
 
-_QUICK_START = section(ROOT / "docs/quickstart.md", "Three machines")
-INSTALL, FIRST_MACHINE, OTHER_MACHINE, ADMIT_USER, ADD_FOLDER = scripts(_QUICK_START)
+_QUICK_START = ROOT / "docs/quickstart.md"
+(INSTALL,) = scripts(section(_QUICK_START, "Three machines"))
+FIRST_MACHINE, OTHER_MACHINE, ADMIT_USER, ADD_FOLDER = scripts(section(_QUICK_START, "Commands on three machines"))
 
 _INSTALLING = ROOT / "docs/installing.md"
 _PACKAGE = section(_INSTALLING, "The Debian package")

@@ -120,6 +120,7 @@ def init(
     immediately), and invite the next machine with 'dfs-core invite'. With --system, a service runs the node at once.
     """
     from dfs_core.cli.new_node import place_for_node
+    from dfs_core.local.run_modes import listen_error
     from dfs_core.server.cluster_init import init as init_cluster
 
     place = place_for_node(data_dir, system=system, chunks=chunks)
@@ -127,7 +128,7 @@ def init(
     settings = {} if out_after is None else {"out_ms": int(out_after * 1000)}
     passphrase = unlocking.passphrase()
     with place.creating():
-        unusable = _listen_error(directory, listen)
+        unusable = listen_error(directory, listen)
         if unusable is not None and (start or place.is_system):
             raise unusable
         capacity = _checked_capacity(directory, capacity, chunks)
@@ -446,24 +447,6 @@ def how_to_start(data_dir: Path | None) -> str:
     if directory and (command := system_service_command(directory.absolute())):
         install = f"as this machine's system service {command}"
     return f"start it: {install}, or in this terminal 'dfs-core node{dir_argument}'"
-
-
-def _listen_error(data_dir: Path, listen: str | None) -> ConfigError | None:
-    """Return the error that a new node in `data_dir` would get when it opens its port, or None if the port is
-    usable.
-    """
-    from dfs_core.server.config import NodeConfig
-    from dfs_core.server.members.addresses import check_listening
-    from dfs_core.store.data_dir import MARKER_NAME
-
-    if presence.exists(data_dir / MARKER_NAME):  # that node may be using the port; `init` reports it later
-        return None
-    config = NodeConfig.load(data_dir, {"listen": listen})
-    try:
-        check_listening(config.listen)
-    except ConfigError as error:
-        return error
-    return None
 
 
 def _print_how_to_select(data_dir: Path | None) -> None:

@@ -20,8 +20,9 @@ from dfs_core.cli.options import PATH, Command, json_option
 from dfs_core.cli.output import out_fields, out_json
 from dfs_core.cli.repeated_options import check_repeated_options
 from dfs_core.cli.service_report import NOT_RUNNING, wait_for_node
-from dfs_core.cli.terminal import confirmed, out, say
+from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.errors import ConfigError, InvalidInput
+from dfs_core.local import system_account
 from dfs_core.local.launchd_permissions import folders_warning
 from dfs_core.local.running_services import RunningService, running_services
 from dfs_core.local.service import Service, ServicePlan, SystemdUnit, runs_node_in, service
@@ -35,6 +36,7 @@ from dfs_core.util.format import counted, shell_word
 from dfs_core.util.sudo import add_sudo, with_sudo
 
 _RESTART_ALL_S = 30.0
+_LOG_LINES = 1000
 
 
 def _service_options(command: Command) -> Command:
@@ -353,6 +355,38 @@ def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int
         if state.state != "active" and not state.detail and plan and (why := why_rejected(plan.data_dir)):
             say(why)
     return 0 if state.state == "active" else NOT_RUNNING
+
+
+@service_command.command()
+@_service_options
+def log(system: bool, unit: str, unit_dir: Path | None) -> int:
+    """Print the last 1,000 lines of the log of the node's service."""
+    managed = _existing_service(unit, system, unit_dir)
+    if not managed.is_installed():
+        raise InvalidInput(_no_service_text(managed))
+    lines = managed.read_log(_LOG_LINES)
+    if lines is None:
+        raise ConfigError(f"the log cannot be read; try: {managed.logs()}")
+    for line in lines:
+        out(printable(line))
+    return 0
+
+
+@service_command.command()
+@click.argument("user")
+def admit(user: str) -> int:
+    """Let USER use the system node, and with it the whole cluster; needs sudo.
+
+    USER becomes a member of the group dfs, without having to log in again. Lingering is enabled too, so that USER's
+    folders keep syncing after a logout.
+    """
+    record = system_node()
+    if record is None or sys.platform != "linux":
+        raise InvalidInput("this machine has no system node that other users could use")
+    service_setup.check_root()
+    system_account.admit(user, record.group)
+    out(f"{user} can now use this machine's node")
+    return 0
 
 
 @service_command.command()

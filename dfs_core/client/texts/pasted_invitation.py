@@ -1,0 +1,24 @@
+"""Find the invitation in text that a user has pasted, which may be the whole command that was printed for joining."""
+
+from __future__ import annotations
+
+import re
+
+from dfs_core.crypto.invitation import PREFIX, Invitation
+from dfs_core.errors import InvalidInput
+
+__all__ = ["Invitation", "invitation_in"]
+
+_FRAME = re.compile("[│┃|]")  # a selection in a dialog includes its frame
+_WRAPPED = re.compile(rf"{PREFIX}[\w\s]*", re.IGNORECASE)
+_STARTING_OPTIONS = ("--system", "--start")
+
+
+def invitation_in(text: str) -> Invitation:
+    """Return the invitation in `text`. Raises InvalidInput if there is none, or if an option would be lost."""
+    text = _FRAME.sub(" ", text)
+    for option in re.findall(r"--[a-z-]+", text):
+        if not any(known.startswith(option) for known in _STARTING_OPTIONS):  # a line may end within the option
+            raise InvalidInput(f"the option {option} cannot be used here: paste only the invitation")
+    found = _WRAPPED.search(text)
+    return Invitation.parse(found[0] if found else text)

@@ -1,0 +1,98 @@
+"""Find out how this machine can run a node for this user, and how it runs an existing one. All of this blocks."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+import sys
+from enum import StrEnum
+from pathlib import Path
+
+from dfs_core.disk import presence
+from dfs_core.errors import ConfigError
+from dfs_core.local.service import has_service_manager, program, service
+from dfs_core.local.service_host import run_program
+from dfs_core.local.service_plan import SYSTEM_DATA_DIR
+from dfs_core.node_record import DEFAULT_SERVICE, system_path
+from dfs_core.paths import is_default_home, is_node_missing, is_recorded, node_data_dir, own_node
+from dfs_core.system_node import system_node
+
+
+class RunMode(StrEnum):
+    """A way to keep a node running."""
+
+    SYSTEM = "system service"
+    USER = "service of your user"
+    BACKGROUND = "background process"
+
+
+def possible_modes() -> list[RunMode]:
+    """Return the ways in which a node without a service can run here, the best first."""
+    found = []
+    if has_service_manager():
+        if _allows_system_service():
+            found.append(RunMode.SYSTEM)
+        if _allows_user_service():
+            found.append(RunMode.USER)
+    return found or [RunMode.BACKGROUND]
+
+
+def _allows_system_service() -> bool:
+    if sys.platform != "linux" or not is_default_home() or os.environ.get("DFS_DATA_DIR"):
+        return False  # this user's commands would not find a system node
+    if os.geteuid() != 0 and shutil.which("sudo") is None:
+        return False
+    return all(_is_public(Path(each)) for each in (program()[0], os.__file__, __file__))
+
+
+def _is_public(file: Path) -> bool:
+    """Return whether other accounts can reach `file`. They cannot use a checkout in a private home directory."""
+    return all(parent.stat().st_mode & stat.S_IXOTH for parent in file.resolve().parents)
+
+
+def _allows_user_service() -> bool:
+    if service(DEFAULT_SERVICE, system=False).is_installed():  # it runs the node of another DFS_HOME
+        return False
+    if sys.platform == "darwin":
+        return True
+    asked = run_program(["systemctl", "--user", "show-environment"])  # fails after `su`
+    return asked is not None and asked.returncode == 0
+
+
+def usual_data_dir(mode: RunMode) -> Path:
+    """Return the directory that a new node gets unless the user chooses one."""
+    if mode is not RunMode.SYSTEM:
+        return node_data_dir()
+    prepared = system_node()
+    return prepared.directory if prepared else system_path(str(SYSTEM_DATA_DIR))
+
+
+def existing_node() -> Path | None:
+    """Return the data directory of this machine's node, even if this user may not use it yet, or None.
+
+    The remains of an interrupted `init` or `join` do not count, because repeating the command completes them.
+    """
+    own = own_node()
+    if own is not None and (is_recorded(own) or not is_node_missing(own)):
+        return own
+    record = system_node() if is_default_home() else None
+    return record.directory if record and not record.prepared else None
+
+
+def listen_error(data_dir: Path, listen: str | None) -> ConfigError | None:
+    """Return the error that a new node in `data_dir` would get when it opens its port, or None if the port is
+    usable.
+    """
+    from dfs_core.server.config import NodeConfig
+    from dfs_core.server.members.addresses import check_listening
+    from dfs_core.store.data_dir import MARKER_NAME
+
+    if presence.exists(data_dir / MARKER_NAME):  # that node may be using the port; `init` reports it later
+        return None
+    config = NodeConfig.load(data_dir, {"listen": listen})
+    try:
+        check_listening(config.listen)
+    except ConfigError as error:
+        return error
+    return None

@@ -1,0 +1,102 @@
+"""From the practice cluster to a real one, in a terminal of 80 x 24 and on a machine without systemd."""
+
+import socket
+from contextlib import suppress
+
+import psutil
+import pytest
+
+from dfs_core.local import LocalCluster
+from tests.support.cli import Cli, draw_base_port
+from tests.support.terminal import Terminal
+
+PALETTE, ENTER, CLEAR = "\x10", "\r", "\x15"
+
+
+def nodes_below(directory):
+    processes = psutil.process_iter(["cmdline"])
+    return [each for each in processes if f" node --data-dir {directory}/" in " ".join(each.info["cmdline"] or ())]
+
+
+@pytest.fixture
+def dashboard(tmp_path):
+    """`dashboard(machine)` starts one with its own DFS_HOME. The empty PATH hides systemctl and sudo."""
+    terminals = []
+
+    def start(machine, *, practice=True):
+        home = tmp_path / machine
+        arguments = ["--nodes", "1", "--base-port", str(draw_base_port())] if practice else []
+        environment = {"HOME": str(tmp_path), "DFS_HOME": str(home), "PATH": str(tmp_path / "empty")}
+        terminals.append(Terminal(arguments, environment, size=(80, 24)))
+        terminals[-1].sees("local (practice)" if practice else "1 Home")
+        return terminals[-1]
+
+    yield start
+    for terminal in terminals:
+        terminal.child.close(force=True)
+    for node in nodes_below(tmp_path):
+        with suppress(psutil.NoSuchProcess):
+            node.kill()
+
+
+def test_a_cluster_is_created_on_another_disk_and_its_stopped_node_is_started(dashboard, tmp_path):
+    terminal = dashboard("first")
+    terminal.press(f"{PALETTE}init{ENTER}")
+    terminal.sees("background process")
+    terminal.wait_for_dialog()
+    terminal.press("\t")
+    terminal.press("~/disk/my node")
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        terminal.press(f"\t\t127.0.0.1:{taken.getsockname()[1]}{ENTER}")
+        terminal.sees("another program uses")
+    terminal.press(ENTER)
+    terminal.sees("─ Recovery sheet")
+    assert b"dfsr1" not in terminal.raw.lower()
+    assert not any(node.pid for node in LocalCluster(tmp_path / "first/local").nodes())
+    terminal.answer("n", "─ Recovery sheet")
+    terminal.press("q")
+    assert terminal.leaves() == 0
+
+    (node,) = nodes_below(tmp_path / "disk")
+    node.terminate()
+    terminal = dashboard("first", practice=False)
+    terminal.sees("S starts it")
+    terminal.press("l")
+    terminal.sees("Log of this machine's node")
+    terminal.sees('"ready"')
+    terminal.answer("q", "Log of this machine's node")
+    terminal.press("S")
+    terminal.sees("after you quit")
+    terminal.answer(ENTER, "after you quit")
+    terminal.sees("nodes 1/1")
+
+
+@pytest.mark.parametrize("role", ["witness", "operator"])
+def test_a_pasted_command_joins_and_its_invitation_is_kept_nowhere(dashboard, make_cluster, tmp_path, role):
+    make_cluster(1)
+    invitation = Cli(tmp_path).ok("invite", "--role", role).decode().strip()
+    terminal = dashboard("second")
+    terminal.paste(f"sudo dfs-core join {invitation[:-9]}")
+    terminal.sees("Not usable")
+    terminal.wait_for_dialog()
+    terminal.press(CLEAR)
+    terminal.sees("To get an invitation")
+    terminal.paste(f"│ sudo dfs-core join {invitation[:50]} │\n│ {invitation[50:]} --system │")
+    terminal.sees("This machine becomes")
+    if role == "operator":
+        terminal.press(ENTER)
+        terminal.sees("Delete the practice cluster?")
+        terminal.answer("y", "Delete the practice cluster?")
+        terminal.sees("Deleted the practice cluster")
+    else:
+        terminal.press(f"\t\t\t\t127.0.0.1:0{ENTER}")
+        terminal.sees("nodes 2/2")
+    terminal.press("q")
+    assert terminal.leaves() == 0
+
+    secret = invitation[60:85].encode()
+    assert secret not in terminal.raw
+    assert not [path for path in tmp_path.glob("second/**/*") if path.is_file() and secret in path.read_bytes()]
+    terminal = dashboard("second", practice=False)
+    terminal.sees("joined cluster" if role == "operator" else "this machine")
+    terminal.sees("nodes 1/1" if role == "operator" else "nodes 2/2")
