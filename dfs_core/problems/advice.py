@@ -107,6 +107,7 @@ RESTORE_LOST_SECRET = Advice(
     "stop the node, and run 'dfs-core recovery restore SHEET' there with a recovery sheet that has this version"
 )
 RESTORE_KEY_FILE = Advice("bring the file back, or set another: 'dfs-core autolock on --key-file FILE'")
+REACH_INVITER = Advice("check that the inviting node runs and that its firewall allows TCP port {port}, then try again")
 GET_NEW_INVITATION = Advice("ask for a new invitation: 'dfs-core invite' on a node of the cluster")
 UPGRADE = Advice("upgrade {it}")
 USE_GROUPS = Advice("'dfs-core layout groups' shows how much data the switch would move, and asks before it starts")

@@ -25,6 +25,7 @@ from dfs_core.encoding.peer_messages import Admitted, MembersKnown, Redeem
 from dfs_core.errors import (
     DfsError,
     InvalidInput,
+    NotAdmitted,
     NotAllowed,
     PeerUnreachable,
     RemoteProtocolError,
@@ -36,6 +37,7 @@ from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.member import check_listen, check_zone, split_host_port
 from dfs_core.model.node_names import check_name, own_name
 from dfs_core.paths import expand_path
+from dfs_core.problems.advice import REACH_INVITER, explained
 from dfs_core.replication.log.member_list import member_of
 from dfs_core.server.cluster_init import capacity_to_offer, claim_object_storage, load_or_create_identity
 from dfs_core.server.config import SECRETS_NAME, NodeConfig, merged_config
@@ -280,15 +282,21 @@ async def redeem(
         try:
             return address, await _redeem_at(address, invitation, request, attempt)
         except PeerUnreachable as error:
-            failure = PeerUnreachable(address, error.reason)
+            failure = _unreachable(address, error)
     if uses_mdns(config):
         interfaces = interfaces_of(config.listen)
         for address in await find_node(invitation.inviter, interfaces=interfaces, timeout_s=FIND_TIMEOUT_S):
             try:
                 return address, await _redeem_at(address, invitation, request, attempt)
             except PeerUnreachable as error:
-                failure = PeerUnreachable(address, error.reason)
+                failure = _unreachable(address, error)
     raise failure
+
+
+def _unreachable(address: str, error: PeerUnreachable) -> PeerUnreachable:
+    if isinstance(error, NotAdmitted):  # another node has answered there
+        return PeerUnreachable(address, error.reason)
+    return PeerUnreachable(address, explained(error.reason, REACH_INVITER(port=split_host_port(address)[1])))
 
 
 async def _redeem_at(address: str, invitation: Invitation, request: Redeem, attempt: JoinAttempt) -> Admitted:

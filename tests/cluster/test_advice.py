@@ -6,11 +6,13 @@ Advice that a row in `problems/` declares needs a test here only if following it
 """
 
 import asyncio
+import dataclasses
 import errno
 import os
 import re
 import shlex
 import shutil
+import socket
 import subprocess
 import time
 from collections import Counter
@@ -27,6 +29,7 @@ import pytest_asyncio
 from dfs_core.catalog.log import LogStore
 from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.client.sync_service.state import FolderState
+from dfs_core.crypto.invitation import Invitation
 from dfs_core.disk import mounts
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.doctor import mount_report
@@ -493,6 +496,18 @@ async def test_a_machine_whose_files_are_damaged_gets_them_back_or_joins_again(o
         await run_command(own_world, take.replace("OLD_DIRECTORY", str(folder)))
         await run_command(own_world, remove, other.short)
         await until_output(own_world, "HEALTHY")
+
+
+@covers(advice.REACH_INVITER)
+async def test_an_invitation_still_works_after_its_node_could_not_be_reached(own_world):
+    invitation = token_of(await run_command(own_world, "dfs-core invite"))
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        port = closed.getsockname()[1]
+        blocked = dataclasses.replace(Invitation.parse(invitation), addresses=(f"127.0.0.1:{port}",))
+        join = ("join", blocked.to_line(), "--data-dir", str(own_world.place / "n2"))
+        await until_advice(own_world, advice.REACH_INVITER, *join, port=port)
+    await join_and_start(own_world, invitation)
 
 
 @covers(advice.REJOIN_AGAIN)
