@@ -59,8 +59,7 @@ class SetupActions(Controller):
             self.show_message(f"This machine cannot get a node: {error}", Level.ERROR)
             return
         if existing is not None:
-            text = [f"This machine already has a node, in {fmt.tilde(str(existing))}."]
-            self.confirm(title, text, Answer("Open it", lambda: self.run(self._resume(existing), "setup"), True))
+            self._offer_existing(title, existing)
             return
         if not self.app.terminal.can_hand_over:
             command = shown_setup_command(next(iter(directories)), joins=invitation is not None)
@@ -113,15 +112,13 @@ class SetupActions(Controller):
         if practice and invitation and any(peer.node == str(invitation.inviter) for peer in practice.peers):
             practice = None  # this machine has joined that very cluster
         if setup.is_operator:
-            await self._show(joined_cluster(self.app.clusters.operator_folder))
+            await self._show(joined_cluster(self.app.clusters.operator_folder), practice)
         else:
             problem = await self.app.own_node.start(setup.data_dir)
-            await self._show(own_cluster(setup.data_dir))
+            await self._show(own_cluster(setup.data_dir), practice)
             if problem:
                 self.bridge.note(Level.ERROR, f"The node was created, but is not ready: {problem}. S tries again.")
                 return
-        if practice is not None:
-            await self._stop_practice()
         if not await self._answers():
             return
         if invitation is None:
@@ -132,15 +129,26 @@ class SetupActions(Controller):
         if setup.is_operator and practice is not None:
             self._offer_to_delete(practice)
 
-    async def _resume(self, data_dir: Path) -> None:
-        await self._show(own_cluster(data_dir, can_start=not self.app.read_only))
-        await self.app.own_node.offer_start(data_dir)
+    def _offer_existing(self, title: str, data_dir: Path) -> None:
+        practice = self._practice()
 
-    async def _show(self, cluster: Cluster) -> None:
+        async def resume() -> None:
+            await self._show(own_cluster(data_dir, can_start=not self.app.read_only), practice)
+            await self.app.own_node.offer_start(data_dir)
+
+        text = [f"This machine already has a node, in {fmt.tilde(str(data_dir))}."]
+        if practice is not None:
+            text.append("If you open it, the practice cluster stops.")
+        self.confirm(title, text, Answer("Open it", lambda: self.run(resume(), "setup"), harmless=True))
+
+    async def _show(self, cluster: Cluster, practice: NodeStatus | None) -> None:
+        """Switch to `cluster`, and stop the `practice` cluster if one is given."""
         self.app.clusters.add(cluster)
         await self.app.clusters.switch(cluster.label)
         self.app.enter("cluster")
         self.renew_origin()
+        if practice is not None:
+            await self._stop_practice()
 
     async def _answers(self) -> bool:
         """Wait for the first report of the cluster on screen, and return whether it has come."""

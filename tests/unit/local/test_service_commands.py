@@ -323,7 +323,7 @@ def test_an_option_of_the_node_before_the_dashes_gets_a_command_that_works(machi
 
 def test_bad_options_leave_the_service_as_it_was(machine, monkeypatch):
     """This systemctl reports a failure while the unit has a certain option."""
-    monkeypatch.setattr(service_report, "is_running", lambda _: True)
+    monkeypatch.setattr(service_report, "is_node_running", lambda _: True)
     unit = service("dfs", system=False).path
     (machine / "systemctl").write_text(
         f"#!/bin/sh\ngrep -q 7999 {unit} && echo ActiveState=failed || echo ActiveState=active\n"
