@@ -105,7 +105,7 @@ def describe_scope(action: Action, joint: str = ", ") -> str:
     return f"in {views[0]}" if views else "everywhere"
 
 
-_REMOTE_NODE_ACTIONS = ("drain", "actions")  # node actions with a hint that also work on remote nodes
+_REMOTE_NODE_ACTIONS = ("add", "drain", "actions")  # node actions with a hint that also work on remote nodes
 _NODES = ("cluster", "nodes")
 _KEYS, _PEERS, _TRANSFERS, _LOGS, _REPAIR = ("keys",), ("peers",), ("transfers",), ("logs",), ("repair",)
 _FOLDERS, _SPACE, _GATEWAYS, _MACHINE = ("folders",), ("space",), ("gateways",), (MACHINE,)
@@ -161,7 +161,7 @@ ACTIONS: tuple[Action, ...] = (
         Action("stop", "", "Stop", "stop the marked local nodes cleanly, or the selected one", ("nodes",)),
         Action("kill", "ctrl+k", "Kill", "kill the node's process, as in a crash", _NODES, 26),
         Action("drain", "D", "Drain", "move all data off the node, or stop draining it", _NODES, 27),
-        Action("add", "A", "Add node", "create and start one more local node", _NODES, 20),
+        Action("add", "A", "Add machine", "invite a machine, or add a node to the local cluster", _NODES, 20),
         Action("restart", "", "Restart", "restart the marked local nodes one by one", _NODES),
         Action("unlock", "K", "Unlock", "unlock this machine, or let the keepers unlock the selected node"),
         Action("remove_node", "", "Remove", "remove the node from the cluster permanently", _NODES),
@@ -169,6 +169,7 @@ ACTIONS: tuple[Action, ...] = (
         Action("actions", "a", "Actions", "list all actions for the selected nodes", _NODES, 34),
         ReadAction("create_cluster", "", "Create a cluster on this machine", "set up the first real node"),
         ReadAction("join_cluster", "", "Join with an invitation", "make this machine part of a cluster"),
+        ReadAction("operators", "", "Operators", "list the operators, or remove one"),
         Action("disconnect", "", "Disconnect", "drop the connection; the nodes reconnect", _PEERS),
         Action("ban", "", "Ban", "block this connection for a while, or lift the ban", _PEERS),
     ),
@@ -295,7 +296,7 @@ MOVES: tuple[tuple[str, str], ...] = (
 
 # The first footer hints of each view; little more fits into 80 columns. The others follow in the order of `hint`.
 FIRST_HINTS: dict[str, tuple[str, ...]] = {
-    "cluster": ("store", "retrieve", "filter", "actions", "kill", "drain", "start", "node_log", "add", "command"),
+    "cluster": ("store", "retrieve", "add", "actions", "command", "palette", "filter", "kill", "start", "node_log"),
     BOARD: ("start", "add", "actions", "node_log", "filter", "kill"),
     "nodes": ("actions", "filter", "start", "kill", "drain", "add", "node_log", "mark", "sort"),
     "peers": ("menu", "filter", "mark", "sort", "copy", "command", "start"),
@@ -431,6 +432,13 @@ class KeyTable:
                 shown, key=lambda each: user_position if each.group == USER_COMMANDS else first.get(each.id, each.hint)
             )
         )
+
+
+def with_prompts_joined(actions: Sequence[Action]) -> list[Action]:
+    """Return the footer hints with one hint for both the command line and the palette, which saves room."""
+    prompts = [action for action in actions if action.id in ("command", "palette")]
+    keys = "/".join(key_name(action.keys[0]) for action in prompts)
+    return [replace(each, bound=keys) if each in prompts else each for each in actions if each not in prompts[1:]]
 
 
 def fit_hints(actions: Sequence[Action], width: int, ellipsis: str) -> tuple[list[Action], bool]:

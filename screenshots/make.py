@@ -13,7 +13,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from . import drive, first_minute, views
+from . import add_machine, drive, first_minute, views
 from .rendering import load_fonts, save_png
 
 HERE = Path(__file__).parent
@@ -55,6 +55,9 @@ def main() -> None:
     if options.only in (None, "png"):
         with new_home():
             take_views(everything=options.all)
+        with new_home():
+            asyncio.run(add_machine.capture(HERE / "add-machine.png"))
+        print(HERE / "add-machine.png")
     if options.only in (None, "gif"):
         with new_home():
             asyncio.run(first_minute.record(HERE / "first-minute.gif"))

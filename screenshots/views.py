@@ -34,7 +34,7 @@ async def capture_views(screens: Screens, others: Screens | None) -> None:
     home = Path.home()
     write_files(home, FILES)
     async with open_dashboard(SIZE) as camera:
-        await _run("recovery", "confirm")
+        await run_command("recovery", "confirm")
         for name in ("backups", "music", "photos"):
             await _store(camera, home / name)
         await _upload(camera, screens)
@@ -54,13 +54,13 @@ async def _start(*arguments: str) -> asyncio.subprocess.Process:
     return await asyncio.create_subprocess_exec(*command, stdin=DEVNULL, stdout=DEVNULL)
 
 
-async def _run(*arguments: str) -> None:
+async def run_command(*arguments: str) -> None:
     if await (await _start(*arguments)).wait():
         raise RuntimeError(f"dfs-core {' '.join(arguments)} failed")
 
 
 @contextlib.asynccontextmanager
-async def _running(*arguments: str) -> AsyncIterator[None]:
+async def running_command(*arguments: str) -> AsyncIterator[None]:
     process = await _start(*arguments)
     try:
         yield
@@ -115,7 +115,7 @@ async def _sync(camera: Camera, screens: Screens) -> None:
     async with Client.connect() as client:  # not with `dfs-core folder add`, which would install a service
         for name in ("Documents", "Notes"):
             add_to_list((await examine(client, new_synced_folder(Path.home() / name, name))).folder)
-    async with _running("folder", "run"):
+    async with running_command("folder", "run"):
         await camera.press("3")
         await camera.until(lambda: "Notes/recipes.odt" in camera.app.bridge.keys.entries)
         await camera.until_shown("3 on both sides")
@@ -124,9 +124,9 @@ async def _sync(camera: Camera, screens: Screens) -> None:
 
 
 async def _sharing(camera: Camera, screens: Screens) -> None:
-    await _run("access", "create", "restic", "--bucket", "backups", "--no-delete")
-    await _run("access", "create", "photo-frame", "--bucket", "photos", "--read-only")
-    async with _running("serve", "s3", "--listen", f"127.0.0.1:{BASE_PORT + 60}"):
+    await run_command("access", "create", "restic", "--bucket", "backups", "--no-delete")
+    await run_command("access", "create", "photo-frame", "--bucket", "photos", "--read-only")
+    async with running_command("serve", "s3", "--listen", f"127.0.0.1:{BASE_PORT + 60}"):
         await camera.press("7")
         await camera.until_shown("photo-frame")
         await camera.until_shown("http://127.0.0.1")
@@ -134,7 +134,7 @@ async def _sharing(camera: Camera, screens: Screens) -> None:
 
 
 async def _space(camera: Camera, screens: Screens) -> None:
-    await _run("rm", "films/birthday.mp4")
+    await run_command("rm", "films/birthday.mp4")
     await camera.until(lambda: "films/birthday.mp4" not in camera.app.bridge.keys.entries)
     await asyncio.sleep(3)  # otherwise the view says that its figures are out of date
     await camera.press("u")

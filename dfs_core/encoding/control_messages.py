@@ -669,6 +669,7 @@ class PeerStatus(msgspec.Struct, frozen=True):
     disks: list[DiskReport] = []  # as last reported; empty if it uses only its data directory
     autolock: AutolockSetup | None = None  # None if it is offline, or if a vault or an older node responds
     locked: UnlockRefusal | None = None  # set while it waits to be unlocked
+    joining: bool = False  # it has just been admitted, and has not connected yet; never set by an older node
 
 
 class Transfer(msgspec.Struct, frozen=True):

@@ -270,7 +270,7 @@ class Commands(Controller):
         if names and not self._choose_nodes(names):
             return
         if what in ("drain", "undrain") and self.app.is_available(action):
-            self.app.nodes.ask_drain(self.app.nodes.selected(), undo=what == "undrain")
+            self.app.removal.ask_drain(self.app.nodes.selected(), undo=what == "undrain")
         elif self.app.is_available(action):
             self.app.do(action)
         else:

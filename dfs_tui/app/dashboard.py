@@ -71,6 +71,8 @@ from dfs_tui.local_pane.copy import PaneCopy
 from dfs_tui.logs.actions import LogActions
 from dfs_tui.logs.view import LogsPane
 from dfs_tui.nodes.actions import NodeActions
+from dfs_tui.nodes.machine_actions import MachineActions
+from dfs_tui.nodes.removal_actions import RemovalActions
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.nodes.unlock_actions import UnlockActions
 from dfs_tui.own_node.actions import OwnNodeActions
@@ -159,6 +161,8 @@ class DfsApp(BaseApp):
         self.local_pane = LocalPaneActions(self)
         self.pane_copy = PaneCopy(self)
         self.nodes = NodeActions(self)
+        self.machines = MachineActions(self)
+        self.removal = RemovalActions(self)
         self.unlocking = UnlockActions(self)
         self.links = PeerActions(self)
         self.repair = RepairActions(self)

@@ -25,6 +25,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import node_names
+from dfs_tui.keymap import with_prompts_joined
 from dfs_tui.transfers.render import ROWS, dock_lines, summary_line
 from dfs_tui.transfers.state import summarise
 from dfs_tui.widgets.cells import Cell, cell
@@ -67,6 +68,8 @@ class Status(Controller):
             for each in self.app.settings.table.hints(self.app.key_context, runs_nodes=runs_nodes)
             if self.app.is_available(each.id)
         ]
+        if self.app.key_context == HOME_VIEW:
+            offered = with_prompts_joined(offered)
         self.app.main_widget(Hints, "#hints").set_actions(offered, tag="READ-ONLY" if self.app.read_only else "")
 
     def draw_message(self) -> bool:

@@ -179,8 +179,7 @@ class Supervisor:
             name = cause.node if isinstance(cause, NodeFailed) else expected.name
             if name not in known:
                 why = cause.reason if isinstance(cause, NodeFailed) else str(error)
-                # Drop the invitation: it may still be valid, and events may be written to a recording.
-                self._failed[name] = (replace(new, invitation="", replaces=name), why)
+                self._failed[name] = (replace(new, replaces=name), why)
                 self._changed()
             raise
 
@@ -203,17 +202,17 @@ class Supervisor:
         self._step(name, "restarting")
         await self._run_action(self._cluster.restart(name, self._record_progress))
 
-    async def remove(self, name: str) -> None:
+    async def remove(self, name: str, *, force: bool = False) -> None:
         """Remove a node from the cluster permanently, stop its process and delete its data directory.
 
         For a node that could not be created, only its list entry is dropped. Raises SourceError if the last copies of
-        any data would be lost.
+        any data would be lost, unless `force` is set.
         """
         known = await self._with_timeout(asyncio.to_thread(self._cluster.nodes))
         if self._failed.pop(name, None) is not None and all(node.name != name for node in known):
             self._changed()
             return
-        await self._end(name, self._stopping, self._cluster.remove(name))
+        await self._end(name, self._stopping, self._cluster.remove(name, force=force))
 
     async def _end(self, name: str, ending: set[str], action: Awaitable[object]) -> None:
         """Await `action`, which stops the node `name` on purpose. While it runs, `name` is kept in the set `ending`."""
@@ -294,4 +293,4 @@ async def _why_waiting(node: CoreNode) -> NodeLocked | None:
 
 
 def _node_request(new: NewNode) -> NodeWish:
-    return NodeWish(new.name, new.folder, new.port, new.capacity_bytes, new.invitation)
+    return NodeWish(new.name, new.folder, new.port, new.capacity_bytes)

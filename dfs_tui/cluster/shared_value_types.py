@@ -62,14 +62,13 @@ NOT_RUNNING = frozenset((ProcessState.STOPPED, ProcessState.KILLED, ProcessState
 class NewNode:
     """The settings for a new local node. Fields that are empty or 0 get defaults when the node is created.
 
-    `invitation` is a secret. `replaces` is the name of an earlier, failed attempt, whose row is then removed.
+    `replaces` is the name of an earlier, failed attempt, whose row is then removed.
     """
 
     name: str = ""
     folder: str = ""
     port: int = 0
     capacity_bytes: int = 0
-    invitation: str = field(default="", repr=False)
     replaces: str = ""
 
 

@@ -32,11 +32,14 @@ def nodes_sentence(view_model: ViewModel, report: NodeStatus, down: Sequence[Pro
     if not rows or len(rows) != len(nodes):
         return "; ".join(each.summary for each in down), advice
     starting = [row for row in rows if row.state is NodeState.STARTING]
-    if absent := [row for row in rows if row.state not in RESPONDING and row not in starting]:
+    joining = [row for row in rows if row.state is NodeState.JOINING]
+    if absent := [row for row in rows if row.state not in RESPONDING and row not in starting + joining]:
         out = {peer.node for peer in report.peers if peer.member_state == "out"}
         if report.health == "HEALTHY" and all(row.node in out for row in absent):
             return f"{subject(absent)} down. Other nodes have taken over the copies", advice
         return f"{subject(absent)} down", advice
+    if joining:
+        return f"{subject(joining)} joining", ""
     if starting:
         return f"{subject(starting)} starting", ""
     reached = {peer.node for peer in report.peers if peer.liveness in ("self", "up")}

@@ -217,7 +217,8 @@ class Timeline:
                 self.current.changed_at = self._now
         if self.current is not None:
             for row in rows:
-                self._watch_peer_reports(view, rows, row)
+                if row.state is not NodeState.JOINING:
+                    self._watch_peer_reports(view, rows, row)
 
     def _watch_peer_reports(self, view: ClusterView, rows: Sequence[NodeRow], row: NodeRow) -> None:
         """Add timeline steps for what other nodes report about the node `row`.

@@ -1,42 +1,33 @@
-"""Actions on nodes: add, start, stop and kill local nodes; drain and remove any node of the cluster.
-
-Before a change that moves data or puts it at risk, the cluster computes a preview, which the confirmation dialog shows.
-Removal is confirmed separately for each node.
-"""
+"""Actions on the nodes of the local cluster: add, start, stop and kill them. Also the menu of all nodes."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from functools import partial
-from operator import methodcaller
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dfs_core.client import LayoutPreviewed, MemberChange, OperatorStatus
+from dfs_core.client import OperatorStatus
 from dfs_core.problems.name_lists import some_names
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
 from dfs_tui.cluster.events import OperatorsListed
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, Level, NewNode, NodeProposal
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.state import SAFE, node_names
 from dfs_tui.keymap import BOARD
 from dfs_tui.nodes.new_node_form import AddRequested
 from dfs_tui.nodes.render import (
-    SHARES_MAX,
     Consequences,
     consequences,
+    it_or_them,
     log_line,
+    names_of,
     node_items,
-    preview_line,
-    preview_lines,
 )
-from dfs_tui.nodes.state import NodeRow, NodeState, count_writable, node_rows
+from dfs_tui.nodes.state import NodeRow, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
-from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.confirm_dialogs import ask_name
 from dfs_tui.widgets.text_dialog import TextDialog
 
@@ -49,10 +40,6 @@ NODES_DEFAULT = 3  # the size of a new local cluster
 NODES_MAX = 9  # local nodes share one machine's disk and memory
 NODE_VIEWS = ("cluster", "nodes")  # the views whose rows are nodes
 LOG_LINES = 1000
-NODE_ID_LENGTH = 64
-HEIGHT_FOR_SHARES = 30  # in a window with fewer lines, the preview omits how much each node would store
-Text = list[str | Cell]
-PreviewOrError = LayoutPreviewed | str
 
 
 class NodeActions(Controller):
@@ -83,15 +70,17 @@ class NodeActions(Controller):
         matching = [row for row in local if gone is None or row.has_ended is gone]
         one = len(found) == 1
         if found and all(row.wish is not None for row in found):
-            was, what = "was" if one else "were", _it(found)
-            message = f"{_names(found)} {was} never created: press A to edit and retry {what}, or a to discard {what}."
+            was, what = "was" if one else "were", it_or_them(found)
+            message = (
+                f"{names_of(found)} {was} never created: press A to edit and retry {what}, or a to discard {what}."
+            )
             self.show_message(message, Level.WARNING)
         elif found and not local:
             verb_be, where = ("is", "it where it runs") if one else ("are", "them where they run")
-            self.show_message(f"{_names(found)} {verb_be} not in the local cluster: {verb} {where}.", Level.WARNING)
+            self.show_message(f"{names_of(found)} {verb_be} not in the local cluster: {verb} {where}.", Level.WARNING)
         elif local and not matching:
             does = ("is" if one else "are") + (" already running" if gone else " not running")
-            self.show_message(f"{_names(local)} {does}.", Level.WARNING)
+            self.show_message(f"{names_of(local)} {does}.", Level.WARNING)
         return matching
 
     def _run_node(self, what: str, name: str) -> None:
@@ -168,7 +157,9 @@ class NodeActions(Controller):
             return found
         if len(gone) == 1:
             return gone
-        self.show_message(f"{_names(found)} is already running; select one of {_names(gone)} to start.", Level.WARNING)
+        self.show_message(
+            f"{names_of(found)} is already running; select one of {names_of(gone)} to start.", Level.WARNING
+        )
         return []
 
     def _consequences(self, rows: Sequence[NodeRow]) -> Consequences:
@@ -182,9 +173,12 @@ class NodeActions(Controller):
         after = self._consequences(found)
         one = len(found) == 1
         ends = "stops cleanly and keeps its data" if one else "stop cleanly and keep their data"
-        text = [f"{_names(found)} {ends}. S starts {_it(found)} again.", *(("", *after.lines) if after.grave else ())]
-        stop = Answer(f"Stop {_it(found)}", lambda: self._run_nodes("stop", found))
-        self.confirm(f"Stop {_names(found)}?", text, stop, danger=after.grave)
+        text = [
+            f"{names_of(found)} {ends}. S starts {it_or_them(found)} again.",
+            *(("", *after.lines) if after.grave else ()),
+        ]
+        stop = Answer(f"Stop {it_or_them(found)}", lambda: self._run_nodes("stop", found))
+        self.confirm(f"Stop {names_of(found)}?", text, stop, danger=after.grave)
 
     def do_kill(self) -> None:
         found = self._selected_local("kill", gone=False)
@@ -198,14 +192,16 @@ class NodeActions(Controller):
             f"The process{'' if one else 'es'} of {whose} will end abruptly, as in a crash (SIGKILL).",
             "",
             *after.lines,
-            f"{_names(found)} {keeps}: S restarts {_it(found)}, and {counts} are available again immediately.",
+            f"{names_of(found)} {keeps}: S restarts {it_or_them(found)}, and {counts} are available again immediately.",
         ]
         kill = partial(self._run_nodes, "kill", found)
         if after.grave:  # data would become unreadable, or the cluster would stop
             self.ask(ask_name(" ".join(row.name for row in found), text, self.glyphs, verb="Kill"), lambda _: kill())
             return
-        drain = Answer(f"Drain {_it(found)} instead", partial(self.ask_drain, found, undo=False), harmless=True)
-        self.confirm(f"Kill {_names(found)}?", text, Answer(f"Kill {_it(found)}", kill), drain, danger=True)
+        drain = Answer(
+            f"Drain {it_or_them(found)} instead", partial(self.app.removal.ask_drain, found, undo=False), harmless=True
+        )
+        self.confirm(f"Kill {names_of(found)}?", text, Answer(f"Kill {it_or_them(found)}", kill), drain, danger=True)
 
     def do_restart(self) -> None:
         found = self._selected_local("restart")
@@ -214,12 +210,12 @@ class NodeActions(Controller):
         if len(found) == 1:
             text = [f"{found[0].name} stops cleanly and starts again with its data. It takes a few seconds."]
         else:
-            text = [f"{_names(found)} stop cleanly and start again with their data, one after the other."]
+            text = [f"{names_of(found)} stop cleanly and start again with their data, one after the other."]
 
         def restart() -> None:
             self._one_by_one("restart", found, lambda bridge, row: run_node(bridge, "restart", row.id))
 
-        self.confirm(f"Restart {_names(found)}?", text, Answer(f"Restart {_it(found)}", restart))
+        self.confirm(f"Restart {names_of(found)}?", text, Answer(f"Restart {it_or_them(found)}", restart))
 
     def do_node_log(self) -> None:
         """Show the log of the node under the cursor."""
@@ -253,22 +249,17 @@ class NodeActions(Controller):
         if not found:
             return
         items = node_items(found, can_run_nodes=self.bridge.view.can_run_nodes)
+        items += self.menu_items("operators")
         if self.app.key_context == BOARD:
             items += self.menu_items("limit_less", "limit_more")
-        self.ask_action(f"What to do with {_names(found)}", items, self.app.do)
-
-    def do_add(self) -> None:
-        if not self.edit_failed_node(self.app.pane.selected_node()):
-            self.open_add(NewNode())
+        self.ask_action(f"What to do with {names_of(found)}", items, self.app.do)
 
     def open_add(self, new: NewNode, error: str = "") -> None:
         """Open the dialog for adding a node, prefilled from `new`. `error` is the reason why an earlier attempt
         failed.
         """
         if not self.bridge.view.can_run_nodes:
-            self.show_message(
-                "Add a node on its own machine, with an invitation from 'dfs-core invite'.", Level.WARNING
-            )
+            self.app.machines.add("node")
             return
         from dfs_tui.nodes.add_dialog import AddNodeDialog
 
@@ -292,167 +283,6 @@ class NodeActions(Controller):
         self.open_add(failed.wish, failed.error)
         return True
 
-    # -- actions on any node of the cluster
-
-    def _members(self, rows: Sequence[NodeRow]) -> list[NodeRow]:
-        found = [row for row in rows if row.node]
-        if not found:
-            self.show_message("Select a node that has joined the cluster.", Level.WARNING)
-        return found
-
-    def _preview(self, rows: Sequence[NodeRow], state: str, ask: Callable[[list[NodeRow], Text], None]) -> None:
-        """Preview the effects of giving the nodes `rows` the membership state `state`, such as "draining".
-
-        `ask` is then called with the preview, to get the user's confirmation. A new preview cancels one that is still
-        running.
-        """
-        self.run(self._fetch_previews(rows, state, ask), "preview", "preview", exclusive=True)
-
-    async def _fetch_previews(
-        self, rows: Sequence[NodeRow], state: str, ask: Callable[[list[NodeRow], Text], None]
-    ) -> None:
-        found: list[tuple[NodeRow, PreviewOrError]] = []
-        for row in rows:
-            change = MemberChange(row.node, state=state)
-            result = await self.bridge.result_or_error(self.bridge.source.call(methodcaller("preview_layout", change)))
-            if isinstance(result, LayoutPreviewed) and result.refused:
-                self.show_message(f"{row.name} cannot be {state}: {result.refused}", Level.WARNING)
-                return
-            found.append((row, result))
-        ask([row for row, _ in found], self._preview_text(found))
-
-    def _preview_text(self, found: Sequence[tuple[NodeRow, PreviewOrError]]) -> Text:
-        if len(found) > 1:
-            return [
-                *(preview_line(row.name, result) for row, result in found),
-                *self._remaining_nodes_note([row for row, _ in found]),
-            ]
-        result = found[0][1]
-        if isinstance(result, str):
-            return [cell(f"Could not preview the change: {fmt.printable(result)}", "warn")]
-        repair_rate = max((sample.repair for sample in self.bridge.view_model(self.glyphs).samples), default=0.0)
-        shares = SHARES_MAX if self.app.size.height >= HEIGHT_FOR_SHARES else 0
-        held = {row.node: row.size_bytes for row in node_rows(self.bridge.view) if row.size_bytes >= 0}
-        return list(preview_lines(result, node_names(self.bridge.view), repair_rate, shares, held))
-
-    def _remaining_nodes_note(self, chosen: Sequence[NodeRow]) -> Text:
-        """Return a note for the preview of several nodes, with a warning if too few nodes would remain.
-
-        Each node is previewed on its own, so this count is the only check of their combined effect.
-        """
-        left, wanted = self._left_without(chosen), self.bridge.view_model(self.glyphs).copies_wanted
-        if left >= wanted:
-            return [cell("Each estimate is for one node; draining them together moves more data.", "dim")]
-        return [
-            cell(f"Only {fmt.plural(left, 'node')} would be left: too few for {wanted} copies of each file.", "bad")
-        ]
-
-    def _left_without(self, chosen: Sequence[NodeRow]) -> int:
-        """Return how many nodes other than `chosen` can accept copies."""
-        ids = {row.id for row in chosen}
-        return count_writable(row for row in node_rows(self.bridge.view) if row.id not in ids)
-
-    # -- draining
-
-    def do_drain(self) -> None:
-        self.ask_drain(self.selected())
-
-    def ask_drain(self, rows: Sequence[NodeRow], *, undo: bool | None = None) -> None:
-        """Preview draining `rows`, or cancelling their drain if `undo` is true, and ask for confirmation.
-
-        If `undo` is None, toggle: cancel if all the nodes are already draining, and otherwise drain the rest.
-        """
-        found = self._members(rows)
-        drained = [row for row in found if row.state is NodeState.DRAINING]
-        if undo is None:
-            undo = len(drained) == len(found)
-        chosen = drained if undo else [row for row in found if row not in drained]
-        if chosen:
-            self._preview(chosen, "joined" if undo else "draining", self._ask_undrain if undo else self._ask_drain)
-        elif found:
-            message = f"{'is' if len(found) == 1 else 'are'} {'not being drained' if undo else 'already being drained'}"
-            self.show_message(f"{_names(found)} {message}.", Level.WARNING)
-
-    def _ask_drain(self, rows: list[NodeRow], preview: Text) -> None:
-        names, one = _names(rows), len(rows) == 1
-        goes = f"Everything on {names} is copied to the other nodes, then deleted from {'it' if one else 'them'}."
-        if self._left_without(rows) < self.bridge.view_model(self.glyphs).copies_wanted:
-            goes = (
-                f"Too few other nodes can take the copies on {names}. The copies are kept until there are enough nodes."
-            )
-        text: Text = [
-            goes,
-            "",
-            *preview,
-            "",
-            f"{'Its row shows' if one else 'Their rows show'} the progress, and when "
-            f"{names if one else 'each'} may be removed. Press D again to cancel.",
-        ]
-        self.confirm(f"Drain {names}?", text, Answer(f"Drain {_it(rows)}", partial(self._drain, rows, undo=False)))
-
-    def _ask_undrain(self, rows: list[NodeRow], preview: Text) -> None:
-        names, one = _names(rows), len(rows) == 1
-        again = "accepts new copies again and keeps those it" if one else "accept new copies again and keep those they"
-        text: Text = [f"{names} {again} still {'holds' if one else 'hold'}.", "", *preview]
-        self.confirm(
-            f"Stop draining {names}?",
-            text,
-            Answer("Stop draining", partial(self._drain, rows, undo=True), harmless=True),
-        )
-
-    def _drain(self, rows: Sequence[NodeRow], *, undo: bool) -> None:
-        self._one_by_one("drain", rows, lambda bridge, row: drain_node(bridge, row.node, row.name, undo=undo))
-
-    # -- permanent removal
-
-    def do_remove_node(self) -> None:
-        chosen = self.selected()
-        unmade = [row for row in chosen if row.wish is not None]
-        for row in unmade:
-            self._run_node("forget", row.id)
-        if len(unmade) < len(chosen) or not chosen:
-            self._remove_first(self._members(self.selected()))
-
-    def _remove_first(self, rows: Sequence[NodeRow]) -> None:
-        """Ask to confirm the removal of the first node in `rows`. Once that is confirmed, continue with the next."""
-        if rows:
-            self._preview(rows[:1], "removed", lambda asked, preview: self._ask_remove(asked[0], preview, rows[1:]))
-
-    def _ask_remove(self, row: NodeRow, preview: Text, rest: Sequence[NodeRow]) -> None:
-        ends = (
-            "it is stopped, and its data directory is deleted" if row.local else "stop its process on its own machine"
-        )
-        row = next((now for now in node_rows(self.bridge.view) if now.id == row.id), row)  # the preview took time
-        text: Text = [f"{row.name} leaves the cluster permanently: {ends}.", "", *preview, ""]
-        if row.safe:
-            text.append(cell(f"It is {SAFE}.", "good"))
-        elif (drain := self.bridge.view.drains.get(row.node)) and drain.unmoved:
-            text.append(cell(drain.unmoved, "bad"))
-        elif row.state is NodeState.DRAINING:
-            # The progress is left to the node's row, because the text of a dialog does not change.
-            text.append(f"{row.name} is draining: wait until its row says '{SAFE}'.")
-        else:
-            text.append("It is safer to drain it first (D) and wait until it is empty.")
-        text.append("Removal cannot be undone. It is refused if any data would be lost.")
-        if rest:
-            text.append(f"Next, you will be asked about {_names(rest)}.")
-        self.ask(ask_name(row.name, text, self.glyphs), lambda _: self._remove(row, rest))
-
-    def _remove(self, row: NodeRow, rest: Sequence[NodeRow]) -> None:
-        self._run_node("remove", row.id)
-        if rest:
-            self._remove_first(rest)
-        else:
-            self.app.lists.unmark()
-
-
-def _names(rows: Sequence[NodeRow]) -> str:
-    return fmt.join_names([row.name for row in rows])
-
-
-def _it(rows: Sequence[NodeRow]) -> str:
-    return "it" if len(rows) == 1 else "them"
-
 
 # -- background tasks: each stays with the cluster (`bridge`) on which it was started
 
@@ -460,23 +290,18 @@ def _it(rows: Sequence[NodeRow]) -> str:
 async def run_node(bridge: Bridge, what: str, name: str) -> None:
     """Apply the operation `what` to the local node `name`, and report the result.
 
-    `what` is "start", "stop", "restart", "kill", "remove" or "forget". The last one discards a node whose creation
-    failed. A remote node can only be removed; `name` is then its node id.
+    `what` is "start", "stop", "restart", "kill" or "forget". The last one discards a node whose creation failed.
     """
     operations: dict[str, tuple[Callable[[Supervisor], Awaitable[None]], str, str]] = {
         "start": (lambda nodes: nodes.start(name), f"Started {name}", f"{name} did not start"),
         "stop": (lambda nodes: nodes.stop(name), f"Stopped {name}", f"{name} did not stop"),
         "restart": (lambda nodes: nodes.restart(name), f"Restarted {name}", f"{name} was not restarted"),
         "kill": (lambda nodes: nodes.kill(name), f"Killed {name}; S starts it again", f"{name} was not killed"),
-        "remove": (lambda nodes: nodes.remove(name), f"Removed {name} permanently", f"{name} was not removed"),
         "forget": (lambda nodes: nodes.remove(name), f"Discarded {name}: it was never created", f"{name} was kept"),
     }
     operation, done, error_prefix = operations[what]
     with bridge.track_action(f":node {'remove' if what == 'forget' else what} {name}", error_prefix) as action:
-        if what == "remove" and len(name) == NODE_ID_LENGTH:
-            await bridge.source.call(lambda client: client.remove_member(name))
-        else:
-            await bridge.source.manage(operation)
+        await bridge.source.manage(operation)
         action.message = done
 
 
@@ -487,15 +312,6 @@ async def freeze_node(bridge: Bridge, name: str, pid: int, for_s: float) -> None
     with bridge.track_action(line, f"{name} was not frozen") as action:
         await bridge.source.manage(lambda nodes: nodes.freeze(name, for_s))
         action.message = f"{name} has resumed"
-
-
-async def drain_node(bridge: Bridge, node: str, name: str, *, undo: bool) -> None:
-    """Start draining a local or remote node, or cancel its drain if `undo` is true."""
-    change = MemberChange(node, state="joined" if undo else "draining")
-    error_prefix = f"The drain of {name} was not {'cancelled' if undo else 'started'}"
-    with bridge.track_action(f":node {'undrain' if undo else 'drain'} {name}", error_prefix) as action:
-        await bridge.source.call(lambda client: client.change_layout(change))
-        action.message = f"{name} {'is no longer draining' if undo else 'is draining: its copies move to the others'}"
 
 
 async def propose_node(bridge: Bridge, new: NewNode) -> NodeProposal | str:
@@ -537,16 +353,18 @@ async def node_log(bridge: Bridge, name: str) -> tuple[str, ...] | str:
     return await bridge.result_or_error(bridge.source.manage(lambda nodes: nodes.log(name, LOG_LINES)))
 
 
-async def list_operators(bridge: Bridge) -> None:
-    """Fetch the list of operators and post it as an `OperatorsListed` event. On failure, the previous list is kept."""
+async def list_operators(bridge: Bridge) -> tuple[OperatorStatus, ...] | str:
+    """Return the operators, and post them as an `OperatorsListed` event. On failure, return the error message."""
 
     async def named(client: Client) -> tuple[OperatorStatus, ...]:
         found, peers = await client.operators(), await client.peers()
         names = {peer.node: peer.name for peer in peers} | {one.node: one.name for one in found}
         return tuple(replace(one, invited_by=names.get(one.invited_by, fmt.short_id(one.invited_by))) for one in found)
 
-    with suppress(SourceError):
-        bridge.receive(OperatorsListed(await bridge.source.call(named)))
+    operators = await bridge.result_or_error(bridge.source.call(named))
+    if not isinstance(operators, str):
+        bridge.receive(OperatorsListed(operators))
+    return operators
 
 
 def _describe_bring_up(stopped: Sequence[str], new: int) -> str:

@@ -1,4 +1,4 @@
-"""The dialog for adding a local node, with fields for its name, data directory, port, capacity and invitation.
+"""The dialog for adding a local node, with fields for its name, data directory, port and capacity.
 
 An empty field shows the default that will be used, so pressing enter right away adds another node like the existing
 ones. The input is validated as it is typed, by the same code that will create the node. The dialog also shows the
@@ -25,13 +25,12 @@ from dfs_tui.widgets.path_dialogs import choice_lines
 from dfs_tui.widgets.text_lines import Lines
 
 WIDTH = 68
-LABELS = {"name": "name", "folder": "directory", "port": "port", "capacity": "capacity", "invitation": "joins"}
+LABELS = {"name": "name", "folder": "directory", "port": "port", "capacity": "capacity"}
 _FIELD_HELP = {
     "name": "the name of the node and of its data directory",
     "folder": "the directory for its data and its log; tab completes",
     "port": "the port that other nodes connect to",
     "capacity": "how much of the disk it may use, like 500G",
-    "invitation": "an invitation to this cluster, from 'dfs-core invite'",
 }
 Propose = Callable[[NewNode], Awaitable[NodeProposal | str]]  # returns a proposal or an error message
 
@@ -86,9 +85,7 @@ class AddNodeDialog(Dialog[AddRequested]):
         self._fields: dict[str, Input] = {
             name: NextPathInput(list_directory, value=values[name], id=f"add-{name}")
             if name == "folder"
-            else DropInput(
-                value=values[name], id=f"add-{name}", compact=True, select_on_focus=False, password=name == "invitation"
-            )
+            else DropInput(value=values[name], id=f"add-{name}", compact=True, select_on_focus=False)
             for name in FIELDS
         }
         self._rows: dict[str, Horizontal] = {name: self.field(LABELS[name], self._fields[name]) for name in FIELDS}
@@ -120,8 +117,7 @@ class AddNodeDialog(Dialog[AddRequested]):
 
     def on_drop_input_text_pasted(self, message: DropInput.TextPasted) -> None:
         message.stop()
-        is_invitation = message.field is self._fields["invitation"]  # an email client may have wrapped it
-        message.field.insert_pasted("".join(message.text.split()) if is_invitation else message.text)
+        message.field.insert_pasted(message.text)
 
     def on_descendant_focus(self) -> None:
         self._choices = ()
@@ -232,7 +228,6 @@ class AddNodeDialog(Dialog[AddRequested]):
             "folder": fmt.clip_middle(fmt.printable(folder), WIDTH - 13, self.glyphs.ellipsis),
             "port": str(chosen.port),
             "capacity": f"90% of {free}",
-            "invitation": "this cluster, without an invitation",
         }
         for name, text in shown.items():
             self._fields[name].placeholder = text

@@ -1,7 +1,6 @@
 """Parse the form fields for a new node, and build the equivalent `dfs-core local add` command.
 
-The command can be pasted into a shell, and contains only the values that differ from the defaults. An invitation is a
-secret, so the command reads it from standard input.
+The command can be pasted into a shell, and contains only the values that differ from the defaults.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from dfs_tui.cluster.shared_value_types import NewNode
 from dfs_tui.widgets.filter import parse_size
 from dfs_tui.widgets.format import printable
 
-FIELDS = ("name", "folder", "port", "capacity", "invitation")
+FIELDS = ("name", "folder", "port", "capacity")
 USAGE = "node add [NAME] [--port N] [--folder DIR] [--capacity 500G]"
 OPTIONS = ("--port", "--folder", "--capacity")  # options of `:node add`
 _UNITS = ((1 << 40, "T"), (1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K"))
@@ -31,7 +30,7 @@ def read_fields(typed: Mapping[str, str], replaces: str = "") -> tuple[NewNode, 
     capacity = parse_size(text["capacity"]) if text["capacity"] else 0
     if capacity is None or (text["capacity"] and not capacity):
         errors["capacity"] = "the capacity must be a number and a unit, like 500G or 1.5T"
-    new = NewNode(text["name"], text["folder"], port, capacity or 0, text["invitation"], replaces)
+    new = NewNode(text["name"], text["folder"], port, capacity or 0, replaces)
     return new, errors
 
 
@@ -42,7 +41,6 @@ def fields_of(new: NewNode) -> dict[str, str]:
         "folder": new.folder,
         "port": str(new.port or ""),
         "capacity": exact_size(new.capacity_bytes) if new.capacity_bytes else "",
-        "invitation": new.invitation,
     }
 
 
@@ -65,7 +63,6 @@ def command_line(new: NewNode, root: str = "") -> str:
         ("--folder", new.folder),
         ("--port", str(new.port or "")),
         ("--capacity", exact_size(new.capacity_bytes) if new.capacity_bytes else ""),
-        ("--join", "-" if new.invitation else ""),
         ("--root", root),
     )
     for option, value in options:
@@ -94,7 +91,7 @@ def parse_add_arguments(words: Sequence[str]) -> NewNode | str:
         word = left.pop(0)
         name = word.removeprefix("--") if word.startswith("--") else "name"
         if name in ("join", "invitation"):
-            return "An invitation is secret, but commands are saved: enter it in the 'node add' dialog."
+            return "A local node needs no invitation. Keep it secret: commands are saved."
         if name not in FIELDS or name in typed:
             return f"Unexpected '{word}': {USAGE}"
         if word.startswith("--") and not left:

@@ -37,29 +37,32 @@ NODE_COLUMNS = (
     Column("up", "UP FOR", 9, align="right", priority=7),
     Column("pid", "PID", 7, align="right", priority=9),
 )
-# The full-width table adds load and rates. At 120 terminal columns, everything up to the rates fits.
+# The full-width table adds load and rates. The release and autolock fit into 80 columns, also beside long names.
 NODE_COLUMNS_WIDE = (
     Column("node", "NODE", 5),
     Column("state", "STATE", 10),
     Column("address", "ADDRESS", 15, flex=1, priority=1),
-    Column("chunks", "CHUNKS ", 8, align="right"),
-    Column("bytes", "BYTES", 9, align="right"),
-    Column("fill", "USED", FILL_WIDTH, priority=9),
-    Column("free", "FREE", 9, align="right", priority=6),
-    Column("peers", "PEERS", 5, align="right", priority=2),
-    Column("cpu", "CPU", 4, align="right", priority=3),
-    Column("memory", "MEM", 4, align="right", priority=4),
-    Column("disk", "DISK", 4, align="right", priority=5),
-    Column("taken", "IN", 10, align="right", priority=7),
-    Column("handed", "OUT", 10, align="right", priority=8),
-    Column("role", "ROLE", 8, priority=9),
-    Column("rtt", "RTT ms", 6, align="right", priority=10),
-    Column("up", "UP FOR", 9, align="right", priority=11),
-    Column("pid", "PID", 7, align="right", priority=12),
+    Column("release", "RELEASE", 7, priority=2),
+    Column("autolock", "AUTOLOCK", 8, priority=3),
+    Column("chunks", "CHUNKS ", 8, align="right", priority=5),
+    Column("bytes", "BYTES", 9, align="right", priority=4),
+    Column("fill", "USED", FILL_WIDTH, priority=13),
+    Column("free", "FREE", 9, align="right", priority=10),
+    Column("peers", "PEERS", 5, align="right", priority=6),
+    Column("cpu", "CPU", 4, align="right", priority=7),
+    Column("memory", "MEM", 4, align="right", priority=8),
+    Column("disk", "DISK", 4, align="right", priority=9),
+    Column("taken", "IN", 10, align="right", priority=11),
+    Column("handed", "OUT", 10, align="right", priority=12),
+    Column("role", "ROLE", 8, priority=13),
+    Column("rtt", "RTT ms", 6, align="right", priority=14),
+    Column("up", "UP FOR", 9, align="right", priority=15),
+    Column("pid", "PID", 7, align="right", priority=16),
 )
 STATES: dict[NodeState, tuple[str, Tone]] = {  # the name of the state's glyph, and its tone
     NodeState.UP: ("up", "good"),
     NodeState.STARTING: ("starting", "accent"),
+    NodeState.JOINING: ("starting", "accent"),
     NodeState.STOPPING: ("leaving", "warn"),
     NodeState.SUSPECT: ("suspect", "warn"),
     NodeState.DOWN: ("down", "bad"),
@@ -78,6 +81,14 @@ def fit_names(columns: Sequence[Column], rows: Sequence[NodeRow], name_max: int)
     """Return `columns` widened to fit the nodes' addresses, and their names up to `name_max` cells."""
     columns = widen_column(columns, "node", [f"{row.name}  " for row in rows], name_max)
     return widen_column(columns, "address", [row.address for row in rows], len("255.255.255.255:65535"))
+
+
+def names_of(rows: Sequence[NodeRow]) -> str:
+    return fmt.join_names([row.name for row in rows])
+
+
+def it_or_them(rows: Sequence[NodeRow]) -> str:
+    return "it" if len(rows) == 1 else "them"
 
 
 def state_label(row: NodeRow, glyphs: Glyphs) -> tuple[str, Tone]:
@@ -110,6 +121,8 @@ def node_cells(
         "=id": cell(row.node),  # not shown, but filters can match it
         "state": ((state, "dim" if row.stale else tone),),
         **_address(row, row_tone, changeable=changeable),
+        "release": cell(fmt.printable(row.version) or glyphs.dash, row_tone),
+        "autolock": cell(row.autolock or glyphs.dash, row_tone),
         "chunks": ((chunks, row_tone), (glyphs.trend(trend), "accent")),
         "=chunks": cell(chunks),
         "bytes": cell(fmt.size(row.size_bytes) if row.size_bytes >= 0 else glyphs.dash, row_tone),
@@ -204,7 +217,8 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
     lines += _detail_line("address", row.address)
     if row.pid and row.state not in GONE:
         lines += _detail_line("process", f"{row.pid}, up for {fmt.duration(row.up_s)}" if row.up_s else str(row.pid))
-    lines += _detail_line("version", row.version)
+    lines += _detail_line("release", row.version)
+    lines += _detail_line("autolock", row.autolock)
     lines += _detail_line("node id", row.node)
     lines += _detail_line("gateway", ", ".join(row.gateways))
     return lines + (_report_lines(report) if report is not None else [])
@@ -259,13 +273,15 @@ def preview_lines(
     recent_bytes_s: float = 0.0,
     shares_max: int = SHARES_MAX,
     held: Mapping[str, int] | None = None,
+    *,
+    is_drain: bool = False,
 ) -> list[Cell]:
     """Return the lines that describe the effects of a previewed layout change.
 
     `recent_bytes_s` is the recent repair rate, used to estimate the duration. `shares_max` limits how many nodes are
     listed with the amount that they would store. `held` has the bytes in the nodes' rows, by node id.
     """
-    effects = effects_of(found)
+    effects = effects_of(found, is_drain=is_drain)
     if found.moved_bytes and recent_bytes_s > 0:
         takes = f"about {fmt.age(found.moved_bytes / recent_bytes_s)} to copy, at the recent {fmt.rate(recent_bytes_s)}"
         effects.insert(1, Effect("takes", takes))
@@ -276,19 +292,6 @@ def preview_lines(
     return [
         _effect(fmt.clip(fmt.printable(name), _EFFECT_WIDTH - 1, "."), text, gravity) for name, text, gravity in effects
     ]
-
-
-def preview_line(name: str, found: LayoutPreviewed | str) -> Cell:
-    """Summarise a previewed layout change for one node in a single line. `found` is the preview or an error message."""
-    shown = fmt.clip(fmt.printable(name), _EFFECT_WIDTH - 1, ".")
-    if isinstance(found, str):
-        return _effect(shown, f"no preview: {fmt.printable(found)}", "warn")
-    moves = f"moves {fmt.plural(found.moved_chunks, 'copy', 'copies')}, {fmt.size(found.moved_bytes)}"
-    if found.lost_chunks:
-        return _effect(shown, f"{moves}; {fmt.plural(found.lost_chunks, 'chunk')} would have no copy left", "bad")
-    if found.at_risk_chunks:
-        return _effect(shown, f"{moves}; {fmt.plural(found.at_risk_chunks, 'chunk')} temporarily at risk", "warn")
-    return _effect(shown, f"{moves}; nothing at risk")
 
 
 def _effect(name: str, value: str, tone: Tone = "") -> Cell:
@@ -320,6 +323,7 @@ def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[MenuItem
         (local, MenuItem("node_log", "Open log", "show the end of its log file")),
         (is_member, MenuItem("remove_node", "Remove", "permanently; deletes a local node's data")),
         (can_run_nodes, MenuItem("add", "Add node", "one more on this machine")),
+        (not can_run_nodes, MenuItem("add", "Add machine", "a full node, vault, witness or operator")),
     )
     return [item for applies, item in items if applies]
 
@@ -346,7 +350,7 @@ def consequences(view: ClusterView, *rows: NodeRow, moving: int = 0) -> Conseque
         return Consequences((), False)
     lines: list[str] = []
     grave = False
-    names = fmt.join_names([row.name for row in rows])
+    names = names_of(rows)
     if any(row.chunks > 0 for row in rows):
         size = fmt.size(sum(max(row.size_bytes, 0) for row in rows))
         lines.append(f"The copies on {names} ({size}) will be unavailable.")
@@ -381,18 +385,22 @@ def operator_lines(operators: Sequence[OperatorStatus], max_lines: int) -> list[
     if not operators:
         return []
     if max_lines < _OPERATOR_LINES_MIN:
-        return [cell(f"{fmt.plural(len(operators), 'operator')}: 'dfs-core peers --operators' lists all", "dim")]
+        return [cell(f"{fmt.plural(len(operators), 'operator')}: the menu (a) lists all", "dim")]
     width = max(cell_len(fmt.printable(one.name)) for one in operators)
     lines: list[Cell] = [(), cell("Operators", "strong")]
     shown = len(operators) if len(operators) + len(lines) <= max_lines else max(max_lines - len(lines) - 1, 1)
     for one in operators[:shown]:
-        seen = "never seen" if one.seen_s < 0 else f"seen {fmt.age(one.seen_s)} ago"
-        by = f"invited by {fmt.printable(one.invited_by)}, " if one.invited_by else ""
         name = fmt.pad(fmt.printable(one.name), width + 2)
-        lines.append(((name, ""), (f"{one.can:<8}", "accent"), (f"{by}{seen}", "dim")))
+        lines.append(((name, ""), (f"{one.can:<8}", "accent"), (operator_history(one), "dim")))
     if left := len(operators) - shown:
-        lines.append(cell(f"and {left} more; 'dfs-core peers --operators' lists them", "dim"))
+        lines.append(cell(f"and {left} more; the menu (a) lists them", "dim"))
     return lines
+
+
+def operator_history(operator: OperatorStatus) -> str:
+    """Return who has invited an operator, and when it was last seen."""
+    seen = "never seen" if operator.seen_s < 0 else f"seen {fmt.age(operator.seen_s)} ago"
+    return f"invited by {fmt.printable(operator.invited_by)}, {seen}" if operator.invited_by else seen
 
 
 def nodes_empty(view_model: ViewModel) -> list[Cell]:

@@ -24,6 +24,7 @@ class NodeState(StrEnum):
 
     UP = "up"
     STARTING = "starting"
+    JOINING = "joining"
     STOPPING = "stopping"
     SUSPECT = "suspect"
     DOWN = "down"
@@ -64,10 +65,12 @@ class NodeRow(msgspec.Struct, frozen=True):
     up_s: float = 0.0
     pid: int = 0
     version: str = ""
+    autolock: str = ""  # "on" or "off"; empty if it is not known, and for a vault, which has no keys to lock
     gateways: tuple[str, ...] = ()
     drives: tuple[RunningDrive, ...] = ()
     load: Load = msgspec.field(default_factory=Load)
     note: str = ""
+    is_draining: bool = False  # also while it is offline
     safe: bool = False  # it is fully drained and safe to remove
     stale: bool = False
     wish: NewNode | None = None  # the requested settings, if creating the node failed
@@ -157,6 +160,12 @@ def _rows_of(view: ClusterView) -> list[NodeRow]:
 def count_writable(rows: Iterable[NodeRow]) -> int:
     """Return how many of these nodes can accept new copies now."""
     return sum(row.state is NodeState.UP and row.capacity_bytes > 0 and not row.storage_failed for row in rows)
+
+
+def full_node_besides(view: ClusterView, node: str) -> str:
+    """Return the name of a responding full node whose id is not `node`, or else words that stand for one."""
+    rows = (row for row in node_rows(view) if row.role == "full" and row.state in RESPONDING and row.node != node)
+    return next((row.name for row in rows), "another full node")
 
 
 def shared_disk_note(view: ClusterView) -> str:
@@ -272,6 +281,9 @@ def _other_row(view: ClusterView, peer: PeerStatus, own: tuple[str, ReceivedRepo
     elif peer.member_state == "draining" and state is NodeState.UP:
         state = NodeState.DRAINING
     note = without_subject(peer.error, f"{address_of(peer)}: ")  # the row shows the address before the note
+    if peer.joining:
+        state = NodeState.JOINING
+        note = "has not connected yet"
     received = own[1] if own is not None else None
     if own is not None and not view.is_up(own[0]) and peer.liveness == "self":
         link = view.links.get(own[0])
@@ -329,6 +341,8 @@ def _with_numbers(
         full=itself is not None and itself.full,
         up_s=source.up_s if live is not None or peer is not None else 0.0,
         version=source.version,
+        autolock="on" if row.state is NodeState.LOCKED else _autolock_of(itself),
+        is_draining=peer is not None and peer.member_state == "draining",
         peers=len(others) if others is not None else -1,
         peers_up=sum(p.liveness == "up" for p in others) if others is not None else -1,
         rtt_ms=peer.rtt_ms if peer is not None else -1.0,
@@ -336,6 +350,12 @@ def _with_numbers(
         drives=tuple(peer.drives) if peer is not None and row.state not in GONE else (),
         load=peer.load if peer is not None and row.state not in GONE else row.load,
     )
+
+
+def _autolock_of(peer: PeerStatus | None) -> str:
+    if peer is None or peer.autolock is None or peer.role != "full":
+        return ""
+    return "on" if peer.autolock.on else "off"
 
 
 NAME_MAX = 20  # maximum width of a name in a table; longer names are clipped

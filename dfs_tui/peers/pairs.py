@@ -138,7 +138,7 @@ class Pairs:
             return PairState.UNKNOWN
         if _is_gone(one) or _is_gone(other):
             return PairState.BROKEN
-        if NodeState.STARTING in (one.state, other.state):
+        if {NodeState.STARTING, NodeState.JOINING} & {one.state, other.state}:
             return PairState.UNKNOWN
         ends = self._ends(one, other)
         if not ends:

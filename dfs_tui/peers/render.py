@@ -92,7 +92,7 @@ def peers_empty(view: ClusterView) -> list[Cell]:
         return [cell("No node has reported its connections yet.", "dim")]
     return [
         cell("This node has no peers.", ""),
-        cell("'dfs-core invite' invites one.", "dim"),
+        cell("A on Home adds one.", "dim"),
     ]
 
 

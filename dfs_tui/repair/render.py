@@ -199,7 +199,7 @@ def outlook(view_model: ViewModel, *, unlimited: bool = True) -> list[Cell]:
         advice = with_key if has_keys and all(row.local for row in missed) else f"start {which}"
         if not view.can_store:  # no node can join without a majority
             return [cell(f"To store files again: {fmt.printable(advice)}", "warn")]
-        advice += ", A adds one" if has_keys else " or add one"
+        advice += ", A adds one" if view_model.changeable else " or add one"
         return [cell(f"Too few nodes for more copies: {fmt.printable(advice)}", "warn")]
     limit = view.repair_limit
     to_limit = limit > 0 or (unlimited and (report.under_chunks or report.repair.left))

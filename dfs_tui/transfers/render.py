@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 
 
 BAR_CELLS = 12
+RATE_CELLS = 10
 NODE_CELLS = 12  # a longer name of a node would displace that of the transfer
 DURATION_SHOWN_MIN_S = 1.0  # a transfer that fails sooner than this is shown without a duration
 TRANSFER_COLUMNS = (
@@ -44,11 +45,12 @@ TRANSFER_COLUMNS = (
     Column("what", "WHAT", 10, priority=6),  # dropped first: the arrow before the name shows the direction too
     Column("progress", "PROGRESS", BAR_CELLS + 5),
     Column("size", "DONE / SIZE", 22, align="right", priority=3),
-    Column("rate", "RATE", 10, align="right", priority=2),
+    Column("rate", "RATE", RATE_CELLS, align="right", priority=2),
     Column("left", "TIME LEFT", 12, align="right", priority=1),
     Column("place", "FROM / TO", 16, flex=2, priority=5),
 )
-INLINE_HEADINGS = {"rate": "DETAILS", "left": ""}  # without room for DONE / SIZE, these two columns also show sizes
+# Without room for DONE / SIZE, these two columns also show sizes. Unlike the rates, those begin at the left.
+INLINE_HEADINGS = {"rate": "DETAILS".ljust(RATE_CELLS), "left": ""}
 # The filter that each word after `:transfers` stands for. Each row has one of these texts in a hidden cell.
 STATE_FILTERS = {"all": "", **{word: f"is:{word}" for word in ("active", "queued", "done", "failed")}}
 

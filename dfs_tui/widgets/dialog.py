@@ -131,6 +131,10 @@ class Dialog(BaseModalScreen[Result], Generic[Result]):
         return DimmedScreen(below.screen, below.color) if isinstance(below, BackgroundScreen) else below
 
     @property
+    def line_width(self) -> int:
+        return max(min(LINE_WIDTH, self.app.size.width * 96 // 100 - MARGIN), 20)
+
+    @property
     def is_confirming(self) -> bool:
         """Whether enter was pressed, and a check must end before the dialog closes. Later keys wait for that."""
         return False

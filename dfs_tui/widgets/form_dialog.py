@@ -14,7 +14,7 @@ from textual.widgets import Input
 
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
-from dfs_tui.widgets.dialog import LINE_WIDTH, MARGIN, Dialog
+from dfs_tui.widgets.dialog import Dialog
 
 Choice = TypeVar("Choice", bound=str)
 Outcome = TypeVar("Outcome")
@@ -42,10 +42,6 @@ class FormDialog(Dialog[None], Generic[Choice, Outcome]):
     def submit(self) -> Coroutine[Any, Any, Outcome | str] | None:
         """Return the work that gives the outcome or an error message, or None if the form is not valid."""
         raise NotImplementedError
-
-    @property
-    def line_width(self) -> int:
-        return max(min(LINE_WIDTH, self.app.size.width * 96 // 100 - MARGIN), 20)
 
     def on_mount(self) -> None:
         self.draw()

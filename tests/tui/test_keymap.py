@@ -127,7 +127,7 @@ def test_hints_offer_only_what_works_in_the_view():
     assert "kill" not in {action.id for action in DEFAULT_KEY_TABLE.hints("keys")}
     assert "remove" in {action.id for action in DEFAULT_KEY_TABLE.hints("keys")}
     assert {"kill", "start", "add"} <= {action.id for action in DEFAULT_KEY_TABLE.hints("cluster")}
-    assert not {"kill", "start", "stop", "add"} & {
+    assert not {"kill", "start", "stop"} & {
         action.id for action in DEFAULT_KEY_TABLE.hints("cluster", runs_nodes=False)
     }
     assert in_view(DEFAULT_KEY_TABLE.by_id["store"], "logs")

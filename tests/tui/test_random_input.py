@@ -32,7 +32,7 @@ def python(*arguments):
 
 @pytest.mark.timeout(300)
 def test_random_input_reaches_every_view_and_dialog_and_raises_nothing():
-    assert "not reached: nothing" in python("-m", "tests.tui.random_input", "300", "--stay", "3")
+    assert "not reached: nothing" in python("-m", "tests.tui.random_input", "470", "--stay", "3")
 
 
 def test_random_input_cannot_leave_its_directory(tmp_path):

@@ -7,11 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import math
-import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
-from itertools import filterfalse
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import click
@@ -55,11 +52,10 @@ from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.model.health_finding import findings_of
 from dfs_core.natural_order import natural_key
-from dfs_core.paths import local_add_command
+from dfs_core.paths import meant_node
 from dfs_core.problems.advice import ADD, ADD_OR_FEWER, ADD_OR_FEWER_IN, with_advice, with_labels
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import SUGGESTION
-from dfs_core.problems.released_texts import decode_removal_refusal
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 from dfs_core.util.sudo import with_sudo
 
@@ -603,7 +599,7 @@ async def confirm_change(
     elif placement_groups:
         out_fields([(name, with_sudo(text)) for name, text, _ in effects_of_groups(found, await names_of(client))])
     else:
-        show_preview(found, await names_of(client))
+        show_preview(found, await names_of(client), is_drain=any(change.state == "draining" for change in changes))
     if found.refused:
         raise InvalidInput(found.refused)
     if as_json and not yes:
@@ -615,12 +611,10 @@ async def confirm_change(
     return True
 
 
-def show_preview(found: LayoutPreviewed, named: Callable[[str], str]) -> None:
+def show_preview(found: LayoutPreviewed, named: Callable[[str], str], *, is_drain: bool = False) -> None:
     """Print the effects of a layout change. `named` maps a node id to the node's name."""
-    fields = [
-        (name, text) for name, text, _ in (*effects_of(found, len(found.lost_files)), *changed_shares(found, named))
-    ]
-    out_fields(fields)
+    effects = effects_of(found, len(found.lost_files), is_drain=is_drain)
+    out_fields((name, text) for name, text, _ in (*effects, *changed_shares(found, named)))
 
 
 START_S = 15.0  # how long `invite` waits for a starting node, as in 'dfs-core node & dfs-core invite'
@@ -665,6 +659,7 @@ def invite(
     other users of that machine, run 'dfs-core join -' and pass it on standard input. If the inviting node is still
     starting, this command waits for it.
     """
+    from dfs_core.client.texts.invitation_text import join_command, who_can_join  # `status` starts faster without it
 
     if can and role != "operator":
         raise click.UsageError("--can only applies to operators: add --role operator")
@@ -673,7 +668,7 @@ def invite(
         for number in range(count):
             invited = await client.invite(role, expires, not no_address, can or "")
             if number == 0 and not no_address:  # only now, because the node may refuse to invite
-                await _report_who_can_join(client)
+                say(who_can_join(await client.status()))
             for warning in invited.warnings if number == 0 else ():
                 say(f"warning: {warning}")
             if as_json:
@@ -683,21 +678,12 @@ def invite(
         if not as_json:
             each = "" if count == 1 else "each "
             who = f"operator with the permission '{can or 'manage'}'" if role == "operator" else f"{role} node"
-            join = _join_command(role, where)
+            is_here = role != "operator" and not where.is_remote and not where.control
+            join = join_command(role, meant_node(where.data_dir).folder if is_here else None, "INVITATION")
             say(f"{each}valid for one {who}, for {format_duration(expires)}: on the new machine, run '{join}'")
         return 0
 
     return with_client(where, run, wait_s=START_S)
-
-
-def _join_command(role: str, where: NodeSelector) -> str:
-    """Return the command that sets up the invited node in the same way as the inviting one."""
-    from dfs_core.paths import meant_node
-    from dfs_core.system_node import system_node_in
-
-    inviter = None if role == "operator" or where.is_remote or where.control else meant_node(where.data_dir).folder
-    is_system = sys.platform == "linux" and inviter is not None and system_node_in(inviter) is not None
-    return "sudo dfs-core join INVITATION --system" if is_system else "dfs-core join INVITATION"
 
 
 def _member_change(
@@ -713,46 +699,6 @@ def _member_change(
     return MemberChange(node, zone, capacity, state, away_s, witness)
 
 
-async def _report_who_can_join(client: Client) -> None:
-    """Report which machines can use the invitation, judging by whether the node's addresses are local or public."""
-    from dfs_core.model.member import is_local_only, is_private_address  # other commands start faster without it
-
-    status = await client.status()
-    addresses = status.advertise or [status.listen]
-    if not all(is_local_only(address) for address in addresses):
-        public = [address for address in addresses if not is_private_address(address)]
-        if public:
-            say(f"make sure that routers and firewalls let other machines reach {', '.join(public)}")
-            return
-        others = [peer for peer in status.peers if peer.liveness == "up" and peer.role == "full"]
-        better = [
-            f"{label_of(peer)} ({public[0]})"
-            for peer in others
-            if (public := [*filterfalse(is_private_address, peer.addresses)])
-        ]
-        elsewhere = f"run 'dfs-core invite' on {better[0]}" if better else "see multi-site.md of the documentation"
-        say(
-            f"this invitation works on the same network or VPN, where {', '.join(addresses)} reaches this node; "
-            f"for other machines, {elsewhere}"
-        )
-        return
-    if add := local_add_command(Path(status.data_dir)):
-        say(
-            f"only this machine can join the local cluster: '{add}' adds a node without an invitation; 'dfs-core init'"
-            " creates a cluster for several machines"
-        )
-    elif not status.advertise and status.listen.startswith(("0.0.0.0:", "[::]:")):
-        say(
-            "other machines cannot use this invitation, because this machine has no network; connect it, then invite "
-            "again"
-        )
-    else:
-        say(
-            f"other machines cannot use this invitation, because the node only has the address {', '.join(addresses)}:"
-            " start it with --listen 0.0.0.0:PORT, or set its public address with --advertise HOST:PORT"
-        )
-
-
 @click.command()
 @click.argument("node", type=NODE)
 @click.option("--force", is_flag=True, help="Remove the node even if files are then left with one copy or none.")
@@ -765,6 +711,7 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
     NODE may also be an operator. If the name is unknown, the error lists the operators.
     """
 
+    from dfs_core.client.texts.removal_preview import preview_removal
     from dfs_core.model.ids import NodeId
     from dfs_core.model.node_names import clean_name, no_match_error, sharing_name
 
@@ -787,19 +734,14 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
         chosen = only_one(matching, node) if any(peer in matching for peer in peers) else None
         member, label = (chosen.node, label_of(chosen)) if chosen else (node, node)
         aftermath = "all nodes now reject it"
-        if chosen:
-            change = _member_change(member, state="removed")
-            preview = await with_wait_notice(client, client.preview_layout([change], on_progress=say))
-            show_preview(preview, await names_of(client))
-            kind = preview.removal_refusal_kind or decode_removal_refusal(preview.removal_refused)
-            if preview.removal_refused and (not force or kind == "majority"):
-                raise Refused("preview", preview.removal_refused)
-            aftermath = "its process exits automatically. Keep its disk until 'dfs-core health' says HEALTHY"
-            if preview.lost_chunks or preview.at_risk_chunks or preview.lost_files or preview.lost_unknown:
-                aftermath = (
-                    "its process exits automatically. Keep its disk until 'dfs-core health' says HEALTHY: some of its"
-                    " chunks have too few copies on other nodes"
-                )
+        warning = ""
+        if peer := next((peer for peer in peers if peer is chosen), None):
+            preview = await with_wait_notice(client, preview_removal(client, peer, say, force=force))
+            show_preview(preview.layout, await names_of(client))
+            if preview.refusal and not (force and preview.can_force):
+                raise Refused("preview", preview.refusal)
+            aftermath = preview.aftermath
+            warning = preview.old_disk_warning
             label = label if label == short_id(member) else f"{label} ({short_id(member)})"
         else:
             await _report_revocations(client, node)
@@ -808,27 +750,11 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
             return 0
         await with_wait_notice(client, client.remove_member(member, force, on_progress=say))
         out(f"removed {label}; {aftermath}")
-        if chosen_full := next((peer for peer in peers if peer.node == member and peer.role == "full"), None):
-            say(_old_disk_warning(chosen_full))
+        if warning:
+            say(warning)
         return 0
 
     return with_client(where, run)
-
-
-def _old_disk_warning(removed: PeerStatus) -> str:
-    """Return what the disk of a removed full node gives away."""
-    if removed.autolock and removed.autolock.on:
-        ways = ["a recovery sheet"]
-        ways += ["its passphrase"] if removed.autolock.passphrase else []
-        ways += ["its key file"] if removed.autolock.key_file else []
-        return (
-            f"autolock has encrypted its disk, but {' or '.join(ways)} still opens it, and it may have remnants from"
-            " before autolock"
-        )
-    unless = "" if removed.autolock else ", unless it has autolock, which is not known"
-    return (
-        f"the files on its disk stay readable, even after 'dfs-core rotate'{unless}: erase it before you give it away"
-    )
 
 
 async def _report_revocations(client: Client, node: str) -> None:

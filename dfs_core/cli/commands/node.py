@@ -370,6 +370,8 @@ def read_invitation() -> str:
     from dfs_core.crypto.invitation import PREFIX, Invitation
     from dfs_core.util.typed_text import decode_lines
 
+    if sys.stdin.isatty():
+        say("paste the invitation, then press Enter")
     text = ""
     lines = getattr(sys.stdin, "buffer", None) or map(str.encode, sys.stdin)
     for line in decode_lines(islice(lines, 1000)):  # endless blank lines must end too

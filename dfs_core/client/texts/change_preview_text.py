@@ -29,7 +29,7 @@ class Effect(NamedTuple):
     severity: Severity = ""
 
 
-def effects_of(found: LayoutPreviewed, files_max: int = 3) -> list[Effect]:
+def effects_of(found: LayoutPreviewed, files_max: int = 3, *, is_drain: bool = False) -> list[Effect]:
     """Describe the cluster-wide effects of a previewed layout change, starting with how much data would move.
 
     At most `files_max` of the files that would be lost are named.
@@ -48,6 +48,8 @@ def effects_of(found: LayoutPreviewed, files_max: int = 3) -> list[Effect]:
     if too_few:
         few = f"only {storing} of {wanted} copies per chunk possible: add a node first"
         effects.append(Effect("warning", few, "warn"))
+        if is_drain:
+            effects.append(Effect("warning", "the drain cannot finish until then, and keeps the copies", "warn"))
     # "In total" tells this figure apart from the room in `status`, which is what remains.
     room = f"for {format_size(found.usable_after)} of files in total (before: {format_size(found.usable_before)})"
     effects.append(Effect("room", room))

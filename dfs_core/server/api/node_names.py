@@ -69,6 +69,7 @@ class NameRegistry:
         self._signed = 0
         self._labels: dict[str, str] = {}  # by short id
         self._labels_revision = -1  # the revision of the member list that the labels were computed for
+        self._members_at_start = frozenset(self._listed())
         for record in saved:
             self.receive(record)
 
@@ -117,6 +118,17 @@ class NameRegistry:
     def knows(self, node: NodeId) -> bool:
         """Return whether `node` has announced a name, even an empty one. Releases without node names announce none."""
         return node in self._records
+
+    def is_joining(self, node: NodeId) -> bool:
+        """Return whether `node` was admitted while this node runs, and has neither connected nor been marked out since.
+
+        A request to join has a record with the sequence number 0, which the first start replaces. The saved record of
+        an older member may still have that number.
+        """
+        member = self._members.member(node) if self._members else None
+        if member is None or member.state != "joined" or node in self._members_at_start:
+            return False
+        return node in self._records and self._records[node].sequence == 0
 
     def is_operator(self, node: NodeId) -> bool:
         """Return whether `node` is an operator, that is, a member that runs no node."""

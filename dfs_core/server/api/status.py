@@ -511,6 +511,7 @@ class StatusSource:
             load=info.load if own else report.load if report else Load(),
             disks=disks,
             autolock=self._autolock_of(member.node, report),
+            joining=info.names.is_joining(member.node),
             locked=locked,
         )
 

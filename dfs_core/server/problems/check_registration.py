@@ -33,7 +33,7 @@ def register_checks(
     def members() -> Iterator[Problem]:
         out_s = full.settings.out_s if full else SETTINGS["out_ms"].default / 1000
         reports = info.all_reports()
-        yield from absent_members(context, reports, out_s, add_command)
+        yield from absent_members(context, reports, out_s, add_command, info.names.is_joining)
         yield from link_problems(context)
         if full is None:  # a vault is not told about the disks of others
             reports = {node: report for node, report in reports.items() if node == context.node}

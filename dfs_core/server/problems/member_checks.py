@@ -12,7 +12,7 @@ from dfs_core.model.health import rejected_node, space_reasons
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.problems.advice import FREE_SPACE, SEE_FOLDERS, START
-from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, FOLDER_WAITING, LINK_BROKEN, NEARLY_FULL
+from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, FOLDER_WAITING, LINK_BROKEN, NEARLY_FULL, UNREACHABLE
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.released_texts import decode_refusal
 from dfs_core.problems.wordings import unreachable_node
@@ -28,7 +28,9 @@ RESOLVED_FRACTION = 0.15  # after an alert, so that a node at the limit does not
 Reports = Mapping[NodeId, NodeReport]
 
 
-def absent_members(context: NodeContext, reports: Reports, out_s: float, add_command: str) -> Iterator[Problem]:
+def absent_members(
+    context: NodeContext, reports: Reports, out_s: float, add_command: str, is_joining: Callable[[NodeId], bool]
+) -> Iterator[Problem]:
     """Yield a problem for each node that should be connected but is not. The health names the locked ones."""
     silences = context.peers.silences()
     if not silences:
@@ -42,6 +44,8 @@ def absent_members(context: NodeContext, reports: Reports, out_s: float, add_com
             continue
         if node in rejected:
             yield rejected_node(node)
+        elif is_joining(node) and not member.away_ms:
+            yield UNREACHABLE(f"{node.short} is joining, and has not connected yet", START(it="it"), nodes=[node])
         elif not member.away_ms or decode_refusal(context.peers.why_down(node)).is_permanent:
             yield unreachable_node(node.short, context.peers.why_down(node), add_command if has_leader else "")
         elif _is_overdue(member, silences[node], out_s):

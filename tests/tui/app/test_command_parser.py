@@ -238,7 +238,7 @@ def test_a_key_is_found_by_its_name_a_pattern_or_its_folder(words, found):
     assert matching_keys(words, KEYS) == found
 
 
-FULL = NewNode("tea", "~/my disk/tea", 7421, 500 << 30, "dfs1-secret")
+FULL = NewNode("tea", "~/my disk/tea", 7421, 500 << 30)
 
 
 def test_fields_of_a_command_round_trip():
@@ -269,8 +269,7 @@ def test_the_shown_shell_command_has_the_same_effect():
     command = local.get_command(click.Context(local), name)
     params = command.make_context(name, words, help_option_names=["-h", "--help"]).params  # click keeps these
     assert (params["name"], params["folder"], params["port"]) == ("tea", str(Path("~/my disk/tea").expanduser()), 7421)
-    assert (params["capacity"], params["line"], str(params["root"])) == (500 << 30, "-", "/data/my root")
-    assert "dfs1-secret" not in command_line(FULL), "it would be in a history, and seen by every user"
+    assert (params["capacity"], str(params["root"])) == (500 << 30, "/data/my root")
     assert command_line(NewNode()) == "dfs-core local add", "what is as usual is left out"
 
 

@@ -80,7 +80,7 @@ class StandIn:
     async def freeze(self, name, seconds):
         await self._act(name, f"frozen for {seconds:g} s")
 
-    async def remove(self, name):
+    async def remove(self, name, force):
         del self.states[name]
 
     def log_tail(self, name, lines):
@@ -199,8 +199,8 @@ async def test_a_planned_node_is_checked_for_problems(supervisor):
 
 
 async def test_a_node_that_could_not_be_created_is_kept_with_its_reason(supervisor, cluster):
-    secret = NewNode("tea", invitation="dfs1-secret", replaces="n3")
-    for name, wanted in (("n3", NewNode(port=7421)), ("tea", secret)):
+    edited = NewNode("tea", replaces="n3")
+    for name, wanted in (("n3", NewNode(port=7421)), ("tea", edited)):
         cluster.during = mock.AsyncMock(side_effect=NodeFailed(name, "not today"))
         with pytest.raises(SourceError, match="not today"):
             await supervisor.add(wanted)

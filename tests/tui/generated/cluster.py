@@ -464,13 +464,13 @@ class GeneratedCluster:
 TOO_FEW = "no such node, or too few others to move its chunks to"
 
 
-def preview(cluster, identity, state):
-    """Return the preview of a layout change that sets node `identity` to `state`: joined, draining or removed."""
-    node = next((each for each in cluster.nodes.values() if each.node == identity), None)
-    stay = [each for each in cluster.nodes.values() if each is not node and not each.draining]
-    leaves = state != "joined"
-    leaving = held(cluster, node.name) if node is not None and leaves else []
-    refused = TOO_FEW if node is None or (leaves and len(stay) < COPIES) else ""
+def preview(cluster, changes):
+    """Return the preview of layout changes that all set the same state: joined, draining or removed."""
+    nodes = [each for each in cluster.nodes.values() if each.node in {change.node for change in changes}]
+    stay = [each for each in cluster.nodes.values() if each not in nodes and not each.draining]
+    leaves = all(change.state != "joined" for change in changes)
+    leaving = [size for node in nodes if leaves for size in held(cluster, node.name)]
+    refused = TOO_FEW if not nodes or (leaves and len(stay) < COPIES) else ""
     return with_defaults(
         LayoutPreviewed,
         copies_before=COPIES,
@@ -480,7 +480,7 @@ def preview(cluster, identity, state):
         moved_bytes=sum(leaving),
         usable_before=len(cluster.nodes) * CAPACITY_BYTES // COPIES,
         usable_after=(len(stay) if leaves else len(cluster.nodes)) * CAPACITY_BYTES // COPIES,
-        nodes=_shares(cluster, node, stay, sum(leaving)) if node is not None and not refused else [],
+        nodes=[] if refused else _shares(cluster, nodes, stay, sum(leaving)),
         refused=refused,
     )
 
@@ -489,11 +489,12 @@ def held(cluster, name):
     return [key.entry.size for key in cluster.keys.values() if name in key.holders]
 
 
-def _shares(cluster, node, stay, moved):
+def _shares(cluster, nodes, stay, moved):
     if not moved:
         return []
     others = [(each.node, sum(held(cluster, each.name)), moved // len(stay)) for each in stay]
-    return [NodeBytes(node.node, moved, 0), *(NodeBytes(one, size, size + more) for one, size, more in others)]
+    emptied = [NodeBytes(node.node, sum(held(cluster, node.name)), 0) for node in nodes]
+    return [*emptied, *(NodeBytes(one, size, size + more) for one, size, more in others)]
 
 
 FREE_BYTES = 212 << 30

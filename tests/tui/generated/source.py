@@ -225,7 +225,7 @@ class GeneratedSource(Source):
             await self._clock.sleep(STEP_S)
         self.cluster.start(name)
 
-    async def remove(self, name):
+    async def remove(self, name, force=False):
         self.cluster.remove_node(name)
 
     async def log(self, name, lines):
@@ -290,12 +290,13 @@ class GeneratedClient:
 
     async def operators(self):
         return [
-            api.OperatorStatus("", "backup", "store", "laptop", 7 * 3600),
-            api.OperatorStatus("", "laptop", "manage", "n1", 40),
+            api.OperatorStatus("0b" * 32, "backup", "store", "laptop", 7 * 3600),
+            api.OperatorStatus("0c" * 32, "laptop", "manage", "n1", 40),
         ]
 
     async def peers(self):
-        return [with_defaults(api.PeerStatus, gateways=[GATEWAY])]
+        nodes = self._cluster.nodes.values()
+        return [with_defaults(api.PeerStatus, node=each.node, name=each.name, gateways=[GATEWAY]) for each in nodes]
 
     async def retrieve_path(
         self,
@@ -499,10 +500,10 @@ class GeneratedClient:
     async def allow_peer(self, node):
         self._node.bans.pop(node, None)
 
-    async def preview_layout(self, change, copies=0):
-        node, state = (change.node, change.state) if change else ("", "")
-        return preview(self._cluster, node, state or "")
+    async def preview_layout(self, changes, copies=0, on_progress=None):
+        return preview(self._cluster, changes)
 
-    async def change_layout(self, change):
-        if not self._cluster.drain(change.node, undo=change.state == "joined"):
-            raise SourceError(TOO_FEW)
+    async def change_layout(self, changes, revision):
+        for change in changes:
+            if not self._cluster.drain(change.node, undo=change.state == "joined"):
+                raise SourceError(TOO_FEW)

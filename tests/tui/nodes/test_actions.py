@@ -160,9 +160,7 @@ async def test_draining_shows_its_effects_first_and_can_be_undone(drive):
     await drive.sees("empty: safe to remove")
     assert not any("n2" in key.holders for key in drive.cluster.keys.values())
     assert all(key.entry.copies == 3 for key in drive.cluster.keys.values())
-    await drive.act("Remove")
-    await drive.sees("It is empty: safe to remove.")
-    await drive.press("escape", "D")
+    await drive.press("D")
     await drive.sees("Stop draining n2?")
     await drive.press("y")
     await drive.until(lambda: not drive.cluster.nodes["n2"].draining)
@@ -172,12 +170,11 @@ async def test_draining_shows_its_effects_first_and_can_be_undone(drive):
 async def test_with_too_few_other_nodes_draining_is_refused_or_keeps_the_copies():
     async with dashboard(nodes=3) as drive:
         await drive.press("D")
-        await drive.sees("n1 cannot be draining: no such node, or too few others")
+        await drive.sees("The drain of n1 was not started: no such node, or too few others")
         assert len(drive.app.screen_stack) == 1
         drive.answer(preview_layout=mock.AsyncMock(return_value=preview_of(0, 0, 20, 20, storing_after=2)))
         await drive.press("D")
-        await drive.sees("Too few other nodes can take the copies on n1. The copies are kept")
-        assert "copied to the other nodes" not in drive.text
+        await drive.sees("the drain cannot finish until then")
         assert "no file becomes unreadable" in drive.text
 
 
@@ -192,16 +189,11 @@ async def test_the_commands_for_draining_and_undraining_are_distinct(drive):
     await drive.command("node drain n2")
     await drive.sees("n2 is already being drained.")
     assert len(drive.app.screen_stack) == 1
-    await drive.command("node rm n2")
-    await drive.sees("Remove n2?")
-    assert "n2 is draining: wait until" in drive.text
-    assert "(D)" not in drive.text, "it would end the draining"
-    await drive.press("escape")
     await drive.command("node undrain n2")
     await drive.sees("Stop draining n2?")
 
 
-async def test_a_question_names_what_would_be_lost_or_that_it_is_not_known(drive):
+async def test_a_question_names_what_would_be_lost_and_needs_a_preview(drive):
     asked = mock.AsyncMock(return_value=preview_of(5, 10, 20, 10, at_risk_chunks=3, lost_chunks=2))
     drive.answer(preview_layout=asked)
     await drive.press("j")
@@ -209,14 +201,13 @@ async def test_a_question_names_what_would_be_lost_or_that_it_is_not_known(drive
     await drive.sees("Remove n2?")
     assert "3 chunks with too few copies" in drive.text
     assert "2 chunks would lose the last copy" in drive.text
-    assert "drain it first (D)" in drive.text
-    assert asked.await_args_list == [mock.call(MemberChange(drive.cluster.nodes["n2"].node, state="removed"))]
+    assert asked.await_args.args == ([MemberChange(drive.cluster.nodes["n2"].node, state="removed")],)
     await drive.press("escape")
     assert "n2" in drive.cluster.nodes
     drive.answer(preview_layout=mock.AsyncMock(side_effect=SourceError("no majority")))
     await drive.press("D")
-    await drive.sees("Could not preview the change: no majority")
-    assert "Drain n2?" in drive.text
+    await drive.sees("was not started: no majority")
+    assert "Drain n2?" not in drive.text
 
 
 def made():
@@ -230,13 +221,11 @@ async def test_each_action_reports_its_result():
     source.cluster.advance(1.0)
     await actions.run_node(bridge, "start", "n2")
     await actions.run_node(bridge, "stop", "n3")
-    await actions.run_node(bridge, "remove", "n5")
     await actions.add_node(bridge, AddRequested(NewNode(), "dfs-core local add"))
     assert notes(bridge) == [
         "Killed n2; S starts it again",
         "Started n2",
         "Stopped n3",
-        "Removed n5 permanently",
         "Adding a node ...",
         "Added n6",
     ]
@@ -244,16 +233,15 @@ async def test_each_action_reports_its_result():
         ":node kill n2",
         ":node start n2",
         ":node stop n3",
-        ":node remove n5",
         "dfs-core local add",
     ]
 
 
 async def test_a_failed_action_reports_its_reason():
     bridge, source = made()
-    source.remove = mock.AsyncMock(side_effect=SourceError("it holds the last copy of 3 chunks"))
-    await actions.run_node(bridge, "remove", "n1")
-    assert notes(bridge) == ["n1 was not removed: it holds the last copy of 3 chunks"]
+    source.stop = mock.AsyncMock(side_effect=SourceError("it hangs"))
+    await actions.run_node(bridge, "stop", "n1")
+    assert notes(bridge) == ["n1 did not stop: it hangs"]
     assert [*bridge.activity.entries.values()][-1].failed
     await actions.add_node(bridge, AddRequested(NewNode("n1"), "dfs-core local add --name n1"))
     assert notes(bridge)[-1] == "no node was added: there is a node n1 here already; choose another name"

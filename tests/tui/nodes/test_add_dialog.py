@@ -32,7 +32,7 @@ async def answered(dialog: Shown) -> object:
 
 async def test_enter_accepts_the_defaults_even_before_a_field_has_the_focus():
     async with shown(dialog_of) as dialog:
-        for chosen in ("n4", "/data/n4", "5001", "90% of the 12.0 GiB", "this cluster", "dfs-core local add"):
+        for chosen in ("n4", "/data/n4", "5001", "90% of the 12.0 GiB", "dfs-core local add"):
             await dialog.sees(chosen)
         dialog.app.screen.set_focus(None)
         await dialog.press("enter")
@@ -78,18 +78,6 @@ async def test_an_invalid_field_is_reported_immediately_and_disables_enter():
         await dialog.sees("enter Add it")
         await dialog.press("enter")
         assert await answered(dialog) == AddRequested(NewNode(port=3001), "dfs-core local add --port 3001")
-
-
-async def test_an_invitation_is_hidden_and_omitted_from_the_command():
-    async with shown(dialog_of) as dialog:
-        await dialog.press("tab", "tab", "tab", "tab")
-        await dialog.write("dfs1-abc")
-        await dialog.sees("dfs-core local add --join -")
-        assert "dfs1-abc" not in dialog.text
-        await dialog.press("enter")
-        found = await answered(dialog)
-        assert found.new.invitation == "dfs1-abc"
-        assert "dfs1-abc" not in repr(found)
 
 
 async def test_enter_waits_for_the_check_and_needs_its_success():

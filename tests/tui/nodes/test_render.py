@@ -19,7 +19,6 @@ from dfs_tui.nodes.render import (
     node_cells,
     node_detail,
     node_items,
-    preview_line,
     preview_lines,
 )
 from dfs_tui.nodes.state import NodeRow, NodeState, node_rows, row_id
@@ -209,13 +208,6 @@ def test_the_progress_of_draining_is_computed_from_successive_reports():
     assert drains_after(drains, [], 21.0) == {}
 
 
-def test_a_change_of_several_nodes_has_a_line_for_each():
-    assert text_of(preview_line("n1", FOUND)) == "n1       moves 1,204 copies, 4.00 GiB; nothing at risk"
-    assert "3 chunks temporarily at risk" in text_of(preview_line("n1", replace(FOUND, at_risk_chunks=3)))
-    assert "1 chunk would have no copy left" in text_of(preview_line("n1", replace(FOUND, lost_chunks=1)))
-    assert text_of(preview_line("\x1bn1", "nobody answers")) == "\\x1bn1   no preview: nobody answers"
-
-
 def offered(*rows: NodeRow, can_run_nodes: bool = True) -> set[str]:
     return {item.id for item in node_items(rows, can_run_nodes=can_run_nodes)}
 
@@ -230,7 +222,7 @@ def test_an_action_is_offered_if_it_is_possible_for_one_of_the_marked_nodes():
 
 def test_a_node_on_another_machine_cannot_be_started_or_killed():
     assert offered(NodeRow("x", "x", NodeState.UP, "x")) == {"drain", "remove_node", "add"}
-    assert offered(UP, can_run_nodes=False) == {"drain", "remove_node"}
+    assert offered(UP, can_run_nodes=False) == {"drain", "remove_node", "add"}
 
 
 def test_a_node_that_could_not_be_created_is_retried_or_discarded():

@@ -48,6 +48,10 @@ async def _repeating_commands(drive, directory):
     ):
         task = drive.app.run_worker(action)
         await drive.until(lambda task=task: task.is_finished)
+    bridge.source.remove = AsyncMock()  # the command is repeated for the same node
+    await drive.command("node remove n4")
+    await drive.sees("Remove n4?")
+    await drive.enter("n4")
     drive.cluster.hold("gone", 1, "")
     bridge.source.refresh()
     await drive.pass_time(5)

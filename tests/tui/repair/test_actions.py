@@ -227,7 +227,7 @@ async def test_gateways_access_keys_and_operators_are_listed(drive):
     drive.app.bridge.view = replace(drive.app.bridge.view, operators=many)
     drive.app.draw()
     assert "phone0 " in drive.text
-    assert "more; 'dfs-core peers --operators' lists them" in drive.text
+    assert "more; the menu (a) lists them" in drive.text
     await drive.home()
     await drive.press("j", "7")
     await drive.sees("DEMOLAPTOP0000000002")

@@ -1,0 +1,142 @@
+"""Add another machine to the cluster with an invitation, and list the operators."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dfs_core.client import Invited, NotAllowed
+from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.core_command import CoreCommand
+from dfs_tui.cluster.shared_value_types import Level, NewNode
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.nodes.actions import list_operators
+from dfs_tui.nodes.removal_actions import remove_command
+from dfs_tui.nodes.render import operator_history
+from dfs_tui.nodes.state import full_node_besides, node_rows
+from dfs_tui.widgets.cells import MenuItem
+from dfs_tui.widgets.confirm_dialogs import MenuDialog
+
+if TYPE_CHECKING:
+    from dfs_tui.app.event_bridge import Bridge
+    from dfs_tui.nodes.invitation import Invitation
+
+
+class MachineActions(Controller):
+    """The controller that invites machines."""
+
+    def do_add(self) -> None:
+        if not self.app.nodes.edit_failed_node(self.app.pane.selected_node()):
+            self.add("node")
+
+    def label_add(self) -> str:
+        return "Add node" if self.bridge.view.can_run_nodes else ""
+
+    def add(self, role: str) -> None:
+        """Begin to add a "node", "vault", "witness" or "operator". A node of the local cluster runs on this machine."""
+        if role == "node" and self.bridge.view.can_run_nodes and not self.app.read_only:
+            self.app.nodes.open_add(NewNode())
+            return
+        from dfs_tui.nodes.role_dialog import RoleDialog
+
+        chosen = "full" if role == "node" else role
+        if self.app.read_only:
+            self._open_invitation(chosen)
+        else:
+            self.ask(RoleDialog(chosen, self.glyphs, uses_sudo=self.app.terminal.is_system_node), self._open_invitation)
+
+    def _open_invitation(self, role: str) -> None:
+        from dfs_tui.nodes.invitation_dialog import InvitationDialog
+
+        bridge = self.bridge
+        terminal = self.app.terminal
+        command = CoreCommand(("invite", "--role", role), sudo=role == "full" and terminal.is_system_node)
+        report = bridge.view.reference
+        if report is not None and report.role == "vault":
+            command = command._replace(machine=full_node_besides(bridge.view, report.node))
+        if self.app.read_only or command.machine or (command.sudo and not terminal.can_hand_over):
+            terminal.offer(
+                "Add a machine", ["The new machine needs an invitation, which this command prints."], command
+            )
+            return
+        dialog = InvitationDialog(
+            role, lambda: bridge.result_or_error(self._invite(bridge, role, command)), bridge, self.glyphs
+        )
+        self.ask(dialog, self._remove_replaced)
+
+    async def _invite(self, bridge: Bridge, role: str, command: CoreCommand) -> Invitation:
+        """Make the invitation that `command` stands for. Raises SourceError if that fails."""
+        from dfs_core.client.texts.invitation_text import join_command, who_can_join
+        from dfs_tui.nodes.invitation import Invitation
+
+        status = await bridge.source.call(lambda client: client.status())
+        operators = await bridge.source.call(lambda client: client.operators())
+        if command.sudo:
+            invited = await self._invite_as_root(command)
+        else:
+            invited = await _invite_as_client(bridge, role)
+        return Invitation(
+            line=invited.line,
+            command=await asyncio.to_thread(join_command, role, Path(status.data_dir), "-"),
+            expires_wall_s=bridge.wall() + invited.expires_s,
+            warnings=tuple(invited.warnings),
+            reach=await asyncio.to_thread(who_can_join, status),
+            members=frozenset(peer.node for peer in status.peers) | {one.node for one in operators},
+        )
+
+    async def _invite_as_root(self, command: CoreCommand) -> Invited:
+        with_json = command._replace(arguments=(*command.arguments, "--json"))
+        outcome = await self.app.terminal.hand_over(with_json, capture=True, pause=False)
+        if outcome.code:
+            raise SourceError("the command with sudo failed or was interrupted.")
+        try:
+            return msgspec.json.decode(outcome.output, type=Invited)
+        except msgspec.DecodeError:
+            raise SourceError("the command with sudo printed something else.") from None
+
+    def _remove_replaced(self, nodes: list[str]) -> None:
+        rows = {row.node: row for row in node_rows(self.bridge.view) if row.node in nodes}
+        if len(rows) > 1:
+            items = [MenuItem(row.node, row.name, row.note) for row in rows.values()]
+            menu = MenuDialog("Which one was replaced?", items, self.glyphs)
+            self.ask(menu, lambda node: self.app.removal.ask_remove([rows[node]]))
+        else:
+            self.app.removal.ask_remove([*rows.values()])
+
+    # -- operators
+
+    def do_operators(self) -> None:
+        self.run(self._show_operators(self.bridge), "operators")
+
+    def can_operators(self) -> bool:
+        return bool(self.bridge.view.operators)
+
+    async def _show_operators(self, bridge: Bridge) -> None:
+        operators = await list_operators(bridge)
+        if isinstance(operators, str):
+            self.show_message(f"The operators cannot be listed: {operators}", Level.ERROR)
+        elif not operators:
+            self.show_message("This cluster has no operators.")
+        else:
+            items = [MenuItem(one.node, one.name, f"can {one.can}, {operator_history(one)}") for one in operators]
+            names = {one.node: one.name for one in operators}
+            menu = MenuDialog("Operators: choose one to remove it", items, self.glyphs)
+            self.ask(menu, partial(self._offer_removal, names))
+
+    def _offer_removal(self, names: dict[str, str], operator: str) -> None:
+        text = "The command lists the invitations and keys that end with this operator, and then asks you."
+        self.app.terminal.offer(f"Remove {names[operator]}?", [text], remove_command(operator))
+
+
+async def _invite_as_client(bridge: Bridge, role: str) -> Invited:
+    try:
+        return await bridge.source.call(lambda client: client.invite(role))
+    except SourceError as error:
+        if not isinstance(error.__cause__, NotAllowed):
+            raise
+        where = full_node_besides(bridge.view, "")
+        raise SourceError(f"{error}. On {where}, use the dashboard or 'dfs-core invite --role {role}'.") from error

@@ -1,0 +1,169 @@
+"""Machines are added, replaced and removed in the dashboard of real nodes, at 80x24."""
+
+import asyncio
+import os
+from contextlib import asynccontextmanager
+
+import pytest
+
+from dfs_core.server.cluster_join import join
+from dfs_tui.app.terminal_commands import TerminalCommands
+from dfs_tui.cluster.connect import attached
+from dfs_tui.cluster.core_command import Outcome
+from dfs_tui.cluster.source import SystemClock
+from dfs_tui.nodes.state import node_rows
+from tests.support.virtual_time import advance, advance_until
+from tests.tui.app_driver import dashboard
+from tests.world import GIB
+
+
+@asynccontextmanager
+async def dashboard_of(node):
+    clock = SystemClock()
+    source = attached(clock, control=str(node.ready_line["control"]))
+    async with dashboard(source=source, clock=clock, size=(80, 24)) as drive:
+        yield drive
+
+
+def dialog_text(drive):
+    return " ".join(" ".join(line[4:76] for line in drive.text.splitlines()).split())
+
+
+async def copied_invitation(drive):
+    await drive.sees("dfs1-")
+    await drive.press("c")
+    return drive.app.clipboard
+
+
+async def use(world, invitation, name):
+    await asyncio.to_thread(join, invitation, world.place / name, listen="127.0.0.1:0", capacity=GIB, name=name)
+
+
+async def three_nodes(world):
+    """Add nas and pi, store a file, and return the two nodes."""
+    others = [await world.join("full", name=name) for name in ("nas", "pi")]
+    await advance_until(lambda: len(world.node.voters) == 3)
+    await world.client.change_setting("copies", 3)
+    await world.client.store("a", os.urandom(1 << 20))
+    return others
+
+
+async def test_a_dead_machine_is_replaced_and_the_invitation_is_kept_nowhere(own_world, caplog):
+    caplog.set_level("DEBUG")
+    nas, pi = await three_nodes(own_world)
+    async with dashboard_of(own_world.node) as drive:
+        events = []
+        drive.app.bridge.tap = events.append  # all that is logged or recorded
+        assert "A Add machine" in drive.text
+        await drive.press("A", "enter")
+        invitation = await copied_invitation(drive)
+        assert invitation in dialog_text(drive).replace(" ", "")
+        screenshot = drive.app.export_screenshot()
+        await use(own_world, invitation, "attic")
+        await advance(20)
+        await drive.sees("▲ attic is joining")
+        assert "down" not in drive.text
+        assert [peer.name for peer in (await nas.status()).peers if peer.joining] == ["attic"]
+        await own_world.end(pi)
+        await own_world.start("attic")
+        await drive.sees("It is filling")
+        own_world.resume("resync")
+        await drive.sees("It holds its share")
+        await drive.press("enter")
+        await drive.sees("Remove pi?")
+        assert "Keep its disk until the cluster is HEALTHY" in dialog_text(drive)
+        assert "erase it before you give it away" in dialog_text(drive)
+        await drive.enter("pi")
+        await drive.sees("Removed pi permanently")
+        await drive.sees("nodes 3/3")
+        assert invitation[5:40] not in f"{screenshot} {events} {drive.app.preferences.saved_state} {caplog.text}"
+
+
+async def test_a_leader_of_three_is_removed_right_after_its_death(own_world):
+    nas, _ = await three_nodes(own_world)
+    await own_world.client.rename_node(str(own_world.node.node_id), "desk")
+    async with dashboard_of(nas) as drive:
+        await drive.sees("desk ★")
+        await own_world.stop(own_world.node)
+        await drive.command("node remove desk")
+        await drive.sees("Remove desk?")
+        assert "cannot tell" not in drive.text
+        await drive.enter("desk")
+        await drive.sees("Removed desk permanently")
+
+
+async def test_a_removal_that_would_be_refused_offers_the_remedy_or_force(own_world):
+    _, pi = await three_nodes(own_world)
+    await own_world.client.change_setting("copies", 1)
+    await own_world.client.store("single", os.urandom(4 << 20))
+    async with dashboard_of(own_world.node) as drive:
+        await drive.command(f"node remove {own_world.node.node_id}")
+        await drive.sees("Run this in a terminal on nas")
+        await drive.press("escape")
+        await drive.command("node remove pi")
+        await drive.sees("pi cannot be removed yet")
+        assert "dfs-core" not in dialog_text(drive)
+        await drive.press("enter")
+        await drive.sees("Drain pi?")
+        await drive.press("y")
+        await drive.sees("◐ draining")
+        await own_world.end(pi)
+        await drive.sees("nodes 2/3")
+        await drive.command("node undrain pi")
+        await drive.sees("Stop draining pi?")
+        await drive.press("y")
+        await drive.command("node remove pi")
+        await drive.sees("pi cannot be removed yet")
+        await drive.press("tab", "y")
+        assert "This is forced" in drive.text
+        assert "single" in drive.text
+        await drive.enter("pi")
+        await drive.sees("Removed pi permanently")
+
+
+@pytest.mark.parametrize(("steps", "role"), [(1, "vault"), (2, "witness"), (3, "operator")])
+async def test_the_other_roles_join(own_world, steps, role):
+    async with dashboard_of(own_world.node) as drive:
+        await drive.press("A", *["down"] * steps, "enter")
+        assert f"Add a machine: {role}" in drive.text
+        await use(own_world, await copied_invitation(drive), "attic")
+        if role != "operator":
+            await own_world.start("attic")
+        await drive.sees("attic has joined")
+        await drive.press("escape", "2")
+        if role == "operator":
+            await drive.until(lambda: drive.app.bridge.view.operators)
+            await drive.act("Operators")
+            await drive.sees("can manage")
+            await drive.press("enter")
+            assert "Remove attic?" in drive.text
+        else:
+            assert {row.role: row.autolock for row in node_rows(drive.app.bridge.view)} == {"full": "off", "vault": ""}
+
+
+@pytest.mark.real_time
+async def test_the_system_node_invites_with_sudo_also_after_a_failure_or_the_expiry(own_world, monkeypatch):
+    attempts = [None, ("--expires", "1s"), ()]
+
+    async def hand_over(_, command, *, capture, pause):
+        assert command.sudo
+        assert capture
+        if (options := attempts.pop(0)) is None:
+            return Outcome(1)
+        code, output = await own_world.run(*command.arguments, *options)
+        return Outcome(code, output.splitlines()[-1])
+
+    monkeypatch.setattr(TerminalCommands, "is_system_node", True)
+    monkeypatch.setattr(TerminalCommands, "hand_over", hand_over)
+    async with dashboard_of(own_world.node) as drive:
+        await drive.press("A", "enter")
+        await drive.sees("No invitation was made")
+        await drive.press("enter")
+        await drive.sees("The invitation has expired")
+        await drive.press("enter")
+        await use(own_world, await copied_invitation(drive), "attic")
+        await drive.sees("attic is joining")
+        await drive.press("escape")
+        monkeypatch.setattr(TerminalCommands, "can_hand_over", False)
+        await drive.press("A", "enter")
+        assert "$ sudo dfs-core invite --role full" in drive.text
