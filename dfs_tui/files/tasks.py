@@ -20,6 +20,7 @@ from dfs_core.client.operations.warning_types import LeftOut, of_type
 from dfs_core.client.texts.change_preview_text import (
     change_of_copies,
     disk_usage_notes,
+    few_nodes_note,
     no_files_note,
     verification_summary,
 )
@@ -217,6 +218,9 @@ class FileOperations:
                 sizes = f"{format_size(folder.actual_bytes)} on disk, target {format_size(folder.disk_bytes)}"
                 notes = disk_usage_notes(found) or ["copies are added or removed in the background"]
                 action.message = "; ".join([f"{path} is now set to {target}: {sizes}", *notes])
+            if note := await self.bridge.source.call(lambda client: few_nodes_note(client, copies)):
+                action.message += f"; {note}"
+                action.level = Level.WARNING
 
     async def verify(self, keys: Sequence[str]) -> None:
         """Verify `keys` one at a time by reading all their copies, and report each result."""

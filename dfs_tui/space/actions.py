@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client import Freeable, FreeableFound
 from dfs_core.client.texts.change_preview_text import HARMLESS
-from dfs_core.client.texts.space_text import available, freed_text
+from dfs_core.client.texts.space_text import available, freed_lines, freed_warnings, paused_note
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import SpaceMeasured
 from dfs_tui.cluster.shared_value_types import Level
@@ -16,6 +16,7 @@ from dfs_tui.space.render import loss_lines, purge_question
 from dfs_tui.space.state import GROUPS, fingerprint
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import ask_word
+from dfs_tui.widgets.format import sentence
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
@@ -109,38 +110,46 @@ class SpaceActions(Controller):
         if isinstance(found, str):
             self.show_message(found, Level.WARNING)
             return
+        if found.paused:
+            self.show_message(sentence(paused_note(found)), Level.WARNING)
+            return
         offered = [each for each in available(found) if each.kind in kinds]
         if not offered:
             self.show_message("Nothing can be deleted to free up space." if len(kinds) > 1 else "Nothing to free here.")
             return
         harmless = [each for each in offered if each.kind in HARMLESS]
         if not harmless:
-            self._ask_purge(offered, found.as_of)
+            self._ask_purge(offered, found)
             return
         answers = [Answer("Free without losing files", partial(self._delete, harmless, found.as_of))]
         if len(harmless) < len(offered):
-            answers.append(Answer("Purge all ...", partial(self._ask_purge, offered, found.as_of), harmless=True))
-        self.confirm("Free up space?", loss_lines(offered), *answers, danger=True)
+            answers.append(Answer("Purge all ...", partial(self._ask_purge, offered, found), harmless=True))
+        self.confirm("Free up space?", loss_lines(offered, found), *answers, danger=True)
 
-    def _ask_purge(self, chosen: Sequence[Freeable], as_of: int) -> None:
+    def _ask_purge(self, chosen: Sequence[Freeable], found: FreeableFound) -> None:
         """Ask for a typed confirmation, because `chosen` includes old versions or deleted files."""
-        text = [*loss_lines(chosen), "", "This is final. z cannot undo earlier changes that need this data."]
+        text = [*loss_lines(chosen, found), "", "This is final. z cannot undo earlier changes that need this data."]
         dialog = ask_word(purge_question(chosen), "purge", text, self.glyphs, label="confirm", answer="Purge them")
-        self.ask(dialog, lambda _: self._delete(chosen, as_of))
+        self.ask(dialog, lambda _: self._delete(chosen, found.as_of))
 
     def _delete(self, chosen: Sequence[Freeable], as_of: int) -> None:
         self.run(self._free(self.bridge, chosen, as_of), "free")
 
     async def _free(self, bridge: Bridge, chosen: Sequence[Freeable], as_of: int) -> None:
-        await free(bridge, [each.kind for each in chosen], freed_text(chosen), as_of)
+        await free(bridge, chosen, as_of)
         self.measure_soon()
 
 
-async def free(bridge: Bridge, kinds: Sequence[str], amount: str, as_of: int = -1) -> None:
-    """Delete the given kinds of `Freeable` data. `amount` describes their size, for the message.
+async def free(bridge: Bridge, chosen: Sequence[Freeable], as_of: int = -1) -> None:
+    """Delete the data of `chosen`.
 
     `as_of` is that of the measurement that the user has confirmed, so that nothing else is deleted.
     """
+    kinds = [each.kind for each in chosen]
     with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
         freed = await bridge.source.call(lambda client: client.free(kinds, as_of=as_of, report=False), wait_s=WAIT_S)
-        action.message = "; ".join([f"{amount} will be freed in the background", *freed.unerased])
+        result = "; ".join(freed_lines(chosen, freed))
+        action.error_prefix = f"{result}, but the vaults were not checked"
+        warnings = await bridge.source.call(lambda client: freed_warnings(client, chosen, freed))
+        action.message = "; ".join([result, *(each.problem for each in warnings)])
+        action.level = Level.WARNING if warnings else Level.INFO

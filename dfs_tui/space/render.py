@@ -69,14 +69,15 @@ def measured_text(measured: SpaceMeasured | None, *, is_measuring: bool, is_outd
     return f"{text}; changed since, ctrl+r measures" if is_outdated else text
 
 
-def loss_lines(kinds: Sequence[Freeable]) -> list[str]:
-    """Return a paragraph for each of `kinds`, with its number, its size and what is lost by deleting it."""
+def loss_lines(kinds: Sequence[Freeable], found: FreeableFound) -> list[str | Cell]:
+    """Return the number and size of each of `kinds` and what deleting it loses, and then the notes on `found`."""
     names = {group.kind: group.name for group in GROUPS}
-    return [
+    losses = [
         f"{names[each.kind]}: {f'{count_text(each)}, ' if each.count else ''}{freed_text([each])}. "
         f"What you lose: {FREEABLE[each.kind][1]}."
         for each in kinds
     ]
+    return [*losses, *(cell(fmt.printable(note), "warn") for note in notes(found))]
 
 
 def purge_question(kinds: Sequence[Freeable]) -> str:

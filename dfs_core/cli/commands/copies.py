@@ -11,7 +11,7 @@ from dfs_core.cli.options import KEY, WholeNumber, json_option, with_node, yes_o
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirmed, out, say
-from dfs_core.client.texts.change_preview_text import change_of_copies, disk_usage_notes, few_nodes, no_files_note
+from dfs_core.client.texts.change_preview_text import change_of_copies, disk_usage_notes, few_nodes_note, no_files_note
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
 from dfs_core.problems.advice import ADD, with_advice
@@ -57,8 +57,8 @@ async def copies(client: Client, folder: str, number: int | None, default: bool,
         found = msgspec.structs.replace(await client.copies(folder), counting=False)
         if number and (note := no_files_note(found.folders[0])):
             say(note)
-        if number and not asks and (possible := (await client.preview_layout([], number)).copies_after) < number:
-            say(with_advice(f"{few_nodes(possible)}, so files get {possible} of {number} copies", ADD()))
+        if not asks and (note := await few_nodes_note(client, number or 0)):
+            say(with_advice(note, ADD()))
     elif folder.isdecimal() and not found.folders[0].files:
         raise InvalidInput(f"name a folder before the number, or use 'dfs-core settings copies {folder}' for all files")
     if as_json:

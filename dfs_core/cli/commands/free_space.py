@@ -14,11 +14,12 @@ from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirm_with_yes, out, say
 from dfs_core.client.texts.change_preview_text import FREEABLE, HARMLESS
 from dfs_core.client.texts.space_text import (
-    OUTDATED_SNAPSHOT,
     available,
     categories_in,
     count_text,
+    freed_lines,
     freed_text,
+    freed_warnings,
     notes,
     size_text,
     total_text,
@@ -73,14 +74,10 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     if as_json:
         out_json(replace(found, unerased=freed.unerased))
     else:
-        out(f"{size} will be freed in the background")
-        if any(each.unerased for each in to_free) and not freed.unerased:
-            out("the purged files are erased from the databases of all full nodes")
-        for note in freed.unerased:
-            say(note)
-        cover = (await client.status()).vaults
-        if cover.deleted or (cover.until_ms and any(each.kind not in HARMLESS for each in to_free)):
-            say(OUTDATED_SNAPSHOT)
+        for line in freed_lines(to_free, freed):
+            out(line)
+        for warning in await freed_warnings(client, to_free, freed):
+            say(str(warning))
     return 0
 
 

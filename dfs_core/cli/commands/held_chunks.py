@@ -80,7 +80,7 @@ async def held(
     elif release:
         out(f"deleted {_amount(found)}")
         if found.chunks and (await client.status()).vaults.deleted:
-            say(OUTDATED_SNAPSHOT)
+            say(str(OUTDATED_SNAPSHOT))
     else:
         _show(found, chosen=any(after))
     return 0

@@ -213,6 +213,14 @@ def fewer_copies(possible: int, copies: int) -> str:
     return f"{few_nodes(possible)}, so files get {possible} of {copies} copies"
 
 
+async def few_nodes_note(client: Client, copies: int) -> str:
+    """Return a warning if there are too few nodes for a folder's new number of copies (0 inherits), or else ""."""
+    if not copies:
+        return ""
+    possible = (await client.preview_layout([], copies)).copies_after
+    return fewer_copies(possible, copies) if possible < copies else ""
+
+
 async def change_of_copies(client: Client, path: str, copies: int) -> str:
     """Describe the effect of setting a folder's number of copies to `copies` (0 inherits the parent's number).
 

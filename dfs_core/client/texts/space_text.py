@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dfs_core.client.texts.change_preview_text import FREEABLE
+from dfs_core.client.texts.change_preview_text import FREEABLE, HARMLESS
 from dfs_core.model.space_account import (
     CATEGORIES,
     CURRENT,
@@ -18,11 +18,12 @@ from dfs_core.model.space_account import (
     UNLISTED,
     UNUSED_PAGES,
 )
+from dfs_core.problems.advice import Explanation
 from dfs_core.problems.name_lists import some_names
 from dfs_core.util.format import counted, format_size, short_id
 
 if TYPE_CHECKING:
-    from dfs_core.client import Freeable, FreeableFound, SpaceAccount
+    from dfs_core.client import Client, Freeable, FreeableFound, SpaceAccount
     from dfs_core.encoding.space_messages import DataSize
 
 _MEASURED_BY_NODE = (DEAD, METADATA, UNUSED_PAGES, RESERVE_FILE, OTHER)
@@ -85,6 +86,10 @@ def total_text(account: SpaceAccount) -> str:
     return f"{'' if account.complete else '>'}{format_size(account.used_bytes)}"
 
 
+def paused_note(found: FreeableFound) -> str:
+    return f"nothing can be freed now: {found.paused}"
+
+
 def notes(found: FreeableFound) -> list[str]:
     """Return sentences that explain which figures are missing or old, and which space only a vault can free."""
     accounts, names = found.accounts, {each.node: each.name for each in found.accounts}
@@ -104,7 +109,7 @@ def notes(found: FreeableFound) -> list[str]:
     if any(each.unerased for each in found.kinds):
         lines.append("purged files have left traces on the nodes; freeing 'deleted' erases them")
     if found.paused:
-        lines.append(f"nothing can be freed now: {found.paused}")
+        lines.append(paused_note(found))
     if found.stale:
         lines.append("no majority has confirmed these figures, so they may be out of date")
     return lines + [
@@ -114,7 +119,26 @@ def notes(found: FreeableFound) -> list[str]:
     ]
 
 
-OUTDATED_SNAPSHOT = (
+OUTDATED_SNAPSHOT = Explanation(
     "the vaults' newest catalog snapshot may still list deleted files, which a restore would report as lost. The"
-    " cluster replaces it by itself; to do that now, run 'dfs-core recovery snapshot' on a full node"
+    " cluster replaces it by itself",
+    "to do that now, run 'dfs-core recovery snapshot' on a full node",
+    separator="; ",
 )
+
+
+def freed_lines(chosen: Sequence[Freeable], freed: FreeableFound) -> list[str]:
+    """Return what deleting `chosen` has achieved. `freed` is the node's response."""
+    lines = [f"{freed_text(chosen)} will be freed in the background"]
+    if any(each.unerased for each in chosen) and not freed.unerased:
+        lines.append("the purged files are erased from the databases of all full nodes")
+    return lines
+
+
+async def freed_warnings(client: Client, chosen: Sequence[Freeable], freed: FreeableFound) -> list[Explanation]:
+    """Return the warnings about places that still name the data of `chosen` after it was deleted."""
+    warnings = [Explanation(note) for note in freed.unerased]
+    cover = (await client.status()).vaults
+    if cover.deleted or (cover.until_ms and any(each.kind not in HARMLESS for each in chosen)):
+        warnings.append(OUTDATED_SNAPSHOT)
+    return warnings

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from dfs_core.client import Freeable
 from dfs_core.client.sync_service.config import load_folders
 from dfs_core.client.sync_service.state import FolderState, Question
 from dfs_core.local import folder_service
@@ -209,7 +210,7 @@ async def _synced_folders(user):
 async def _cluster(user):
     await user.repeat(dismiss_suggestion(user.bridge, "no_vault"))
     await user.repeat(repair.limit_repair(user.bridge, 1 << 20))
-    await user.repeat(space.free(user.bridge, ["deleted"], "0 B"))
+    await user.repeat(space.free(user.bridge, [Freeable("deleted", 0, 0)]))
     await user.world.join()
     report = events.NodeReported("n1", await user.client.status())
     link = peer_links(view_of(events.LinkOpened("n1"), report))[0]

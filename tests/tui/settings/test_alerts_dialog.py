@@ -10,7 +10,7 @@ from dfs_core.server.maintenance import alert_delivery
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.app.terminal_commands import TerminalCommands
 from dfs_tui.cluster.core_command import Outcome
-from tests.tui.settings.real_node import dashboard_of, dialog_text
+from tests.tui.real_node import dashboard_of, dialog_text
 
 SECRET = "hunter2"
 

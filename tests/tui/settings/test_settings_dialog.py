@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_core.model.settings import SETTINGS
-from tests.tui.settings.real_node import dashboard_of, dialog_text
+from tests.tui.real_node import dashboard_of, dialog_text
 
 
 async def value_of(world, name):
