@@ -158,7 +158,7 @@ class AlertsDialog(FetchedListDialog):
         if receiver.node and (machine or link is None):
             machine = self._sender(receiver)
         command = CoreCommand(("alerts", "test", receiver.id), machine=machine)
-        self._terminal.offer("Send a test alert", [f"It goes to {label_of(receiver)}"], command)
+        self._terminal.offer("Send a test alert", [f"It goes to {label_of(receiver)}."], command)
 
     def _link_to(self, node: str) -> str | None:
         """Return the name of the dashboard's connection to `node`, or None if it has none."""

@@ -68,7 +68,7 @@ class SettingsDialog(FetchedListDialog):
             sentence(setting.means),
             "",
             f"It is {format_value(row, setting.value)} now; the default is {format_value(row, setting.default)}.",
-            f"Type {expected_input(row)}.",
+            f"Type {expected_input(row)}. If data would move or be deleted, you get a preview first.",
         ]
         verb = "Show the command" if self._read_only else "Change it"
         prompt: ValueDialog[_Change] = ValueDialog(

@@ -63,7 +63,7 @@ async def remove_receiver(bridge: Bridge, receiver: Receiver) -> Report:
 
 
 def label_of(receiver: Receiver) -> str:
-    return f"{receiver.kind} {receiver.shown}"
+    return f"{receiver.shown} ({receiver.kind})"
 
 
 async def _tracked(

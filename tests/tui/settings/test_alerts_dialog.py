@@ -69,7 +69,7 @@ async def test_mail_on_the_system_node_is_added_by_root_with_the_address_in_a_pi
         await drive.enter(f"true {SECRET}")
         await drive.sees("The receiver was added")
         await drive.press("enter")
-        await drive.sees("A test alert was sent to mail true")
+        await drive.sees("A test alert was sent to true")
 
 
 async def test_a_browser_cannot_make_the_node_run_a_mail_command(own_world, monkeypatch):
