@@ -35,7 +35,7 @@ from tests.tui.random_input.user import Findings, RandomUser
 from tests.tui.virtual_pilot import virtual_pilot
 
 # None of these clusters is locked; tests/tui/test_locked_nodes.py types into the dialog for that.
-NEVER_SHOWN = {"Dialog", "FormDialog", "ListDialog", "Question", "SecretDialog", CLUSTERS}
+NEVER_SHOWN = {"Dialog", "FetchedListDialog", "FormDialog", "ListDialog", "Question", "SecretDialog", CLUSTERS}
 
 
 def all_places():

@@ -43,6 +43,7 @@ async def test_a_loss_has_the_preview_of_the_command_and_needs_consent(own_world
         await drive.sees(f"Reduce {name} to 1?")
         assert [line for line in preview if line[1:] not in dialog_text(drive)] == []
         await drive.press("enter")
+        await drive.sees("Enter does not confirm this")
         assert await value_of(own_world, name) == SETTINGS[name].default
         await drive.press("y")
         await drive.sees(f"{name} is now 1")
