@@ -135,7 +135,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("trash", "d", "Deleted", "show or hide the files deleted in the last 30 days", _KEYS, 34),
         ReadAction("moment", "", "As of", "show the files as they were earlier; esc returns", _KEYS),
         Action("restore", "U", "Restore", "restore the marked files and folders, or the selected one", (PAST,), 5),
-        Action("share", "L", "Share", "make a link to this file, as text and QR code", _KEYS, 17),
+        Action("share", "L", "Share", "make a link to this file or folder, as text and QR code", _KEYS, 17),
         Action("copies", "", "Copies", "set the number of copies of a folder or file", _KEYS),
         Action("verify", "", "Verify", "check every copy and replace damaged ones", _KEYS),
         ReadAction("folders", "e", "All folders", "switch between one folder and the files of all folders", _KEYS, 32),
@@ -203,8 +203,9 @@ ACTIONS: tuple[Action, ...] = (
     *_group(
         "Sharing",
         Action("share_folders", "L", "Share folders", "let a phone or a browser use folders", _GATEWAYS, 9),
-        Action("add_access", "A", "Add access key", "create a new access key for an S3 client", _GATEWAYS, 10),
-        Action("revoke", "delete", "Delete", "revoke the key, or stop the drive or gateway", _GATEWAYS, 11),
+        Action("add_access", "A", "Add key", "create a new access key for an S3 client", _GATEWAYS, 10),
+        Action("revoke", "delete", "Delete", "end the link, revoke the key, or stop the gateway", _GATEWAYS, 11),
+        Action("s3", "B", "S3 on/off", "turn the S3 gateway on or off, to serve buckets", _GATEWAYS, 12),
     ),
     *_group(
         "Log",
@@ -242,7 +243,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("view_keys", "4", "Files", "browse the stored files"),
         ReadAction("view_transfers", "5", "Transfers", "list the uploads and downloads"),
         ReadAction("view_logs", "6", "Log", "show the events of all nodes, incidents and your actions"),
-        ReadAction("view_gateways", "7 9", "Sharing", "list the drives, S3 gateways and access keys"),
+        ReadAction("view_gateways", "7 9", "Sharing", "list the gateways, logins and links"),
         ReadAction("view_peers", "", "Peers", "list the connections between the nodes"),
         ReadAction("view_repair", "", "Repair", "show missing copies and the background workers"),
         ReadAction("view_space", "u", "Space", "show disk usage: files, old versions, deleted files, copies"),
@@ -312,7 +313,7 @@ FIRST_HINTS: dict[str, tuple[str, ...]] = {
     "transfers": ("hold", "cancel", "retry", "filter", "menu", "mark", "open", "transfer_detail"),
     **dict.fromkeys(("logs", "timeline", "activity"), ("filter", "kind_after", "level", "node_lines", "menu", "copy")),
     "folders": ("add_folder", "pause_folder", "run_folder", "menu", "filter", "sort", "command"),
-    "gateways": ("share_folders", "add_access", "revoke", "copy", "filter", "sort", "command"),
+    "gateways": ("share_folders", "add_access", "s3", "revoke", "copy", "filter", "sort", "command"),
 }
 _NAMES = {"slash": "/", "question_mark": "?", "escape": "esc", "asterisk": "*", "plus": "+", "underscore": "_"}
 _NAMES |= {"colon": ":", "at": "@", "minus": "-", "left_square_bracket": "[", "right_square_bracket": "]"}

@@ -126,6 +126,7 @@ async def _sync(camera: Camera, screens: Screens) -> None:
 async def _sharing(camera: Camera, screens: Screens) -> None:
     await run_command("access", "create", "restic", "--bucket", "backups", "--no-delete")
     await run_command("access", "create", "photo-frame", "--bucket", "photos", "--read-only")
+    await run_command("share", "music", "--endpoint", "https://files.example.org")
     async with running_command("serve", "s3", "--listen", f"127.0.0.1:{BASE_PORT + 60}"):
         await camera.press("7")
         await camera.until_shown("photo-frame")

@@ -67,7 +67,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "mv": CommandEntry("commands.mv_cp", "mv", "Rename a file or a folder."),
         "cp": CommandEntry("commands.mv_cp", "cp", "Copy a file or a folder."),
         "import": CommandEntry("commands.import_s3", "import_command", "Copy the objects of another S3 service."),
-        "share": CommandEntry("commands.share", "share", "Print a presigned URL for downloading a file."),
+        "share": CommandEntry("commands.share", "share", "Print a link to a file or a folder."),
     },
     "Cluster": {
         "status": CommandEntry("commands.cluster", "status", "Show the state of a node and its cluster."),

@@ -52,6 +52,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         KeyStatement as KeyStatement,
     )
     from dfs_core.encoding.disk_messages import DiskChanged as DiskChanged
+    from dfs_core.encoding.gateway_messages import S3Setting as S3Setting
     from dfs_core.encoding.link_messages import LinkEntry as LinkEntry, LinkFound as LinkFound
     from dfs_core.model.disk_report import DiskReport as DiskReport
     from dfs_core.encoding.admin_messages import (
@@ -200,6 +201,7 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.model.access_rules": "BucketScope KeyPolicy KeyStatement",
     "dfs_core.model.disk_report": "DiskReport",
     "dfs_core.encoding.disk_messages": "DiskChanged",
+    "dfs_core.encoding.gateway_messages": "S3Setting",
     "dfs_core.encoding.link_messages": "LinkEntry LinkFound",
     "dfs_core.encoding.admin_messages": (
         "AccessEntry AccessKey ChangesListed FileMended FolderTotal FoldersSummed HealthChanged HealthFound "

@@ -610,6 +610,7 @@ class RunningDrive(msgspec.Struct, frozen=True):
     url: str = ""
     fingerprint: str = ""  # SHA-256 of its generated certificate authority; empty if it has none
     by_node: bool = False  # the node runs it because of its setting
+    public_url: str = ""  # the address in its links; releases up to 0.13 do not report it
 
 
 class Load(msgspec.Struct, frozen=True):

@@ -46,6 +46,15 @@ class CreateLink(Message, frozen=True, tag="create_link"):
     protocol = 16
 
 
+class SharePath(ClientRequest, frozen=True, tag="share_path"):
+    """The owner's or an operator's request for a link to `path`. The node chooses the access key that issues it."""
+
+    path: str
+    valid_s: int
+    reply = LinkFound
+    protocol = 17
+
+
 class FindLink(Message, frozen=True, tag="find_link"):
     """The drive's request for a link that has not ended."""
 

@@ -189,14 +189,11 @@ class S3Dispatcher:
     async def _get_top_level(self, request: S3Request) -> S3Response:
         """Serve the shared URL of a file that is in no folder, and therefore in no bucket.
 
-        Only the access key that signs shared URLs may read such a file, and only its current version. A key with a
-        slash is refused, because it would bypass the policy of its bucket.
+        Only the access key that signs shared URLs may read such a file.
         """
-        is_plain_read = request.method in ("GET", "HEAD") and not request.subresource
-        is_top_level = bool(request.key) and "/" not in request.key and "versionId" not in request.query
-        if not (is_plain_read and is_top_level and request.user == SIGNER and request.key_allows("")):
+        if request.user != SIGNER:
             raise access_denied()
-        set_scope(Scope(reads=[request.key]))
+        authorize_top_level(request)
         return await self.objects.get_top_level(request)
 
     # -- operations that can also change public access
@@ -241,3 +238,15 @@ class S3Dispatcher:
 
 def _is_public(request: S3Request) -> bool:
     return request.headers.get("x-amz-acl") in (PUBLIC_READ, PUBLIC_WRITE)
+
+
+def authorize_top_level(request: S3Request) -> None:
+    """Let the current task read the current version of a file that is in no bucket. Raises S3Error for anything else.
+
+    A key with a slash is refused, because it would bypass the policy of its bucket.
+    """
+    is_plain_read = request.method in ("GET", "HEAD") and not request.subresource
+    is_top_level = bool(request.key) and "/" not in request.key and "versionId" not in request.query
+    if not (is_plain_read and is_top_level and request.key_allows("")):
+        raise access_denied()
+    set_scope(Scope(reads=[request.key]))

@@ -13,6 +13,7 @@ from dfs_core.client import InvalidInput
 from dfs_core.util.host_names import certified_host, is_address
 
 DRIVE_PORT = 7443
+S3_PORT = 7480
 AUTHORITY_PATH = "/.authority.crt"  # where a port with a generated certificate serves its authority
 
 

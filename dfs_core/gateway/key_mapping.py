@@ -16,13 +16,13 @@ from urllib.parse import unquote
 
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.errors import S3Error
+from dfs_core.model.shared_links import SIGNER as SIGNER
 
 FOLDER_PART = "‛folder"
 UPLOADS = "‛uploads"  # a hidden folder; the cluster deletes its contents after a week
 TOP_LEVEL = (
     "‛top"  # takes the place of the bucket in a shared URL of a file that is in no folder; no bucket has this name
 )
-SIGNER = "links"  # the name of the access key that signs all shared URLs
 IMPORTED = "dfs-imported"  # attribute of an imported object: its ETag and key in the source service
 SOURCE_VERSION_ID = "dfs-version-id"  # attribute of an imported version: its id in the source service
 _KEY_BYTES_MAX = 1024

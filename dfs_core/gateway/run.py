@@ -102,7 +102,8 @@ async def serve_drive(
         log.info("the drive is at %s; sign in with the name and the secret of an access key", listener.url)
         _log_authority(listener)
         ready(listener)
-        await listener.stay_announced(lambda at, mark: client.announce_drive(RunningDrive(at, mark, by_node)))
+        public = url.removesuffix("/")
+        await listener.stay_announced(lambda at, mark: client.announce_drive(RunningDrive(at, mark, by_node, public)))
 
 
 def _log_authority(listener: Listener) -> None:

@@ -36,10 +36,10 @@ async def link_to(client: Client, key: str, for_s: float = EXPIRES_MAX_S, endpoi
     given = normalise_url(endpoint) if endpoint else ""
     with confirmed_reads():
         found = (await client.stat(key, holders=False)).entry
-    path = _path_of(found.key)
+    path = served_path(found.key)
     url = given or normalise_url(_best_gateway(await client.peers(), key))
     with confirmed_reads():
-        signer = await _signer(client)
+        signer = await signing_key(client)
     return presigned(url, path, signer.access_key_id, signer.secret_access_key, expires_s=int(for_s), now_s=time.time())
 
 
@@ -50,7 +50,7 @@ def check_duration(for_s: float) -> float:
     return for_s
 
 
-def _path_of(key: str) -> str:
+def served_path(key: str) -> str:
     """Return the BUCKET/KEY under which a gateway serves the file `key`, and nothing else.
 
     Raises InvalidInput if there is no such path. The path of a folder entry, for example, would list its bucket.
@@ -127,7 +127,7 @@ def reach_of(url: str) -> Reach:
     return Reach.UNKNOWN if address.is_unspecified else Reach.THIS_MACHINE if address.is_loopback else Reach.OTHERS
 
 
-async def _signer(client: Client) -> AccessKey:
+async def signing_key(client: Client) -> AccessKey:
     """Return the read-only access key that signs shared URLs, creating it on first use.
 
     Raises Refused if an access key with its name exists and has write permission.

@@ -17,6 +17,7 @@ ID_PREFIX = "link/"
 ID_PATTERN = ID_PREFIX + "[A-Z2-7]{16}"
 VALID_S_MAX = 30 * 86400
 PER_ISSUER_MAX = 100
+SIGNER = "links"  # the name of the access key that issues the owner's links, and signs all presigned URLs
 _DRIVE_URL = re.compile(r"(https://([\w.-]+|\[[0-9a-fA-F:.]+\])|http://(localhost|127\.0\.0\.1))(:[0-9]{1,5})?/?")
 
 
@@ -26,6 +27,21 @@ def link_id(random: bytes) -> str:
 
 def is_link_id(text: str) -> bool:
     return re.fullmatch(ID_PATTERN, text) is not None
+
+
+def issuer_name(operator: str) -> str:
+    """Return the name of the access key that issues the links of an operator (a hex id), or of the owner ("").
+
+    Each operator has its own key, so that its links end when it is removed.
+    """
+    return f"{SIGNER}-{operator[:12]}" if operator else SIGNER
+
+
+def check_validity(valid_s: float) -> float:
+    """Return `valid_s`. Raises InvalidInput if a link cannot be valid for that many seconds."""
+    if not 1 <= valid_s <= VALID_S_MAX:
+        raise InvalidInput(f"a link must be valid for between 1 second and {VALID_S_MAX // 86400} days")
+    return valid_s
 
 
 def check_drive_url(url: str) -> str:

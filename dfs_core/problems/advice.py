@@ -171,7 +171,6 @@ GET_CERTIFICATE = Advice("an operator certificate is needed: ask for 'dfs-core i
 JOIN_AS_OPERATOR_AGAIN = Advice(
     "if you cannot repair {folder}, delete it, and join with a new invitation ('dfs-core invite --role operator')"
 )
-MAKE_KEY = Advice("'dfs-core access create NAME --objects-only' creates one")
 
 # disks and files of this machine
 FREE_SPACE = Advice(

@@ -12,10 +12,10 @@ from dfs_core.server.api.access_keys import AccessApi
 from dfs_core.server.api.bucket_renames import BucketRenames
 from dfs_core.server.api.delta_uploads import BasesApi
 from dfs_core.server.api.dispatch import Dispatcher
-from dfs_core.server.api.drive_setting import DriveSettingApi
 from dfs_core.server.api.file_transfers import FilesApi
 from dfs_core.server.api.folder_moves import FolderMovesApi
 from dfs_core.server.api.forwarding import Forwarding
+from dfs_core.server.api.gateway_settings import GatewaySettingsApi
 from dfs_core.server.api.key_operations import KeysApi
 from dfs_core.server.api.node_names import NamesApi
 from dfs_core.server.api.s3 import S3Api
@@ -94,7 +94,7 @@ async def build_dispatcher(
         HoldApi(local.backend, local.data_dir, context.events),
         *([parts.hold.points] if parts.hold else []),
         parts.compaction,
-        *([DriveSettingApi(local.data_dir, gateway)] if full else []),
+        *([GatewaySettingsApi(local.data_dir, gateway)] if full else []),
         parts.disks,
         parts.keeper,
         *parts.chunk_service.handlers,

@@ -17,10 +17,12 @@ import logging
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from subprocess import PIPE
+from typing import Any
 
 from dfs_core.autolock.disk_key import key_in_use
 from dfs_core.autolock.encrypted_setting import decrypted
 from dfs_core.encoding.control_messages import RunningDrive
+from dfs_core.encoding.gateway_messages import S3Setting
 from dfs_core.errors import ConfigError
 from dfs_core.server.config import CONFIG_NAME, NodeConfig
 from dfs_core.util.child_python import python_command, python_environment
@@ -41,7 +43,8 @@ class GatewayProcess:
         self._failures: dict[str, str] = {}
         self._supervisor: asyncio.Task[None] | None = None
         self._input: asyncio.StreamWriter | None = None
-        self._drive_started: asyncio.Future[RunningDrive | str] | None = None
+        self._ready: dict[str, tuple[str, str]] = {}  # the URL and fingerprint of each service that runs
+        self._starting: dict[str, asyncio.Future[str | None]] = {}
 
     @contextlib.asynccontextmanager
     async def running(self, set_alarm: Callable[[str], None]) -> AsyncIterator[None]:
@@ -53,40 +56,54 @@ class GatewayProcess:
         # The plaintext is kept, because the node restarts with these settings after autolock was turned off.
         events = decrypted(self.config.data_dir / CONFIG_NAME, self.config.s3_events)
         try:
-            await self._apply(replace(self.config, s3_events=events or self.config.s3_events))
+            await self.apply(replace(self.config, s3_events=events or self.config.s3_events))
             yield
         finally:
             await self._stop()
 
-    async def start_drive(self, listen: str) -> RunningDrive:
-        """Run the drive at `listen`, and wait until it is ready. S3 is not interrupted.
+    @property
+    def drive(self) -> RunningDrive:
+        """The drive, which is empty unless it runs."""
+        if "drive" not in self._ready:
+            return RunningDrive()
+        return RunningDrive(*self._ready["drive"], by_node=True, public_url=self.config.drive_url.removesuffix("/"))
 
-        Raises InvalidInput for a malformed address, and ConfigError if the drive cannot start. The previous address
-        then stays in effect.
+    @property
+    def s3(self) -> S3Setting:
+        return S3Setting(self.config.s3, *self._ready.get("s3", ("", "")))
+
+    async def change(self, service: str, setting: str, value: str) -> None:
+        """Change a setting of "s3" or "drive", and wait until that service is ready. The other is not interrupted.
+
+        Raises InvalidInput for a malformed value, and ConfigError if the service cannot start. The previous value then
+        stays in effect.
         """
-        previous, wanted = self.config, replace(self.config, drive=listen)
-        started = self._drive_started = asyncio.get_running_loop().create_future()
-        outcome: RunningDrive | str = "it did not start in time; see the node's log"
+        previous = self.config
+        changes: dict[str, Any] = {setting: value}
+        wanted = replace(previous, **changes)
+        if not getattr(wanted, service):
+            await self.apply(wanted)
+            return
+        started = self._starting[service] = asyncio.get_running_loop().create_future()
+        failure: str | None = "it did not start in time; see the node's log"
         try:
-            await self._apply(wanted)
+            await self.apply(wanted)
             with contextlib.suppress(TimeoutError):
-                outcome = await asyncio.wait_for(started, _START_TIMEOUT_S)
+                failure = await asyncio.wait_for(started, _START_TIMEOUT_S)
         finally:
-            if isinstance(outcome, str):
-                await self._apply(previous)
-        if isinstance(outcome, str):
-            raise ConfigError(f"the drive cannot start: {outcome}")
-        return outcome
-
-    async def stop_drive(self) -> None:
-        await self._apply(replace(self.config, drive=""))
+            if failure is not None:
+                await self.apply(previous)
+        if failure is not None:
+            raise ConfigError(f"{_TITLES[service]} cannot start: {failure}")
 
     @property
     def _services(self) -> list[str]:
         return [name for name in _TITLES if getattr(self.config, name)]
 
-    async def _apply(self, config: NodeConfig) -> None:
+    async def apply(self, config: NodeConfig) -> None:
+        """Put `config` into effect, without waiting for a service to start."""
         self.config = config
+        self._ready = {name: self._ready[name] for name in self._services if name in self._ready}
         if self._failures:
             self._update_alarm()
         if not self._services:
@@ -156,18 +173,20 @@ class GatewayProcess:
             case {"event": "ready", "service": str(service), "url": str(url), "fingerprint": str(fingerprint)}:
                 self._failures.pop(service, None)
                 self._update_alarm()
-                self._resolve(service, RunningDrive(url, fingerprint, by_node=True))
+                self._ready[service] = url, fingerprint
+                self._resolve(service, None)
             case {"event": "failed", "service": str(service), "error": str(error)}:
                 self._note_failure(service, error)
 
     def _note_failure(self, service: str, reason: str) -> None:
+        self._ready.pop(service, None)
         self._failures[service] = reason
         self._update_alarm()
         self._resolve(service, reason)
 
-    def _resolve(self, service: str, outcome: RunningDrive | str) -> None:
-        if service == "drive" and self._drive_started is not None and not self._drive_started.done():
-            self._drive_started.set_result(outcome)
+    def _resolve(self, service: str, failure: str | None) -> None:
+        if (started := self._starting.pop(service, None)) and not started.done():
+            started.set_result(failure)
 
     def _update_alarm(self) -> None:
         self._failures = {name: self._failures[name] for name in self._services if name in self._failures}

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dfs_core.client import AccessEntry, KeyEntry
-from dfs_tui.gateways.state import Gateway
+from dfs_core.client import AccessEntry, KeyEntry, LinkEntry, OperatorStatus
+from dfs_tui.gateways.state import Gateway, Grant
 from dfs_tui.logs.action_history import ActivityEntry
 from dfs_tui.logs.state import LogLine
 from dfs_tui.nodes.state import NodeRow
@@ -19,7 +19,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.shell_commands import operands, with_node_options
 
-Copyable = AccessEntry | ActivityEntry | Gateway | KeyEntry | LogLine | NodeRow | PeerLink | Transfer
+Copyable = ActivityEntry | Gateway | Grant | KeyEntry | LogLine | NodeRow | PeerLink | Transfer
 _COMMANDS = ("Command", "Metadata", "Revoke")  # the labels of the items that are commands
 
 
@@ -54,6 +54,10 @@ def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str]]:
                 ("Key id", name),
                 ("Revoke", f"dfs-core access revoke {operands(name, options='--by id')}"),
             ]
+        case LinkEntry():
+            return [("Name", row.path), ("Revoke", f"dfs-core access revoke {operands(row.id)}")]
+        case OperatorStatus():
+            return [("Name", row.name), ("Id", row.node)]
         case NodeRow():
             about = ("Address", row.address), ("Process", str(row.pid or ""))
             return [("Name", row.name), ("Id", row.node), *about]

@@ -50,6 +50,7 @@ from dfs_tui.files.organize import OrganizeActions
 from dfs_tui.files.view import KeysPane
 from dfs_tui.gateways.actions import AccessActions, AccessPoller
 from dfs_tui.gateways.device_actions import DeviceActions
+from dfs_tui.gateways.s3_actions import S3Actions
 from dfs_tui.gateways.share_actions import ShareActions
 from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.home.actions import ToDoActions
@@ -173,6 +174,7 @@ class DfsApp(BaseApp):
         self.space = SpaceActions(self)
         self.access_keys = AccessActions(self)
         self.devices = DeviceActions(self)
+        self.s3 = S3Actions(self)
         self.shares = ShareActions(self)
         self.synced = SyncedFolders(self)
         self.chaos = Chaos(self)

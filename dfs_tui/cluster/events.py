@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from dfs_core.client import AccessEntry, FreeableFound, KeyEntry, NodeStatus, OperatorStatus, WorkerStatus
+from dfs_core.client import AccessEntry, FreeableFound, KeyEntry, LinkEntry, NodeStatus, OperatorStatus, WorkerStatus
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.progress.job_progress import Job
 from dfs_core.util.traffic_meter import ClientTraffic
@@ -97,9 +97,10 @@ class RepairLimitAsked(msgspec.Struct, frozen=True):
 
 
 class AccessListed(msgspec.Struct, frozen=True):
-    """The cluster's S3 access keys were listed. `keys` is an error message if the listing failed."""
+    """The cluster's access keys and links were listed. `keys` is an error message if the listing failed."""
 
     keys: tuple[AccessEntry, ...] | str
+    links: tuple[LinkEntry, ...] = ()  # without their secrets
 
 
 class SpaceMeasured(msgspec.Struct, frozen=True):

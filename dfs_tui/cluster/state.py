@@ -14,7 +14,7 @@ from functools import cached_property
 import msgspec
 from msgspec.structs import replace
 
-from dfs_core.client import AccessEntry, NodeStatus, OperatorStatus, WorkerStatus
+from dfs_core.client import AccessEntry, LinkEntry, NodeStatus, OperatorStatus, WorkerStatus
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, DrainReport, LocalNode, ProcessState
 from dfs_tui.widgets import format as fmt
@@ -144,6 +144,7 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
     drains: Mapping[str, Drain] = {}  # by node id
     requested_limit: RequestedLimit = RequestedLimit()
     access: tuple[AccessEntry, ...] | str | None = None  # S3 access keys, or an error message
+    shared_links: tuple[LinkEntry, ...] = ()
     operators: tuple[OperatorStatus, ...] = ()
     space: events.SpaceMeasured | None = None
     copies_chosen: Mapping[str, int] = {}  # number of copies by folder or key, where it overrides the setting
@@ -304,7 +305,7 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
         case events.RepairLimitAsked():
             return replace(view, requested_limit=RequestedLimit(event.bytes_s, now))
         case events.AccessListed():
-            return replace(view, access=event.keys)
+            return replace(view, access=event.keys, shared_links=event.links)
         case events.SpaceMeasured():
             return replace(view, space=event)
         case events.OperatorsListed():

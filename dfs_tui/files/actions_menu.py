@@ -20,7 +20,7 @@ _ITEMS = {
     "rename": ("rows", "type the destination"),
     "duplicate": ("rows", "copy to another name"),
     "remove": ("rows", "z undoes it"),
-    "share": ("file", "create a link to this file"),
+    "share": ("row", "create a link for other people"),
     "history": ("file", "compare, restore or retrieve versions"),
     "copies": ("row", "set the number of copies"),
     "verify": ("rows", "check every copy"),

@@ -1,23 +1,24 @@
-"""Actions of the Sharing view, and polling for access keys and operators, which the nodes do not report."""
+"""Actions of the Sharing view, and polling for access keys, links and operators, which the nodes do not report."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client import AccessEntry
+from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus, Refused
 from dfs_core.util.format import shell_line
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import AccessListed
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.gateways.s3_actions import STARTED_BY_HAND
 from dfs_tui.gateways.state import CreatedKey, Gateway, NewAccessKey, Permission
 from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.nodes.actions import list_operators
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import ask_name
-from dfs_tui.widgets.format import printable
+from dfs_tui.widgets.format import names_or_count, plural, printable
 from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
@@ -48,7 +49,7 @@ class AccessPoller(Controller):
 
 
 class AccessActions(Controller):
-    """The controller that creates and revokes access keys, and stops the dashboard's own gateways."""
+    """The controller that creates access keys, and ends the selected row of Sharing."""
 
     def do_add_access(self) -> None:
         from dfs_tui.gateways.access_key_dialog import AccessKeyDialog  # imported on first use, for a faster start
@@ -66,37 +67,76 @@ class AccessActions(Controller):
     def can_revoke(self) -> bool:
         row = self.app.main_widget(GatewaysPane, "#gateways").selected()
         if isinstance(row, Gateway):
-            return row.own or (row.drive is not None and row.drive.by_node)
+            return row.drive is None or row.drive.by_node
         return row is not None
 
     def do_revoke(self) -> None:
-        row = self.app.main_widget(GatewaysPane, "#gateways").selected()
-        if isinstance(row, AccessEntry):
-            dialog = ask_name(row.name, [_effect_of_revoking(row)], self.glyphs, verb="Revoke")
-            self.ask(dialog, lambda _: self.run(revoke_access(self.bridge, row), "revoke"))
-        elif isinstance(row, Gateway) and row.own:
+        match row := self.app.main_widget(GatewaysPane, "#gateways").selected():
+            case AccessEntry():
+                effect = _effect_of_revoking(row, self.bridge.view.shared_links)
+                dialog = ask_name(row.name, effect, self.glyphs, verb="Revoke")
+                self.ask(dialog, lambda _: self.run(revoke_access(self.bridge, row), "revoke"))
+            case LinkEntry():
+                end = Answer("End it", lambda: self.run(end_link(self.bridge, row), "end link"))
+                self.confirm("End this link?", _effect_of_ending(row, self.bridge.view.shared_links), end)
+            case OperatorStatus():
+                self.app.machines.remove_operator(row)
+            case Gateway():
+                self._ask_to_stop(row)
+            case None:
+                self.show_message("There is no link, access key or gateway to end.", Level.WARNING)
+
+    def _ask_to_stop(self, row: Gateway) -> None:
+        if row.own:
             stop = Answer("Stop it", lambda: self.run(self._stop_gateway(row.address), "stop gateway"))
-            self.confirm(f"Stop the gateway at {row.address}?", ["Its links will never work again."], stop)
-        elif isinstance(row, Gateway) and row.drive and row.drive.by_node:
+            effect = f"Its links to {names_or_count(row.files)} will never work again."
+            self.confirm(f"Stop the gateway at {row.address}?", [effect], stop)
+        elif row.drive is None:
+            self.run(self.app.s3.ask_to_stop(row), "stop S3")
+        elif row.drive.by_node:
             self.app.devices.ask_to_stop(row)
         else:
-            other = "This dashboard did not start this gateway. " * (row is not None)
-            self.show_message(f"{other}Select an access key to revoke; tab switches lists.", Level.WARNING)
+            self.show_message(STARTED_BY_HAND, Level.WARNING)
 
     async def _stop_gateway(self, address: str) -> None:
         await self.app.shares.gateways.stop(address)
         self.bridge.note(Level.INFO, f"Stopped the gateway at {address}; its links no longer work")
 
 
-def _effect_of_revoking(key: AccessEntry) -> str:
-    from dfs_core.gateway.key_mapping import SIGNER
+def _effect_of_revoking(key: AccessEntry, links: Sequence[LinkEntry]) -> list[str]:
+    from dfs_core.gateway.key_mapping import SIGNER  # imported here for a faster start
 
-    if key.name == SIGNER:
-        return "All links that were ever shared from this cluster stop working within a second. This cannot be undone."
     if key.ended:
-        return "This public access has already ended with its bucket. Only the entry is removed."
-    who = "Everyone loses this public access" if key.public else "Programs that use this access key lose their access"
-    return f"{who} within a second. This cannot be undone."
+        return ["This public access has already ended with its bucket. Only the entry is removed."]
+    if key.public:
+        return ["Everyone loses this public access within a second. This cannot be undone."]
+    who = "Programs and devices that use this access key lose their access"
+    if key.name == SIGNER:
+        who = "The owner's links and direct downloads stop working"
+    effect = [f"{who} within a second. This cannot be undone."]
+    ending = sum(link.issuer_id == key.access_key_id for link in links)
+    if ending:
+        effect.append(f"This ends {plural(ending, 'link')} of the list.")
+    if len(links) > ending:
+        effect.append(f"{plural(len(links) - ending, 'link')} of other access keys will keep working.")
+    return effect
+
+
+def _effect_of_ending(link: LinkEntry, links: Sequence[LinkEntry]) -> list[str]:
+    effect = [f"This link to {link.path} stops working within a second. This cannot be undone."]
+    others = (each.path for each in links if each.id != link.id)
+    if count := sum(path == link.path or (path.endswith("/") and link.path.startswith(path)) for path in others):
+        effect.append(f"{plural(count, 'other link')} will still show it.")
+    return effect
+
+
+async def end_link(bridge: Bridge, link: LinkEntry) -> None:
+    """End a link of the drive, and list the remaining ones."""
+    line = f"dfs-core access revoke {operands(link.id)}"
+    with bridge.track_action(line, f"The link to {link.path} was not ended") as action:
+        await bridge.source.call(lambda client: client.end_link(link.id))
+        action.message = f"Ended the link to {link.path}"
+    await list_access(bridge)
 
 
 async def create_access(bridge: Bridge, new: NewAccessKey) -> CreatedKey | str:
@@ -156,6 +196,17 @@ def _report(action: RunningAction, done: str, grants: tuple[str, ...]) -> None:
 
 
 async def list_access(bridge: Bridge) -> None:
-    """Fetch the access keys, and post them or the error message as an `AccessListed` event."""
-    found = await bridge.result_or_error(bridge.source.call(lambda client: client.list_access()))
-    bridge.receive(AccessListed(found if isinstance(found, str) else tuple(found)))
+    """Fetch everybody who has access, and post the lists or the error message as events."""
+    found = await bridge.result_or_error(bridge.source.call(_keys_and_links))
+    await list_operators(bridge)
+    bridge.receive(AccessListed(found) if isinstance(found, str) else found)
+
+
+async def _keys_and_links(client: Client) -> AccessListed:
+    keys = tuple(await client.list_access())
+    try:
+        return AccessListed(keys, tuple(await client.list_links()))
+    except Refused as error:
+        if error.reason != "version":
+            raise
+        return AccessListed(keys)  # a cluster with such an old node has no links

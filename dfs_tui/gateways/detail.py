@@ -5,22 +5,43 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 
-from dfs_core.client import AccessEntry
+from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus
 from dfs_core.client.texts.change_preview_text import describe_access
-from dfs_tui.gateways.state import Gateway
+from dfs_tui.gateways.state import Gateway, Grant
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.sections import Section, labelled, paragraph
 
+_SIGNER_PURPOSE = "issues the owner's links, and signs direct downloads, which cannot be listed"
 
-def selected_section(row: Gateway | AccessEntry | None, width: int) -> Section:
-    """Return the details of the selected gateway or access key."""
-    if row is None:
-        text = "An S3 client, such as rclone or restic, needs an access key, which can be limited to one bucket."
-        return Section("Access keys", paragraph(text, width))
-    heading, fields = (
-        ("Gateway", _gateway_fields(row)) if isinstance(row, Gateway) else ("Access key", _key_fields(row))
-    )
-    return Section(f"Selected {heading}", [line for label, text in fields for line in labelled(label, text, width)])
+
+def selected_section(row: Gateway | Grant | None, width: int) -> Section:
+    """Return the details of the selected row."""
+    match row:
+        case None:
+            text = "An S3 client, such as rclone or restic, needs an access key, which can be limited to one bucket."
+            return Section("Access keys", paragraph(text, width))
+        case Gateway():
+            return _section("Selected Gateway", _gateway_fields(row), width)
+        case LinkEntry():
+            return _section("Selected Link", _link_fields(row), width)
+        case OperatorStatus():
+            fields = [("name", row.name), ("may", row.can), ("invited", f"by {row.invited_by}"), ("id", row.node)]
+            return _section("Selected Operator", fields, width)
+    return _section("Selected Access key", _key_fields(row), width)
+
+
+def _section(heading: str, fields: list[tuple[str, str]], width: int) -> Section:
+    return Section(heading, [line for label, text in fields for line in labelled(label, text, width)])
+
+
+def _link_fields(link: LinkEntry) -> list[tuple[str, str]]:
+    return [
+        ("shows", link.path),
+        ("paused", "until something is stored under this name again" if link.paused else ""),
+        ("ends", fmt.when(link.expires_ms / 1000)),
+        ("created", f"{fmt.when(link.created_ms / 1000)} with the access key {link.issuer}"),
+        ("id", link.id),
+    ]
 
 
 def _gateway_fields(gateway: Gateway) -> list[tuple[str, str]]:
@@ -29,6 +50,7 @@ def _gateway_fields(gateway: Gateway) -> list[tuple[str, str]]:
 
         return [
             ("address", drive.url),
+            ("public", drive.public_url),
             ("authority", f"{drive.url}{AUTHORITY_PATH}" * bool(drive.fingerprint)),
             ("SHA-256", drive.fingerprint.replace(":", " ")),
             ("serves", "browsers and WebDAV clients"),
@@ -36,7 +58,7 @@ def _gateway_fields(gateway: Gateway) -> list[tuple[str, str]]:
     return [
         ("address", gateway.address),
         ("runs on", "this dashboard" if gateway.own else gateway.name),
-        ("serves", "S3 clients and links" if gateway.serves_s3 else "only the links of this dashboard"),
+        ("serves", "S3 clients" if gateway.serves_s3 else f"only links to {', '.join(gateway.files)}"),
         ("ends", "with its links, when this dashboard quits or switches to another cluster" * gateway.own),
     ]
 
@@ -47,17 +69,17 @@ def _key_fields(key: AccessEntry) -> list[tuple[str, str]]:
     rights, scope = describe_access(key)
     return [
         ("name", key.name),
+        ("purpose", _SIGNER_PURPOSE if key.name == SIGNER else ""),
         ("id", key.access_key_id),
         ("may", rights),
         ("bucket", scope),
         ("created", fmt.when(key.created_ms / 1000) + f" by {key.made_by}" * bool(key.made_by)),
-        ("purpose", "signs all links; revoking it revokes them" * (key.name == SIGNER)),
     ]
 
 
 def client_section(gateways: Iterable[Gateway], width: int) -> Section:
     """Return the settings with which an S3 client connects."""
-    endpoints = "  ".join(_endpoint(gateway.address) for gateway in gateways if gateway.serves_s3)
+    endpoints = "  ".join(client_endpoint(gateway.address) for gateway in gateways if gateway.serves_s3)
     return Section(
         "Settings for an S3 client",
         [
@@ -71,7 +93,7 @@ def client_section(gateways: Iterable[Gateway], width: int) -> Section:
     )
 
 
-def _endpoint(address: str) -> str:
+def client_endpoint(address: str) -> str:
     """Return the URL that a client needs. A gateway reports a wildcard address if it does not know its host name."""
     from dfs_core.gateway.share_links import Reach, reach_of, with_host  # imported here for a faster start
 
@@ -84,7 +106,7 @@ def _endpoint(address: str) -> str:
 def links_section(width: int) -> Section:
     """Return an explanation of links."""
     text = (
-        "A link lets people without an access key download one file, for up to 7 days. "
-        "L on a file in Files (4) makes one. Revoking the access key 'links' revokes all of them."
+        "A link lets people without a login download a file or a folder, for up to 30 days. "
+        "L in Files (4) makes one, and Delete here ends it."
     )
     return Section("Links", paragraph(text, width))

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from functools import partial
 from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
 
 from dfs_core.client import AccessEntry, InvalidInput, RunningDrive
 from dfs_core.client.filename_key_mapping import folder_key
-from dfs_core.util.format import shell_word
+from dfs_core.client.texts.link_issuers import is_issuer
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.source import SourceError
 from dfs_tui.gateways.actions import create_access
+from dfs_tui.gateways.drive_setup import route_to_drive, set_drive
 from dfs_tui.gateways.state import (
     CreatedKey,
     DeviceLogin,
@@ -20,7 +19,6 @@ from dfs_tui.gateways.state import (
     DriveRoute,
     Gateway,
     NewAccessKey,
-    drives,
     link_to_node,
 )
 from dfs_tui.gateways.view import GatewaysPane
@@ -29,7 +27,6 @@ from dfs_tui.widgets.answers import Answer
 if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_tui.app.event_bridge import Bridge
-    from dfs_tui.cluster.state import ClusterView
 
 
 class DeviceActions(Controller):
@@ -46,14 +43,16 @@ class DeviceActions(Controller):
         dialog = DeviceDialog(
             route_to, partial(missing_folders, bridge), add, bridge.wall, self.glyphs, partial(_listed_key, bridge)
         )
-        dialog.suggest(row.name if isinstance(row, AccessEntry) and not row.public else "", self._address)
+        name = row.name if isinstance(row, AccessEntry) and not (row.public or is_issuer(row)) else ""
+        running = route_to(DriveAudience.NETWORK).running or RunningDrive()
+        dialog.suggest(name, self._address or running.public_url)
         self.show_dialog(dialog)
 
     def ask_to_stop(self, row: Gateway) -> None:
         """Stop the drive that a node runs, after a confirmation."""
         if link := link_to_node(self.bridge.view, row.node):
             stop = Answer("Stop it", lambda: self.run(set_drive(self.bridge, link, ""), "stop drive"))
-            effect = "Devices cannot reach their files until you start it again. Their access keys stay valid."
+            effect = "Logins and links stop working at this address, but stay valid for the drive's next start."
             self.confirm(f"Stop the drive at {row.address}?", [effect], stop)
         else:
             self.show_message(f"Only a dashboard that is connected to {row.name} can stop its drive.", Level.WARNING)
@@ -74,30 +73,6 @@ class DeviceActions(Controller):
 def _listed_key(bridge: Bridge, name: str) -> AccessEntry | None:
     keys = bridge.view.access if isinstance(bridge.view.access, tuple) else ()
     return next((key for key in keys if key.name == name), None)
-
-
-def route_to_drive(view: ClusterView, audience: DriveAudience) -> DriveRoute:
-    """Return the running drive that serves `audience`, or else the node that should start one.
-
-    A drive that other machines can reach is always used, because locks hold only within one drive.
-    """
-    from dfs_core.gateway.endpoint import DRIVE_PORT
-    from dfs_core.gateway.share_links import Reach, reach_of
-
-    running = [(row, row.drive, link_to_node(view, row.node)) for row in drives(view) if row.drive]
-    for row, drive, _ in running:
-        if reach_of(drive.url) is not Reach.THIS_MACHINE:
-            return DriveRoute(row.name, running=drive)
-    host = "0.0.0.0" if audience is DriveAudience.NETWORK else "127.0.0.1"
-    for row, drive, link in running:
-        if link and audience is DriveAudience.MACHINE:
-            return DriveRoute(row.name, running=drive)
-        if link and drive.by_node:
-            return DriveRoute(row.name, link, host, urlsplit(drive.url).port or DRIVE_PORT, replaces=drive.url)
-    for link, found in sorted(view.reports.items()):
-        if view.is_up(link) and found.report.role == "full":
-            return DriveRoute(found.report.name, link, host, DRIVE_PORT)
-    return DriveRoute(problem="The drive needs a full node, and none answers this dashboard.")
 
 
 async def missing_folders(bridge: Bridge, new: NewAccessKey) -> list[str] | str:
@@ -158,18 +133,3 @@ async def _create_top_folders(new: NewAccessKey, client: Client) -> None:
             if [entry.key for entry in (await client.page_keys(bucket, limit=1)).entries] == [bucket]:
                 raise InvalidInput(f"{bucket} is a file, not a folder.")
             await client.store(folder_key(bucket), b"", mode=FOLDER_MODE)
-
-
-async def set_drive(bridge: Bridge, link: str, listen: str) -> RunningDrive | str:
-    """Make the node of the connection `link` run its drive at `listen`, or stop it. Returns a message on failure."""
-    line = f"dfs-core serve drive --listen {shell_word(listen)}" if listen else "# remove the setting drive"
-    failure = ""
-    with bridge.track_action(line, f"The drive was not {'started' if listen else 'stopped'}") as action:
-        try:
-            drive = await bridge.source.call(lambda client: client.set_drive(listen), link)
-        except SourceError as error:
-            failure = str(error)
-            raise
-        action.message = f"Started the drive at {drive.url}; it runs with its node" if listen else "Stopped the drive"
-        return drive
-    return failure

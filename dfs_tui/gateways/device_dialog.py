@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any
-from urllib.parse import urlsplit
+from typing import Any, ClassVar
 
 from msgspec.structs import replace
 from textual import events
 from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
 from textual.containers import Horizontal
 
-from dfs_core.client import AccessEntry, InvalidInput
+from dfs_core.client import AccessEntry
 from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.gateway.drive.login_token import LINK_S, login_link
 from dfs_core.gateway.endpoint import AUTHORITY_PATH
 from dfs_core.gateway.key_mapping import SIGNER
-from dfs_core.gateway.share_links import Reach, normalise_url, reach_of
-from dfs_tui.gateways.render import unbroken
+from dfs_core.gateway.share_links import Reach, reach_of
+from dfs_tui.gateways.address_fields import BAD_PORT, BAD_URL, URL_HINT, drive_address, port_number
+from dfs_tui.gateways.render import drive_start, unbroken
 from dfs_tui.gateways.state import DeviceLogin, DriveAudience, DriveRoute, NewAccessKey, Permission
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Glyphs, cell
+from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.form_dialog import FormDialog
 from dfs_tui.widgets.qr_code import QrCode, code_within, size_of
@@ -39,6 +40,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     """
 
     heading = "Share folders with a device"
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("ctrl+o", "toggle_read_only", show=False, priority=True)]
 
     def __init__(
         self,
@@ -56,14 +58,13 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         self._key_named = key_named
         self._named_missing: list[str] = []
         self._shown_route = DriveRoute()
+        self._read_only = False
         self._key_name = Field(id="name", compact=True, placeholder="of the device, such as annas-phone")
         self._folders = Field(id="folders", compact=True, placeholder="with commas, such as home/anna, family")
         self._port = Field(id="port", compact=True)
         self._rows = self.field("name", self._key_name), self.field("folders", self._folders)
         self._port_row = self.field("port", self._port)
-        self._address = Field(
-            id="address", compact=True, placeholder="only of a proxy or VPN: https://files.example.org"
-        )
+        self._address = Field(id="address", compact=True, placeholder=URL_HINT)
         self._address_row = self.field("URL", self._address)
         self._code, self._text = QrCode(), Lines("device-text")
         self._link, self._expires_s = "", 0.0
@@ -71,7 +72,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
 
     def suggest(self, name: str, address: str) -> None:
         """Fill in the form before it is shown. Typing replaces these texts."""
-        self._key_name.value = "" if name == SIGNER else name
+        self._key_name.value = name
         self._address.value = address
 
     def compose(self) -> ComposeResult:
@@ -99,8 +100,19 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
 
     # -- the form
 
+    def action_toggle_read_only(self) -> None:
+        if self.outcome is None and not self.is_working:
+            self._read_only = not self._read_only
+            self.draw()
+
+    def _permission_line(self) -> Cell:
+        writes: Span = ("( ) read, write, delete", "") if self._read_only else ("(*) read, write, delete", "strong")
+        reads: Span = ("(*) only read", "strong") if self._read_only else ("( ) only read", "")
+        return (("may     ", "dim"), writes, ("  ", ""), reads, ("    ctrl+o", "accent"), (" Switch", ""))
+
     def submit(self) -> Coroutine[Any, Any, DeviceLogin | str] | None:
-        name, port, route = self._key_name.value.strip(), self._port.value.strip(), self._shown_route
+        name = self._key_name.value.strip()
+        route = self._shown_route
         typed = (each.strip().strip("/") for each in self._folders.value.split(","))
         folders = ",".join(f"{each}/" for each in typed if each)  # without the slash, home/an would cover home/anna
         if not name or name == SIGNER:
@@ -108,14 +120,14 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         elif not folders and not self._key_named(name):
             self.error = "Type the folders that the device may use."
             self.set_focus(self._folders)
-        elif port and not (port.isascii() and port.isdigit() and 0 < int(port[:6]) < 65536):
-            self.error = "The port must be a number from 1 to 65535."
-        elif (address := _drive_address(self._address.value.strip())) is None:
-            self.error = "The URL must be like https://files.example.org, without a path."
+        elif (port := port_number(self._port.value, route.port)) is None:
+            self.error = BAD_PORT
+        elif (address := drive_address(self._address.value)) is None:
+            self.error = BAD_URL
             self.set_focus(self._address)
         elif not route.problem:
-            new = NewAccessKey(name, Permission.OBJECTS, folders)
-            return self._share(new, replace(route, port=int(port or route.port), address=address))
+            new = NewAccessKey(name, Permission.READ if self._read_only else Permission.OBJECTS, folders)
+            return self._share(new, replace(route, port=port, address=address))
         return None
 
     async def _share(self, new: NewAccessKey, route: DriveRoute) -> DeviceLogin | str:
@@ -137,7 +149,10 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         existing = self._key_named(self._key_name.value.strip())
         effect = self.paragraphs(_effect(route, existing), self.line_width)
         buttons = self.buttons([("enter", "Share"), *keys])
-        self._text.set_lines([*self.choice_lines("who"), (), *effect, *self.status_lines(route.problem), (), buttons])
+        choices = self.choice_lines("who")
+        if not existing:
+            choices.insert(0, self._permission_line())
+        self._text.set_lines([*choices, (), *effect, *self.status_lines(route.problem), (), buttons])
 
     # -- the login
 
@@ -224,31 +239,12 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         ]
 
 
-def _drive_address(typed: str) -> str | None:
-    """Return a typed address as a URL, "" for none, or None if no drive can be there."""
-    if not typed:
-        return ""
-    try:
-        url = normalise_url(typed if "://" in typed else f"https://{typed}")
-    except InvalidInput:
-        return None
-    is_safe = url.startswith("https:") or reach_of(url) is Reach.THIS_MACHINE
-    return url if is_safe and not urlsplit(url).path else None
-
-
 def _effect(route: DriveRoute, existing: AccessEntry | None) -> list[str | Cell]:
     """Return the paragraphs that say what Enter will do."""
     if route.problem:
         return []
-    key = "The device gets an access key that reads, writes and deletes in these folders."
-    if existing:
-        rights, scope = describe_access(existing)
-        key = f"Enter shows a new code for this key ({rights}: {scope}). For a new device, type another name."
-    if route.running:
-        return [key, f"It uses the drive at {route.running.url}."]
-    starts = f"Enter starts the drive on {route.name}, where it keeps running with the node."
-    if route.host != "0.0.0.0":
-        return [key, f"{starts} Only programs on that machine can connect."]
-    reach = "Anybody who can reach that machine, maybe also from the internet, can try to sign in."
-    ends = f", so {fmt.printable(route.replaces)} stops working" * route.replaces.startswith("http:")
-    return [key, starts, cell(f"{reach} The drive uses HTTPS{ends}.", "warn")]
+    effect = [f"It uses the drive at {route.running.url}."] if route.running else drive_start(route)
+    if not existing:
+        return [*effect]
+    rights, scope = describe_access(existing)
+    return [f"Enter shows a new code for this key ({rights}: {scope}). For a new device, type another name.", *effect]

@@ -1,4 +1,7 @@
-"""The gateways that the dashboard starts for links. They serve the cluster on screen, and end with the dashboard."""
+"""The gateways that the dashboard starts for links. They serve the cluster on screen, and end with the dashboard.
+
+Unlike the drive, they give a guest in the same network a file without a certificate warning, and leave no port open.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +12,11 @@ import logging
 from typing import TYPE_CHECKING
 
 from dfs_tui.cluster.source import Source, SourceError
-from dfs_tui.gateways.state import LOOPBACK, Gateway
+from dfs_tui.gateways.state import Gateway
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_core.gateway.temporary_gateway import TemporaryGateway
-
-ANNOUNCE_RETRY_S = 5.0
 
 
 class OwnGateways:
@@ -23,18 +24,13 @@ class OwnGateways:
 
     def __init__(self) -> None:
         self._running: dict[str, TemporaryGateway] = {}  # by host
-        self._announcing: dict[str, asyncio.Task[None]] = {}
-        self._ended: set[str] = set()
-
-    def __contains__(self, host: str) -> bool:
-        return host in self._running
-
-    def has_ended(self, url: str) -> bool:
-        """Return whether `url` was that of a gateway that is now stopped. The nodes may list it a little longer."""
-        return url in self._ended
+        self._files: dict[str, list[str]] = {}
 
     def listed(self) -> list[Gateway]:
-        return [Gateway(each.url, own=True, serves_s3=each.serves_s3) for each in self._running.values()]
+        return [
+            Gateway(each.url, own=True, serves_s3=False, files=tuple(self._files.get(host, ())))
+            for host, each in self._running.items()
+        ]
 
     async def link(self, source: Source, host: str, key: str, for_s: float) -> str:
         """Return a link to the file `key` on the gateway at `host`, which is started if necessary.
@@ -43,7 +39,9 @@ class OwnGateways:
         """
         gateway = self._running.get(host) or await self._start(source, host)
         try:
-            return await source.call(lambda client: gateway.add_link(client, key, for_s))
+            url = await source.call(lambda client: gateway.add_link(client, key, for_s))
+            self._files.setdefault(host, []).append(key)
+            return url
         finally:
             if not gateway.has_links:
                 await self.stop(gateway.url)
@@ -60,33 +58,21 @@ class OwnGateways:
 
         for name in ("dfs.s3", "aiohttp"):  # without a handler, warnings would be printed over the screen
             logging.getLogger(name).addHandler(logging.NullHandler())
-        gateway = TemporaryGateway(host, serves_s3=host == LOOPBACK, client=client)
+        gateway = TemporaryGateway(host, serves_s3=False, client=client)
         try:
             await gateway.start()
         except OSError as error:
             raise SourceError(f"cannot listen on {host}: {error.strerror or error}") from None
         self._running[host] = gateway
-        if gateway.serves_s3:
-            self._announcing[host] = asyncio.create_task(_announce(source, gateway.url))
         return gateway
 
     async def stop(self, url: str = "") -> None:
         """Stop the gateway at `url`, or all gateways. Their links never work again."""
         for host, gateway in list(self._running.items()):
             if url in ("", gateway.url) and self._running.pop(host, None) is not None:
-                self._ended.add(gateway.url)
-                if task := self._announcing.pop(host, None):
-                    task.cancel()
+                self._files.pop(host, None)
                 await gateway.stop()
 
 
 async def _itself(client: Client) -> Client:
     return client
-
-
-async def _announce(source: Source, url: str) -> None:
-    """Keep the gateway registered with a node, so that `dfs-core share` and other dashboards find it."""
-    while True:
-        with contextlib.suppress(SourceError):
-            await source.call(lambda client: client.announce_gateway(url), wait_s=None)
-        await asyncio.sleep(ANNOUNCE_RETRY_S)

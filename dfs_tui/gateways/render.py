@@ -1,46 +1,64 @@
-"""The texts that say who can use a link and until when."""
+"""The texts that say who can use a link and until when, and what starting or stopping a gateway does."""
 
 from __future__ import annotations
 
-import socket
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
-from dfs_tui.gateways.state import LOOPBACK, Route
+from dfs_tui.gateways.state import ALL_ADDRESSES, DriveRoute, Route
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Tone, cell
 
+S3_STOPS = "S3 programs and presigned URLs stop working at this address. The access keys stay valid."
 _LABEL_WIDTH = 8
 
 
-def terms(route: Route, expires_s: float | None, width: int) -> list[Cell]:
+def drive_start(route: DriveRoute) -> list[str | Cell]:
+    """Return the paragraphs that say what starting the drive of `route` does."""
+    starts = f"Enter starts the drive on {route.name}, where it keeps running with the node."
+    if route.host != ALL_ADDRESSES:
+        return [f"{starts} Only programs on that machine can connect."]
+    reach = "Anybody who can reach that machine, maybe also from the internet, can try to sign in."
+    ends = f", so {fmt.printable(route.replaces)} stops working" if route.replaces.startswith("http:") else ""
+    return [starts, cell(f"{reach} The drive uses HTTPS{ends}.", "warn")]
+
+
+def link_address(route: DriveRoute) -> str:
+    """Return the URL with which the drive's links begin, or "" if that is not known before the drive has started."""
+    return route.address or (route.running.url if route.running else "")
+
+
+def terms(route: Route, expires_s: float, width: int) -> list[Cell]:
     """Return the lines that state who can use a link that takes `route`, and until when."""
-    lines = _labelled("reach", *_reach(route), width)
-    if expires_s is None:
-        return lines
     until = f"until {fmt.when(expires_s)}"
-    if route.host:
-        ends = f"{until}, but the link ends permanently when this dashboard quits or switches to another cluster"
-        return lines + _labelled("works", ends, "", width)
-    return lines + _labelled("works", f"{until}, whenever the gateway at {route.endpoint} runs", "", width)
+    if route.drive:
+        works = f"{until}, or until you end it in Sharing (7)"
+    elif route.host:
+        works = f"{until}, but the link ends permanently when this dashboard quits or switches to another cluster"
+    else:
+        works = f"{until}, whenever the gateway at {route.endpoint} runs; it is not listed, and cannot be ended alone"
+    return _reach(route, width) + _labelled("works", works, "", width)
 
 
-def _reach(route: Route) -> tuple[str, Tone]:
+def _reach(route: Route, width: int) -> list[Cell]:
     from dfs_core.gateway.share_links import Reach, reach_of  # imported here: few sessions share files
 
-    if route.host == LOOPBACK or (route.endpoint and reach_of(route.endpoint) is Reach.THIS_MACHINE):
-        return f"only people on this machine ({socket.gethostname()}) who have the link", ""
-    host = route.host or urlsplit(route.endpoint).hostname
-    who = f"anybody who has the link and can connect to {host}"
+    url = link_address(route.drive) if route.drive else route.endpoint or f"http://{route.host}"
+    if not url:
+        return []
+    if reach_of(url) is Reach.THIS_MACHINE:
+        machine = f"the machine of {route.drive.name}" if route.drive else "the gateway's machine"
+        return _labelled("reach", f"only people on {machine} who have the link", "", width)
+    who = f"anybody who has the link and can connect to {urlsplit(url).hostname}"
     if route.host and ip_address(route.host).is_global:
         who += ", which is a public internet address"
-    if route.endpoint.startswith("https:"):
-        return who, ""
-    return f"{who}; the link and the file travel unencrypted", "warn"
+    if url.startswith("https:"):
+        return _labelled("reach", who, "", width)
+    return _labelled("reach", f"{who}; the link and the file travel unencrypted", "warn", width)
 
 
 def _labelled(label: str, text: str, tone: Tone, width: int) -> list[Cell]:
-    lines = fmt.wrap(text, width - _LABEL_WIDTH)
+    lines = fmt.wrap(fmt.printable(text), width - _LABEL_WIDTH)
     return [((("" if number else label).ljust(_LABEL_WIDTH), "dim"), (line, tone)) for number, line in enumerate(lines)]
 
 

@@ -1,19 +1,23 @@
-"""The Share dialog: choose who can use a link to a file and for how long, then show the link as text and QR code."""
+"""The Share dialog: choose who can use a link and for how long, then show the link as text and QR code."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from msgspec.structs import replace
 from textual import events
 from textual.app import ComposeResult
 from textual.containers import Center
 
-from dfs_core.client import InvalidInput
+from dfs_core.client import InvalidInput, RunningDrive
 from dfs_core.client.texts.timespec import parse_duration
+from dfs_core.gateway.drive_links import check_validity, link_warnings
 from dfs_core.gateway.share_links import check_duration
-from dfs_tui.gateways.render import terms, unbroken
-from dfs_tui.gateways.state import Audience, Route, SharedLink
+from dfs_tui.gateways.address_fields import BAD_PORT, BAD_URL, URL_HINT, drive_address, port_number
+from dfs_tui.gateways.drive_setup import saves_address
+from dfs_tui.gateways.render import drive_start, link_address, terms, unbroken
+from dfs_tui.gateways.state import Audience, DriveRoute, Route, SharedLink
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.dialog import MARGIN
 from dfs_tui.widgets.fields import Field
@@ -24,14 +28,13 @@ from dfs_tui.widgets.text_lines import Lines
 
 _BORDER, _PADDING = 2, 2  # lines that the frame takes
 _DURATION = "7d"
-_LATER_CONTENT = "The link serves whatever is stored under this name, and no other file."
 
 
 class ShareDialog(FormDialog[Audience, SharedLink]):
-    """A dialog that makes a link to one file.
+    """A dialog that makes a link to a file, or to a folder if `key` ends with a slash.
 
     `route_to(audience, endpoint)` returns how a link would reach an audience, and `make(route, seconds)` makes the link
-    or returns an error message. `endpoint` is the URL of a running gateway that other machines can reach, or "".
+    or returns an error message. `endpoint` is the URL of a running S3 gateway, or "".
     """
 
     def __init__(
@@ -43,7 +46,22 @@ class ShareDialog(FormDialog[Audience, SharedLink]):
         now_s: Callable[[], float],
         glyphs: Glyphs,
     ) -> None:
-        super().__init__(tuple(Audience), Audience.ANYBODY if endpoint else Audience.MACHINE, glyphs)
+        choices = [Audience.MACHINE, Audience.NETWORK]
+        network = route_to(Audience.NETWORK, "").drive
+        if network and network.running:  # the user has made that choice before
+            choices.remove(Audience.MACHINE)
+        if not key.endswith("/"):
+            choices += [Audience.PRESIGNED, Audience.TEMPORARY]
+        super().__init__(choices, choices[0], glyphs)
+        self._shared = key
+        self._shown_route = route_to(self.choice, "")
+        self._hidden = False
+        drive = self._shown_route.drive
+        public_url = drive.running.public_url if drive and drive.running else ""
+        self._address = Field(public_url, id="address", compact=True, placeholder=URL_HINT)
+        self._address_row = self.field("URL", self._address)
+        self._port = Field(id="port", compact=True)
+        self._port_row = self.field("port", self._port)
         self.heading = f"Share {key}"
         self._route_to, self._make, self._now_s = route_to, make, now_s
         self._duration = Field(id="duration", compact=True, placeholder=f"{_DURATION}, or type 30m, 12h, 2d")
@@ -53,62 +71,98 @@ class ShareDialog(FormDialog[Audience, SharedLink]):
         self._only_code = False  # the window has no room for both the text and the QR code
 
     def compose(self) -> ComposeResult:
-        parts = self._above, self._endpoint_row, self._duration_row, Center(self._code), self._below
+        rows = self._duration_row, self._port_row, self._address_row, self._endpoint_row
+        parts = self._above, *rows, Center(self._code), self._below
         self._frame = self.frame(self.heading, *parts)
         self._frame.styles.max_height = "100%"
         self._code.display = False
         yield self._frame
 
+    def on_unmount(self) -> None:
+        self.outcome = None
+
+    def hide_secrets(self) -> None:
+        self._hidden = self.outcome is not None
+        self.draw()
+
     def draw(self) -> None:
-        self._duration_row.display = self.outcome is None
-        self._endpoint_row.display = self.outcome is None and self.choice is Audience.ANYBODY
         if self.outcome is None:
             self._draw_form()
-        else:
-            self._draw_link(self.outcome)
+            return
+        for row in (self._duration_row, self._port_row, self._address_row, self._endpoint_row):
+            row.display = False
+        self._draw_link(self.outcome)
+
+    def _warnings(self, route: Route, width: int) -> list[Cell]:
+        drive = route.drive or DriveRoute()
+        running = drive.running or RunningDrive()
+        has_own_authority = bool(running.fingerprint) and link_address(drive) == running.url
+        warnings = link_warnings(self._shared, has_own_authority=has_own_authority)
+        return self.paragraphs([cell(f"{text.capitalize()}.", "dim") for text in warnings], width)
 
     # -- the form
 
     def _seconds(self) -> float | str:
         """Return the duration in the field, or the reason why it is invalid."""
+        check = check_validity if self._shown_route.drive else check_duration
         try:
-            return check_duration(parse_duration(self._duration.value.strip() or _DURATION))
+            return check(parse_duration(self._duration.value.strip() or _DURATION))
         except InvalidInput as error:
             return str(error)
 
-    def _route(self) -> Route:
-        return self._route_to(self.choice, self._endpoint.value.strip())
+    def _with_fields(self, route: Route) -> Route:
+        """Return `route` with the typed port and URL of its drive."""
+        if route.drive is None or route.problem:
+            return route
+        port = port_number(self._port.value, route.drive.port) if route.drive.host else 0
+        address = drive_address(self._address.value)
+        if port is None or address is None:
+            return replace(route, problem=BAD_PORT if port is None else BAD_URL)
+        return replace(route, drive=replace(route.drive, port=port, address=address))
 
     def submit(self) -> Coroutine[Any, Any, SharedLink | str] | None:
-        route, seconds = self._route(), self._seconds()
+        route = self._with_fields(self._shown_route)
+        seconds = self._seconds()
         return None if route.problem or isinstance(seconds, str) else self._make(route, seconds)
 
     def _draw_form(self) -> None:
-        route, seconds = self._route(), self._seconds()
+        if not self.is_working:
+            self._shown_route = self._route_to(self.choice, self._endpoint.value.strip())
+            self._show_fields(self._shown_route.drive)
+        route = self._with_fields(self._shown_route)
+        seconds = self._seconds()
+        keys = [("tab", "Field"), ("up down", "Who")] if len(self._choices) > 1 else [("tab", "Field")]
+        if route.problem or isinstance(seconds, str):
+            lines = self.status_lines(route.problem or str(seconds))
+        else:
+            # A small window has room for only one of them.
+            details = self.status_lines() or terms(route, self._now_s() + seconds, self.line_width)
+            lines = [*self.paragraphs(_effect(route), self.line_width), *details]
+            keys.insert(0, ("enter", "Make and copy the link"))
+        self._above.set_lines(self.choice_lines("who"))
+        self._below.set_lines([(), *lines, (), self.buttons([*keys, ("esc", "Cancel")])])
+
+    def _show_fields(self, drive: DriveRoute | None) -> None:
+        self._endpoint_row.display = self.choice is Audience.PRESIGNED
+        self._address_row.display = drive is not None
+        self._port_row.display = bool(drive and drive.host)
+        self._port.placeholder = str(drive.port) if drive else ""
         if self._endpoint_row.display and not self._endpoint.value:
             self.set_focus(self._endpoint)
-        elif self.focused is not self._endpoint or not self._endpoint_row.display:
+        elif not (self.focused and self.focused.parent and self.focused.parent.display):
             self.set_focus(self._duration)
-        problem = route.problem or (seconds if isinstance(seconds, str) else "")
-        expires_s = None if isinstance(seconds, str) else self._now_s() + seconds
-        lines = [] if route.problem else terms(route, expires_s, self.line_width)
-        if route.starts:
-            lines += self.paragraphs(
-                [f"Enter starts a gateway on {route.host}, inside this dashboard."], self.line_width
-            )
-        enter = [] if problem else [("enter", "Make and copy the link")]
-        buttons = self.buttons([*enter, ("up down", "Who"), ("esc", "Cancel")])
-        self._above.set_lines(self.choice_lines("who"))
-        self._below.set_lines([(), *lines, *self.status_lines(problem), (), buttons])
 
     # -- the link
 
     def on_key(self, event: events.Key) -> None:
-        if self.outcome is None or event.key not in ("c", "q", "t"):
+        if self.outcome is None or event.key not in ("c", "q", "s", "t"):
             return
         event.stop()
         if event.key == "c":
             self.app.copy_to_clipboard(self.outcome.url)
+        elif event.key == "s":
+            self._hidden = False
+            self.draw()
         elif event.key == "t":
             if not self.app.is_web:
                 self.run_worker(show_plain_text(self.app, self.outcome.url), exclusive=True, exit_on_error=False)
@@ -119,13 +173,14 @@ class ShareDialog(FormDialog[Audience, SharedLink]):
     def _draw_link(self, link: SharedLink) -> None:
         fits = len(link.url) <= self.app.size.width - MARGIN
         width = max(self.line_width, len(link.url) if fits else 0)
-        above = [*unbroken(link.url, width), (), *terms(link.route, link.expires_s, width)]
-        above += self.paragraphs([cell(_LATER_CONTENT, "dim")], width)
+        shown = [cell("hidden for a screenshot: press s", "dim")] if self._hidden else unbroken(link.url, width)
+        above = [*shown, (), *terms(link.route, link.expires_s, width)]
+        above += self._warnings(link.route, width)
         below = self.paragraphs([cell("The link was copied, if the terminal allows clipboard access.", "dim")], width)
         alone = self._code_within(link.url, self.app.size.height - _BORDER)
         code = self._code_within(link.url, self.app.size.height - _BORDER - _PADDING - len(above) - len(below) - 1)
         only_code = self._only_code and bool(alone) and not code
-        if not alone:
+        if not alone and not self._hidden:
             below += self._why_no_code(link.url)
         shows_code = [("q", "QR code")] if alone and not code else []
         shows_text = [] if fits or self.app.is_web else [("t", "Text to select")]
@@ -140,7 +195,7 @@ class ShareDialog(FormDialog[Audience, SharedLink]):
 
     def _code_within(self, url: str, lines: int) -> Code:
         """Return the QR code of `url` if it fits into the dialog's width and `lines` lines, or else ()."""
-        return () if self.glyphs.box == "ascii" else code_within(url, self.line_width, lines)
+        return () if self._hidden or self.glyphs.box == "ascii" else code_within(url, self.line_width, lines)
 
     def _why_no_code(self, url: str) -> list[Cell]:
         if self.glyphs.box == "ascii":
@@ -150,3 +205,17 @@ class ShareDialog(FormDialog[Audience, SharedLink]):
         else:
             why = "The link is too long for a QR code in this dialog."
         return self.paragraphs([cell(why, "warn")], self.line_width)
+
+
+def _effect(route: Route) -> list[str | Cell]:
+    """Return the paragraphs that say what Enter does besides making the link."""
+    if route.host:
+        return [f"Enter opens a port on {route.host}, inside this dashboard."]
+    if route.drive is None:
+        return []
+    effect = [] if route.drive.running else drive_start(route.drive)
+    if saves_address(route.drive) and route.drive.address:
+        effect.append("The drive restarts and keeps this URL. Logins can then make links too.")
+    elif saves_address(route.drive):
+        effect.append("The drive restarts without its URL. Logins can then make no links.")
+    return effect

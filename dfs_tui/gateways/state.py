@@ -1,4 +1,4 @@
-"""The gateways that are running, and the choices and results of sharing a file or creating an access key."""
+"""The gateways that are running, who has access, and the choices and results of giving access."""
 
 from __future__ import annotations
 
@@ -6,17 +6,19 @@ from enum import StrEnum
 
 import msgspec
 
-from dfs_core.client import AccessKey, RunningDrive
+from dfs_core.client import AccessEntry, AccessKey, LinkEntry, OperatorStatus, RunningDrive
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.nodes.state import node_rows
 
 LOOPBACK = "127.0.0.1"
+ALL_ADDRESSES = "0.0.0.0"
+Grant = AccessEntry | LinkEntry | OperatorStatus  # a row of the list "Who has access"
 
 
 class Gateway(msgspec.Struct, frozen=True):
     """An S3 gateway or a `drive`, and its node. `node` is that node's row id in the Nodes view, and `name` its name.
 
-    A gateway that runs inside this dashboard is `own`, and uses any node.
+    A gateway that runs inside this dashboard is `own`, uses any node, and serves only `files`.
     """
 
     address: str
@@ -25,6 +27,7 @@ class Gateway(msgspec.Struct, frozen=True):
     own: bool = False
     serves_s3: bool = True
     drive: RunningDrive | None = None
+    files: tuple[str, ...] = ()
 
     @property
     def id(self) -> str:
@@ -48,27 +51,45 @@ def link_to_node(view: ClusterView, row_id: str) -> str:
     return next((link for link, found in view.reports.items() if found.report.node == node and view.is_up(link)), "")
 
 
+def connected_full_nodes(view: ClusterView) -> dict[str, str]:
+    """Return the names of the nodes on which this dashboard can start a gateway, by their connections."""
+    reports = {link: view.reports[link].report for link in sorted(view.reports) if view.is_up(link)}
+    return {link: report.name for link, report in reports.items() if report.role == "full"}
+
+
+def grants(view: ClusterView) -> dict[str, Grant]:
+    """Return everybody who has access, by id. Returns nothing unless the list is complete."""
+    if not isinstance(view.access, tuple):
+        return {}
+    return {
+        **{link.id: link for link in view.shared_links},
+        **{key.access_key_id: key for key in view.access},
+        **{operator.node: operator for operator in view.operators},
+    }
+
+
 class Audience(StrEnum):
     """The people for whom a link is meant. The values are the labels in the Share dialog."""
 
-    MACHINE = "this machine"
-    NETWORK = "my network"
-    ANYBODY = "anybody, through a gateway"
+    MACHINE = "only the node's machine"
+    NETWORK = "phones and other machines"
+    PRESIGNED = "anybody, as a direct download from an S3 gateway"
+    TEMPORARY = "my network, as a direct download while this dashboard runs"
 
 
 class Route(msgspec.Struct, frozen=True):
-    """How a link reaches its audience: through the running gateway at `endpoint`, or through the dashboard's own
-    gateway on the address `host`. `problem` is the reason why neither is possible, or "".
+    """How a link reaches its audience: through a `drive`, through the S3 gateway at `endpoint`, or through the
+    dashboard's own gateway on the address `host`. `problem` is the reason why it cannot, or "".
     """
 
     endpoint: str = ""
     host: str = ""
-    starts: bool = False  # the dashboard's own gateway is not running yet
+    drive: DriveRoute | None = None
     problem: str = ""
 
 
 class SharedLink(msgspec.Struct, frozen=True):
-    """A link to a file. `expires_s` is a Unix time."""
+    """A link to a file or a folder. `expires_s` is a Unix time."""
 
     url: str
     route: Route
@@ -115,9 +136,10 @@ class DriveAudience(StrEnum):
 
 
 class DriveRoute(msgspec.Struct, frozen=True):
-    """The drive for a device, on the node called `name`: a `running` one, or one to start at `host` and `port` through
+    """The drive to use, on the node called `name`: a `running` one, or one to start at `host` and `port` through
     the connection `link`. `problem` is the reason why neither is possible, or "". `replaces` is the URL of a
     drive that ends when this one starts. `address` is the URL that the device uses instead of the drive's own, or "".
+    `version` is the node's release, if that is known.
     """
 
     name: str = ""
@@ -128,6 +150,7 @@ class DriveRoute(msgspec.Struct, frozen=True):
     problem: str = ""
     replaces: str = ""
     address: str = ""
+    version: str = ""
 
 
 class DeviceLogin(msgspec.Struct, frozen=True):

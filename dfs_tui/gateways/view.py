@@ -1,19 +1,21 @@
-"""The Sharing view (tab 7): the addresses of the drives and S3 gateways, and the access keys for them."""
+"""The Sharing view (tab 7): the addresses of the drives and S3 gateways, and everybody who has access."""
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from textual.app import ComposeResult
 
-from dfs_core.client import AccessEntry
+from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus
 from dfs_core.client.texts.change_preview_text import describe_access
-from dfs_core.problems.advice import MAKE_KEY
+from dfs_core.client.texts.link_issuers import is_issuer, maker_of
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.gateways.detail import client_section, links_section, selected_section
-from dfs_tui.gateways.state import Gateway, drives, gateways
+from dfs_tui.gateways.state import Gateway, Grant, drives, gateways, grants
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, cell
 from dfs_tui.widgets.sections import SectionsBox
@@ -31,11 +33,13 @@ GATEWAY_COLUMNS = (
     Column("ends", "ENDS", 19, priority=1),
 )
 ACCESS_COLUMNS = (
-    Column("name", "NAME", 12, flex=1),
-    Column("id", "ACCESS KEY ID", 20),
-    Column("rights", "PERMISSIONS", 18),
-    Column("bucket", "BUCKET", 12, flex=1),
-    Column("created", "CREATED", 16, priority=1),
+    Column("name", "NAME", 14, flex=1),
+    Column("kind", "KIND", 8),
+    Column("rights", "MAY", 18),
+    Column("bucket", "FOLDER OR FILE", 14, flex=2),
+    Column("ends", "ENDS", 10),
+    Column("id", "ID", 21, priority=1),
+    Column("created", "CREATED", 16, priority=2),
 )
 
 
@@ -44,16 +48,45 @@ def gateway_cells(gateway: Gateway) -> Row:
     return {
         "address": cell(fmt.printable(gateway.address), "strong"),
         "node": cell("this dashboard" if gateway.own else fmt.printable(gateway.name)),
-        "kind": cell("drive" if gateway.drive else "S3, links" if gateway.serves_s3 else "links only", "dim"),
+        "kind": cell("drive" if gateway.drive else "S3" if gateway.serves_s3 else "links only", "dim"),
         "ends": cell("with this dashboard" if gateway.own else "", "warn"),
     }
 
 
-def access_cells(key: AccessEntry) -> Row:
-    """Return the cells of one row in the table of access keys."""
+def access_cells(grant: Grant, operators: Iterable[OperatorStatus] = ()) -> Row:
+    """Return the cells of one row in the table "Who has access"."""
+    if isinstance(grant, LinkEntry):
+        return _link_cells(grant, maker_of(grant, operators))
+    return _key_cells(grant) if isinstance(grant, AccessEntry) else _operator_cells(grant)
+
+
+def _link_cells(link: LinkEntry, maker: str) -> Row:
+    return {
+        "name": cell(f"by {fmt.printable(maker)}"),
+        "kind": cell("link"),
+        "rights": cell("read (paused)", "dim") if link.paused else cell("read"),
+        "bucket": cell(fmt.printable(link.path)),
+        "ends": cell(fmt.when(link.expires_ms / 1000).partition(" ")[0]),
+        "id": cell(fmt.printable(link.id)),
+        "created": cell(fmt.when(link.created_ms / 1000), "dim"),
+    }
+
+
+def _operator_cells(operator: OperatorStatus) -> Row:
+    return {
+        "name": cell(fmt.printable(operator.name), "strong"),
+        "kind": cell("operator"),
+        "rights": cell(fmt.printable(operator.can), "" if operator.can == "read" else "accent"),
+        "bucket": cell("all", "dim"),
+        "id": cell(fmt.short_id(operator.node)),
+    }
+
+
+def _key_cells(key: AccessEntry) -> Row:
     rights, scope = describe_access(key)
     return {
         "name": cell(fmt.printable(key.name), "strong"),
+        "kind": cell("public" if key.public else "signer" if is_issuer(key) else "login"),
         "id": cell(fmt.printable(key.access_key_id)),
         "rights": cell(rights, "dim" if key.ended else "bad" if key.public else "" if key.read_only else "accent"),
         "bucket": cell(fmt.printable(scope), "" if key.bucket else "dim"),
@@ -61,13 +94,16 @@ def access_cells(key: AccessEntry) -> Row:
     }
 
 
-def gateways_empty() -> list[Cell]:
+def gateways_empty(*, changeable: bool) -> list[Cell]:
     """Return the placeholder text for when no gateway is running."""
+    heading = cell("No drive or S3 gateway is running.", "strong")
+    if not changeable:
+        return [heading]
     return [
-        cell("No drive or S3 gateway is running.", "strong"),
+        heading,
         cell("L here shares folders with a phone or a browser, and starts the drive."),
-        cell("L on a file in Files (4) makes a link, and starts a gateway for it."),
-        cell("Run 'dfs-core serve s3' on a node's machine for rclone, restic and others."),
+        cell("L in Files (4) makes a link to a file or a folder."),
+        cell("B starts the S3 gateway, for rclone, restic and others."),
     ]
 
 
@@ -79,13 +115,17 @@ def access_empty(keys: tuple[AccessEntry, ...] | str | None) -> list[Cell]:
         return [cell("Loading the access keys ...", "dim")]
     if isinstance(keys, str):
         return [cell(f"Could not list the access keys: {fmt.printable(keys)}", "warn")]
-    return [cell("There are no access keys. Press A to create one."), cell(f"In a shell, {MAKE_KEY()}.", "dim")]
+    return [cell("There are no access keys or links.")]
+
+
+def _counts(listed: Iterable[Grant]) -> str:
+    nouns = {LinkEntry: "link", AccessEntry: "access key", OperatorStatus: "operator"}
+    counts = Counter(nouns[type(grant)] for grant in listed)
+    return ", ".join(fmt.plural(count, noun) for noun, count in counts.items())
 
 
 class GatewaysPane(Pane):
-    """The Sharing view: S3 gateways and access keys. Secrets are not shown, because nodes do not include them in the
-    list.
-    """
+    """The Sharing view. It shows no secrets, because nodes do not include them in their lists."""
 
     view = "gateways"
     detail: SectionsBox
@@ -95,10 +135,10 @@ class GatewaysPane(Pane):
         super().__init__(
             VirtualTable("gateways", GATEWAY_COLUMNS, sorts="rows", noun="gateway"), SectionsBox("sharing-detail")
         )
-        self.keys = VirtualTable("access", ACCESS_COLUMNS, sorts="rows", noun="access key")
+        self.keys = VirtualTable("access", ACCESS_COLUMNS, sorts="rows", noun="row")
         self.boxes.append(self.keys)
         self._gateways: dict[str, Gateway] = {}
-        self._access: dict[str, AccessEntry] = {}
+        self._access: dict[str, Grant] = {}
         self._awaited = ""  # the id of an access key to select once it is listed
 
     def compose(self) -> ComposeResult:
@@ -112,37 +152,37 @@ class GatewaysPane(Pane):
         self._awaited = access_key_id
         self.screen.set_focus(self.keys, scroll_visible=False)
 
-    def selected(self) -> Gateway | AccessEntry | None:
-        """Return the row under the cursor of the list that has the focus. Without gateways, that is an access key."""
+    def selected(self) -> Gateway | Grant | None:
+        """Return the row under the cursor of the list that has the focus. Without gateways, that is the second list."""
         if self.screen.focused is self.keys or not self._gateways:
             return self._access.get(self.keys.cursor_id)
         return self._gateways.get(self.table.cursor_id)
 
     def _listed(self, view_model: ViewModel) -> list[Gateway]:
         """Return the dashboard's own gateways, then the others that the nodes report."""
-        own = cast("DfsApp", self.app).shares.gateways
-        listed = own.listed()
-        addresses = {gateway.address for gateway in listed}
-        reported = drives(view_model.view) + gateways(view_model.view)
-        return listed + [each for each in reported if each.address not in addresses and not own.has_ended(each.address)]
+        own = cast("DfsApp", self.app).shares.gateways.listed()
+        return own + drives(view_model.view) + gateways(view_model.view)
 
     def show(self, view_model: ViewModel) -> None:
         absent = why_empty(view_model, "Gateways")
         found = self._gateways = {gateway.id: gateway for gateway in self._listed(view_model)}
         self.nodes_by_row = {row: (gateway.node,) for row, gateway in found.items() if gateway.node}
-        self.table.set_title("Gateways", "for browsers, links and S3 clients")
-        self.table.set_rows(list(found), lambda row: gateway_cells(found[row]), empty=absent or gateways_empty())
+        self.table.set_title("Gateways", "tab switches between the lists")
+        empty = absent or gateways_empty(changeable=view_model.changeable)
+        self.table.set_rows(list(found), lambda row: gateway_cells(found[row]), empty=empty)
         listed = view_model.view.access
-        keys = self._access = {key.access_key_id: key for key in listed} if isinstance(listed, tuple) else {}
-        self.keys.set_title("Access keys", fmt.plural(len(keys), "access key") if keys else "")
+        keys = self._access = grants(view_model.view)
+        self.keys.set_title("Who has access", _counts(keys.values()))
         self.keys.set_rows(
-            list(keys), lambda row: access_cells(keys[row]), empty=[] if absent else access_empty(listed)
+            list(keys),
+            lambda row: access_cells(keys[row], view_model.view.operators),
+            empty=[] if absent else access_empty(listed),
         )
         if self._awaited and self.keys.select(self._awaited):
             self._awaited = ""
         self.fit_height(self.table, self.table.full_height + 2, self.size.height * 2 // 5)
         self.detail.set_title("Details")
         selected = self.selected()
-        is_drive = isinstance(selected, Gateway) and selected.drive is not None
-        for_s3 = () if is_drive else (partial(client_section, found.values()),)
+        uses_s3 = selected.serves_s3 if isinstance(selected, Gateway) else isinstance(selected, AccessEntry | None)
+        for_s3 = (partial(client_section, found.values()),) if uses_s3 else ()
         self.detail.show(partial(selected_section, selected), *for_s3, links_section)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,6 +21,7 @@ from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
 
 if TYPE_CHECKING:
+    from dfs_core.client import OperatorStatus
     from dfs_tui.app.event_bridge import Bridge
     from dfs_tui.nodes.invitation import Invitation
 
@@ -123,13 +123,13 @@ class MachineActions(Controller):
             self.show_message("This cluster has no operators.")
         else:
             items = [MenuItem(one.node, one.name, f"can {one.can}, {operator_history(one)}") for one in operators]
-            names = {one.node: one.name for one in operators}
+            by_id = {one.node: one for one in operators}
             menu = MenuDialog("Operators: choose one to remove it", items, self.glyphs)
-            self.ask(menu, partial(self._offer_removal, names))
+            self.ask(menu, lambda node: self.remove_operator(by_id[node]))
 
-    def _offer_removal(self, names: dict[str, str], operator: str) -> None:
+    def remove_operator(self, operator: OperatorStatus) -> None:
         text = "The command lists the invitations and keys that end with this operator, and then asks you."
-        self.app.terminal.offer(f"Remove {names[operator]}?", [text], remove_command(operator))
+        self.app.terminal.offer(f"Remove {operator.name}?", [text], remove_command(operator.node))
 
 
 async def _invite_as_client(bridge: Bridge, role: str) -> Invited:

@@ -56,7 +56,6 @@ from dfs_core.store.base import Usage
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_tui.cluster import events
 from dfs_tui.cluster.empty_view_placeholders import lost
-from dfs_tui.gateways.view import access_empty
 from dfs_tui.widgets.cells import text_of
 from tests.cluster.problems.test_every_kind import ADVICE
 from tests.support.advice_patterns import pattern_of
@@ -937,21 +936,19 @@ async def test_a_folder_is_synced_once_the_home_directory_is_writable(own_world)
     assert "come back" not in (await own_world.run(*sync))[1]
 
 
-@covers(advice.GET_CERTIFICATE, advice.MAKE_KEY)
+@covers(advice.GET_CERTIFICATE)
 async def test_the_dashboard_explains_how_to_get_access(own_world):
     refused = view_of(
         events.SourceOpened("nas", can_run_nodes=False, attached="nas:1"),
         events.LinkLost("nas", "refused", 12.0, denied=True),
     )
-    output = "\n".join(map(text_of, lost(refused, 1.0))) + "\n".join(map(text_of, access_empty(())))
-    assert advice.GET_CERTIFICATE()[1:] in output and advice.MAKE_KEY() in output
-    _seen.update((advice.GET_CERTIFICATE, advice.MAKE_KEY))
+    output = "\n".join(map(text_of, lost(refused, 1.0)))
+    assert advice.GET_CERTIFICATE()[1:] in output
+    _seen.add(advice.GET_CERTIFICATE)
     invitation = await run_command(own_world, "dfs-core invite --role operator")
     await run_command(own_world, f"dfs-core join {token_of(invitation)}", folder="laptop")
     where = ("--connect", str(own_world.node.ready_line["listen"]))
     assert "full, ready" in await run_command(own_world, "dfs-core status", *where)
-    await run_command(own_world, "dfs-core access create NAME --objects-only")
-    assert "NAME" in await run_command(own_world, "dfs-core access list")
 
 
 # -- advice that is followed outside dfs: only check that it appears in its situation

@@ -16,5 +16,6 @@ def scanned(text: str) -> str:
     blank = [(False,) * width] * 4
     rows = [*blank, *(tuple(HALVES[half][low] for half in line) for line in cells for low in (0, 1)), *blank]
     pixels = b"".join(bytes(0 if dark else 255 for dark in row for _ in range(SCALE)) * SCALE for row in rows)
-    (found,) = zxingcpp.read_barcodes(memoryview(pixels).cast("B", shape=[len(rows) * SCALE, width * SCALE]))
+    image = memoryview(pixels).cast("B", shape=[len(rows) * SCALE, width * SCALE])
+    (found,) = zxingcpp.read_barcodes(image, formats=zxingcpp.BarcodeFormat.QRCode)  # a row can resemble a bar code
     return str(found.text)

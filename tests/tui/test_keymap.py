@@ -53,7 +53,7 @@ def test_each_key_has_one_action_in_a_view():
 
 def test_no_key_that_moves_in_other_programs_destroys_anything():
     changing = {action.id for action in ACTIONS if not action.reads and MOVING_ELSEWHERE & set(action.keys)}
-    assert changing == {"share", "share_folders", "recovery", "unlock"}, "they open a dialog, and remove nothing"
+    assert changing == {"share", "share_folders", "s3", "recovery", "unlock"}, "they open a dialog, and remove nothing"
 
 
 async def test_the_help_of_each_view_fits_80x24_and_names_its_own_keys(monkeypatch):

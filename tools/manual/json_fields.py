@@ -425,6 +425,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "url": "the address for browsers and WebDAV clients",
         "fingerprint": "SHA-256 of the drive's generated certificate authority; empty if it has none",
         "by_node": "whether the node runs the drive because of its setting `drive`",
+        "public_url": "the address in its links, from `drive_url` or `--url`; empty if it has none",
     },
     MountStatus: {
         "directory": "the mount point",

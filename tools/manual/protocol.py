@@ -22,6 +22,7 @@ from dfs_core.encoding import (
     delta_messages,
     disk_messages,
     folder_move_messages,
+    gateway_messages,
     job_messages,
     link_messages,
     peer_messages,
@@ -55,6 +56,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "Turning autolock on and off": declared_in(autolock_switch_messages),
     "Disks": declared_in(disk_messages),
     "Links of the drive": declared_in(link_messages),
+    "Settings of the gateways": declared_in(gateway_messages),
 }
 ROLES = ("full", "vault", "operator", "local", "joiner", "recovery")
 

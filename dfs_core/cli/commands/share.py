@@ -1,4 +1,4 @@
-"""`dfs-core share`: create a presigned URL with which people without an access key can download one file."""
+"""`dfs-core share`: create a link with which people without an access key can download a file or a folder."""
 
 from __future__ import annotations
 
@@ -19,26 +19,54 @@ if TYPE_CHECKING:
 @click.argument("key", type=KEY)
 @click.option("--for", "for_s", type=DURATION, default="7d", show_default=True, help="How long the URL is valid.")
 @click.option(
-    "--endpoint", metavar="URL", default="", help="Public URL of the S3 gateway. Default: the running gateway."
+    "--endpoint", metavar="URL", default="", help="Public URL of the S3 gateway or the drive. Default: the running one."
 )
+@click.option("--drive", is_flag=True, help="Make a link of the drive for a file too.")
 @node_options
-def share(key: str, for_s: float, endpoint: str, where: NodeSelector) -> int:
-    """Print a presigned URL with which anyone can download the file KEY.
+def share(key: str, for_s: float, endpoint: str, drive: bool, where: NodeSelector) -> int:
+    """Print a link with which anyone can download the file or folder KEY.
 
-    The URL names the key, not a version: until it expires, it serves whatever is stored under KEY, even a file that is
-    stored there after 'rm --purge'.
+    A folder gets a link of the drive ('dfs-core serve drive'), which opens in a browser and is valid for at most 30
+    days. 'dfs-core access list --links' lists these links, and 'dfs-core access revoke' ends one.
 
-    The URL points to an S3 gateway of the cluster ('dfs-core serve s3') and is valid for at most 7 days. 'dfs-core
-    access revoke links' revokes all such URLs.
+    A file gets a presigned URL of an S3 gateway ('dfs-core serve s3'), which is valid for at most 7 days. It names the
+    key, not a version: until it expires, it serves whatever is stored under KEY, even a file that is stored there after
+    'rm --purge'. Such URLs are not listed; 'dfs-core access revoke links' revokes them all.
     """
-    from dfs_core.gateway.share_links import advice, link_to
+    from dfs_core.gateway.drive_links import folder_named
+
+    async def make(client: Client) -> tuple[str, list[str]]:
+        if drive or key.endswith("/") or await folder_named(client, key):
+            return await _drive_link(client, key, for_s, endpoint)
+        return await _presigned_url(client, key, for_s, endpoint)
 
     async def run(client: Client) -> int:
-        url = await with_wait_notice(client, link_to(client, key, for_s, endpoint))
+        url, notes = await with_wait_notice(client, make(client))
         out(url)
-        say(f"until it expires, this URL also serves any file that is later stored as {key!r}")
-        if hint := advice(url):
-            say(hint)
+        for note in filter(None, notes):
+            say(note)
         return 0
 
     return with_client(where, run)
+
+
+async def _presigned_url(client: Client, key: str, for_s: float, endpoint: str) -> tuple[str, list[str]]:
+    from dfs_core.gateway.share_links import advice, link_to
+
+    url = await link_to(client, key, for_s, endpoint)
+    return url, [f"until it expires, this URL also serves any file that is later stored as {key!r}", advice(url)]
+
+
+async def _drive_link(client: Client, key: str, for_s: float, endpoint: str) -> tuple[str, list[str]]:
+    from dfs_core.client import RunningDrive
+    from dfs_core.gateway.drive_links import address_of, choose_drive, drive_link, link_warnings, shareable_path
+    from dfs_core.gateway.share_links import Reach, reach_of
+    from dfs_core.model.shared_links import check_drive_url
+
+    path = await shareable_path(client, key)
+    drive = RunningDrive(check_drive_url(endpoint)) if endpoint else choose_drive(await client.peers(), path)
+    address = address_of(drive)
+    notes = link_warnings(path, has_own_authority=bool(drive.fingerprint) and address == drive.url)
+    if reach_of(address) is Reach.THIS_MACHINE:
+        notes.append("this link works only on the drive's machine; for others, see 'dfs-core serve drive --help'")
+    return await drive_link(client, path, for_s, address), notes

@@ -13,7 +13,14 @@ from dfs_core.client.connections.connection import Calls, label_link_errors
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.local_files.upload_sources import open_file
 from dfs_core.encoding import admin_messages as messages
-from dfs_core.encoding import alert_messages, autolock_messages, choice_messages, disk_messages, link_messages
+from dfs_core.encoding import (
+    alert_messages,
+    autolock_messages,
+    choice_messages,
+    disk_messages,
+    gateway_messages,
+    link_messages,
+)
 from dfs_core.encoding.control_messages import (
     ConfirmRecovery,
     Drilled,
@@ -70,6 +77,7 @@ if TYPE_CHECKING:
     from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
     from dfs_core.encoding.choice_messages import ExpectedBackup
     from dfs_core.encoding.disk_messages import DiskChanged
+    from dfs_core.encoding.gateway_messages import S3Setting
     from dfs_core.encoding.link_messages import LinkEntry, LinkFound
     from dfs_core.model.disk_report import DiskReport
 
@@ -120,6 +128,21 @@ class AdministrationCalls(Calls):
         The node saves the address as its setting `drive`. Raises ConfigError if the drive cannot start.
         """
         return (await self._call(messages.SetDrive(listen), messages.DriveSet)).drive
+
+    async def set_drive_url(self, url: str) -> RunningDrive:
+        """Save the public address of the connected node's drive, or remove it with "". A running drive restarts."""
+        return (await self._call(gateway_messages.SetDriveUrl(url), messages.DriveSet)).drive
+
+    async def s3_setting(self) -> S3Setting:
+        """Return the S3 gateway that the connected node runs because of its setting `s3`."""
+        return await self._call(gateway_messages.GetS3(), gateway_messages.S3Setting)
+
+    async def set_s3(self, listen: str) -> S3Setting:
+        """Make the connected node run an S3 gateway at `listen` (HOST:PORT), and return it. An empty `listen` stops it.
+
+        The node saves the address as its setting `s3`. Raises ConfigError if the gateway cannot start.
+        """
+        return await self._call(gateway_messages.SetS3(listen), gateway_messages.S3Setting)
 
     async def examine(self) -> list[MemberExamined]:
         """Test the connectivity between this node and the others, and measure clock skew. Takes a few seconds."""
@@ -341,6 +364,13 @@ class AdministrationCalls(Calls):
         links, or if a node runs an older release.
         """
         return await self._call(link_messages.CreateLink(issuer_id, path, valid_s), link_messages.LinkFound)
+
+    async def share_path(self, path: str, valid_s: int) -> LinkFound:
+        """Create a link like `create_link`, for the access key `links`, which is created on first use.
+
+        An operator gets an access key of its own instead, so its links end when it is removed.
+        """
+        return await self._call(link_messages.SharePath(path, valid_s), link_messages.LinkFound)
 
     async def find_link(self, link_id: str) -> LinkFound:
         """Return a link of the drive with its secret. Only programs on the node's machine may call this.

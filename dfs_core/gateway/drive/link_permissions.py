@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from dfs_core.gateway.body import Body
-from dfs_core.gateway.dispatch import S3Dispatcher
+from dfs_core.gateway.dispatch import S3Dispatcher, authorize_top_level
 from dfs_core.gateway.drive.permissions import Permissions
+from dfs_core.gateway.key_mapping import TOP_LEVEL
 from dfs_core.gateway.request import Access, Peer, S3Request, access_denied
 from dfs_core.gateway.server import NO_BODY
 
@@ -31,7 +32,12 @@ class LinkPermissions(Permissions):
     ) -> S3Request:
         if method not in ("GET", "HEAD") or query or not (key == self._path or self._is_in_folder(key)):
             raise access_denied()
-        return await super().require(method, key, headers)
+        if "/" in key:
+            return await super().require(method, key, headers)
+        # Members see no file that is outside all buckets, so only the owner or an operator can have shared this one.
+        request = self._request(method, TOP_LEVEL, key, headers=headers)
+        authorize_top_level(request)
+        return request
 
     async def may_list(self, prefix: str, delimiter: str = "/") -> bool:
         return self._is_in_folder(prefix) and await super().may_list(prefix, delimiter)

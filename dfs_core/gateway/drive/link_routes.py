@@ -13,9 +13,9 @@ from dfs_core.client import AccessKey, KeyNotFound, LinkEntry, LinkFound, Refuse
 from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
-from dfs_core.gateway.drive.link_visits import url_of_link
 from dfs_core.gateway.drive.responses import json_reply, reply
 from dfs_core.gateway.drive.selections import read_selection, selected_paths
+from dfs_core.gateway.drive_links import url_of_link
 from dfs_core.gateway.request import with_failover
 from dfs_core.model.shared_links import PER_ISSUER_MAX, VALID_S_MAX
 

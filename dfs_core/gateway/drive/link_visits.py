@@ -45,10 +45,6 @@ _Handler = Callable[[DriveRequest], Awaitable[web.StreamResponse]]
 log = logging.getLogger("dfs.drive")
 
 
-def url_of_link(drive_url: str, found: LinkFound) -> str:
-    return f"{drive_url}/.{found.link.id}/#{found.secret}"
-
-
 def is_visit(request: web.BaseRequest) -> bool:
     return _URL.fullmatch(request.raw_path) is not None
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from dfs_core.crypto.access_keys import seal_secret, secret_access_key
+from dfs_core.crypto.access_keys import ID_RANDOM_BYTES, access_key_id, seal_secret, secret_access_key
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import GrantAccess, RevokeAccess
-from dfs_core.encoding.link_messages import CreateLink, EndLink, FindLink, LinkFound, LinksListed, ListLinks
-from dfs_core.errors import InvalidInput, KeyNotFound, Refused
+from dfs_core.encoding.link_messages import CreateLink, EndLink, FindLink, LinkFound, LinksListed, ListLinks, SharePath
+from dfs_core.errors import KeyNotFound, Refused
 from dfs_core.model.layout import LEVEL_LINKS
-from dfs_core.model.shared_links import LINK, VALID_S_MAX, link_id
+from dfs_core.model.shared_links import LINK, check_validity, issuer_name, link_id
 from dfs_core.replication.files.link_reader import LinkReader
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
@@ -35,16 +35,51 @@ class LinksApi:
         self._secrets = secrets
         self._levels = levels
         self._reader = LinkReader(context, secrets)
+        self._finding_issuer = asyncio.Lock()
 
     @answers(CreateLink)
     async def _create(self, exchange: Exchange, request: CreateLink) -> None:
-        context = self._context
-        if not 1 <= request.valid_s <= VALID_S_MAX:
-            raise InvalidInput(f"a link must be valid for between 1 second and {VALID_S_MAX // 86400} days")
-        await catch_up_or_fail(context.consensus)
-        if not await asyncio.to_thread(context.catalog.path_exists, request.path):
+        await self._check(request.path, request.valid_s)
+        await exchange.respond(await self._issue(request))
+
+    @answers(SharePath)
+    async def _share(self, exchange: Exchange, request: SharePath) -> None:
+        await self._check(request.path, request.valid_s)
+        async with self._finding_issuer:
+            issuer_id = await self._issuer_for(exchange.link.peer.digest if exchange.link.peer else b"")
+        await exchange.respond(await self._issue(CreateLink(issuer_id, request.path, request.valid_s)))
+
+    async def _check(self, path: str, valid_s: int) -> None:
+        check_validity(valid_s)
+        await catch_up_or_fail(self._context.consensus)
+        if not await asyncio.to_thread(self._context.catalog.path_exists, path):
             raise Refused("missing", "nothing is stored there yet: add a file first")
         await self._levels.require(LEVEL_LINKS)
+
+    async def _issuer_for(self, operator: bytes) -> str:
+        """Return the id of the access key that issues the links of `operator` or the owner. Creates it on first use."""
+        name = issuer_name(operator.hex())
+        for key in await asyncio.to_thread(self._context.catalog.access_keys):
+            if key.name == name:
+                if not key.read_only or key.bucket or key.can or (operator and key.made_by != operator):
+                    raise Refused("taken", f"links need the name of the access key {name!r}: revoke that key")
+                return key.access_key_id
+        command = GrantAccess(
+            id=self._writer.command_id(),
+            access_key_id=access_key_id(self._writer.command_id()[:ID_RANDOM_BYTES]),
+            name=name,
+            read_only=True,
+            bucket="",
+            epoch=self._secrets().current,
+            wall_ms=int(self._context.clock.wall() * 1000),
+            made_by=operator,
+        )
+        await self._writer.propose(command)
+        self._context.events.record("info", f"access key {command.access_key_id} was created for {name!r}")
+        return command.access_key_id
+
+    async def _issue(self, request: CreateLink) -> LinkFound:
+        context = self._context
         id_ = link_id(self._writer.command_id())
         secrets = self._secrets()
         epoch = secrets.current
@@ -64,7 +99,7 @@ class LinksApi:
         )
         await self._writer.propose(command)
         context.events.record("info", f"{id_} of the drive was created by access key {request.issuer_id}")
-        await exchange.respond(await asyncio.to_thread(self._found, id_, None))
+        return await asyncio.to_thread(self._found, id_, None)
 
     @answers(FindLink)
     async def _find(self, exchange: Exchange, request: FindLink) -> None:

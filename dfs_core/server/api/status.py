@@ -598,7 +598,12 @@ class StatusApi:
                 )
             await self._register_client(exchange, request.gateway[:ADDRESS_LENGTH_MAX], self._info.gateways)
         if (drive := request.drive).url:
-            drive = RunningDrive(drive.url[:ADDRESS_LENGTH_MAX], drive.fingerprint[:ADDRESS_LENGTH_MAX], drive.by_node)
+            drive = RunningDrive(
+                drive.url[:ADDRESS_LENGTH_MAX],
+                drive.fingerprint[:ADDRESS_LENGTH_MAX],
+                drive.by_node,
+                drive.public_url[:ADDRESS_LENGTH_MAX],
+            )
             await self._register_client(exchange, drive, self._info.drives)
         if request.folder.path:
             await self._register_client(exchange, request.folder, self._info.folders)

@@ -14,9 +14,10 @@ import pytest
 
 from dfs_core.client import Client, ConfigError, InvalidInput, RunningDrive
 from dfs_tui.cluster.connect import attached
+from dfs_tui.cluster.controller_base import REACTION_S
 from dfs_tui.cluster.source import SystemClock
 from tests.support.cli import Cli, draw_base_port
-from tests.support.drive import Visitor
+from tests.support.drive import Visitor, opened
 from tests.support.pictures import photo
 from tests.support.waiting import eventually
 from tests.tui.app_driver import dashboard
@@ -156,3 +157,54 @@ async def test_one_action_of_the_dashboard_starts_the_drive_and_signs_a_device_i
         await screen.press("tab", "delete", "y")
         await screen.sees("No drive or S3 gateway is running.")
         assert "drive" not in Path(node.data_dir, "node.toml").read_text()
+
+
+async def test_a_link_and_s3_from_the_dashboard_outlast_it_and_a_restart(make_cluster):
+    cluster = await asyncio.to_thread(make_cluster, 1)
+    port = draw_base_port()
+    (node,) = cluster.nodes()
+    async with await Client.connect(node.control) as client:
+        await client.store("family/a", b"sun")
+    events = []
+
+    def opened_dashboard():
+        source = attached(SystemClock(), control=str(node.control))
+        return dashboard(source=source, clock=SystemClock(), size=(80, 24), folders=True)
+
+    async with opened_dashboard() as screen:
+        screen.app.bridge.tap = events.append
+        await screen.press("4")
+        await screen.sees("family/")
+        await screen.press("L", "tab")
+        await screen.type(str(port))
+        await screen.press("tab")
+        await screen.enter(public := f"http://localhost:{port}")
+        await screen.sees("The link was copied")
+        link = screen.app.clipboard
+        assert link.startswith(f"{public}/.link/")
+        assert link[-10:] not in screen.app.export_screenshot()
+        await screen.press("escape", "7", "B")
+        await screen.sees("(*) only programs on the node's machine")
+        await screen.enter(str(port))
+        await screen.sees("cannot start")
+        await screen.enter(str(port + 1), instead=True)
+        await screen.sees("S3 is on.")
+        assert link.partition("#")[2] not in repr(events)
+
+    await cluster.stop("n1")
+    await cluster.start("n1")
+    async with await Client.connect(node.control) as client, aiohttp.ClientSession() as http:
+        (drive,) = await eventually(partial(drives, client))
+        assert (drive.url, drive.public_url) == (f"http://127.0.0.1:{port}", public)
+        async with opened_dashboard() as screen:
+            await screen.press("7")
+            await screen.sees(f"http://127.0.0.1:{port + 1}")
+            await screen.press("G", "delete")
+            await screen.sees("Stop S3 at")
+            await asyncio.sleep(REACTION_S)  # a dialog that opens late ignores keys at first
+            await screen.press("y")
+            await screen.sees("Stopped S3")
+        await eventually(client.peers, lambda peers: not peers[0].gateways)
+        assert "s3 =" not in Path(node.data_dir, "node.toml").read_text()
+        guest = await opened({"url": link}, Visitor(http, drive.url))
+        assert (await guest("GET", "family/a")).body == b"sun"

@@ -14,10 +14,11 @@ from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.source_settings import POLICY
 from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.source import SystemClock
-from dfs_tui.gateways import device_actions
+from dfs_tui.gateways import device_actions, drive_setup
 from dfs_tui.gateways.render import terms
 from dfs_tui.gateways.state import LOOPBACK, Gateway, Route
 from dfs_tui.widgets.cells import text_of
+from tests.support.virtual_time import advance
 from tests.tui.app_driver import dashboard
 from tests.tui.qr_scanner import scanned
 from tests.unit.gateway.conftest import policy
@@ -35,19 +36,24 @@ async def on(world, size):
             await drive.app.shares.gateways.stop()
 
 
+@pytest.fixture(autouse=True)
+def _network_is_loopback(monkeypatch):
+    monkeypatch.setattr("dfs_tui.gateways.share_actions.machine_addresses", lambda _: [LOOPBACK])
+
+
 async def fetch(url):
     async with aiohttp.request("GET", URL(url, encoded=True)) as response:
         return await response.read()
 
 
-async def test_share_starts_a_gateway_on_loopback_and_its_link_ends_with_it(own_world):
+async def test_a_temporary_link_ends_with_its_gateway(own_world):
     """It takes over a second because it drives a whole dashboard on a real node."""
     await own_world.client.store("my holiday.txt", b"sun")
     async with on(own_world, (80, 24)) as (drive, events):
         await drive.press("4")
         await drive.sees("my holiday.txt")
-        await drive.press("L")
-        await drive.sees("Enter starts a gateway on 127.0.0.1")
+        await drive.press("L", "up")
+        await drive.sees("Enter opens a port on 127.0.0.1")
         await drive.enter("8d")
         assert "between 1 second and 7 days" in drive.text
         assert not drive.app.shares.gateways.listed()
@@ -55,7 +61,7 @@ async def test_share_starts_a_gateway_on_loopback_and_its_link_ends_with_it(own_
         await drive.sees("The link was copied")
         link = drive.app.clipboard
         assert re.fullmatch(r"http://127\.0\.0\.1:\d+/[\w-]{22}/my%20holiday\.txt", link)
-        for text in (link, "only people on this machine", "but the link ends permanently"):
+        for text in (link, "but the link ends permanently"):
             assert text in drive.text
         assert await fetch(link) == b"sun"
         await drive.press("q")
@@ -63,7 +69,7 @@ async def test_share_starts_a_gateway_on_loopback_and_its_link_ends_with_it(own_
         await drive.press("escape", "q")
         await drive.sees("The links that this dashboard serves will stop working.")
         await drive.press("escape", "7")
-        await drive.sees("this dashboard  S3, links")
+        await drive.sees("this dashboard  links only")
         await drive.press("delete", "y")
         await drive.sees("No drive or S3 gateway is running.")
         with pytest.raises(aiohttp.ClientConnectionError):
@@ -83,12 +89,24 @@ async def test_a_link_ends_when_the_dashboard_switches_to_another_cluster(world)
             await fetch(link)
 
 
-async def test_the_loopback_gateway_of_a_remote_node_is_not_offered_for_this_machine(drive):
-    await drive.press("4", "L")
-    assert "Enter starts a gateway" not in drive.text
-    drive.app.clusters.known = {"nas:7400": lambda: drive.app.bridge.source}
-    await drive.press("escape", "L")
-    assert "Enter starts a gateway on 127.0.0.1" in drive.text
+async def test_sharing_lists_the_links_of_members_and_ends_one(own_world):
+    client = own_world.client
+    await client.store("family/holiday/a", b"sun")
+    member = await client.create_access("tablet", bucket="family")
+    kept = await client.share_path("family/", 3600)
+    await advance(1)
+    await client.create_link(member.access_key_id, "family/holiday/", 3600)
+    async with on(own_world, (80, 24)) as (drive, _):
+        await drive.press("7")
+        await drive.sees("2 links, 2 access keys")
+        assert re.search(r"by tablet +link +read +family/holiday/", drive.text)
+        await drive.press("tab", "down", "down", "delete")
+        await drive.sees("1 link of other access keys will keep working.")
+        await drive.press("escape", "g", "delete")
+        await drive.sees("1 other link will still show it.")
+        await drive.press("y")
+        await drive.sees("1 link, 2 access keys")
+    assert await client.list_links() == [kept.link]
 
 
 async def test_sharing_folders_names_missing_ones_and_an_address_that_ends_and_outlasts_an_escape(
@@ -102,9 +120,9 @@ async def test_sharing_folders_names_missing_ones_and_an_address_that_ends_and_o
         return RunningDrive("https://nas:7443")
 
     monkeypatch.setattr(device_actions, "set_drive", start)
-    monkeypatch.setattr(device_actions, "link_to_node", lambda *_: "node")
+    monkeypatch.setattr(drive_setup, "link_to_node", lambda *_: "node")
     row = Gateway(local.url, serves_s3=False, drive=local)
-    for module in ("device_actions", "view"):
+    for module in ("drive_setup", "view"):
         monkeypatch.setattr(f"dfs_tui.gateways.{module}.drives", lambda _: [row])
     await client.store("family/a", b"sun")
     async with on(own_world, (100, 40)) as (drive, _):
@@ -113,7 +131,7 @@ async def test_sharing_folders_names_missing_ones_and_an_address_that_ends_and_o
         assert "S3 CLIENT" not in drive.text
         await drive.press("L", "down")
         await drive.sees(f"{local.url} stops")
-        await drive.press("b", "tab")
+        await drive.press("b", "ctrl+o", "tab")
         await drive.enter("family,new/b c")
         await drive.sees('Not found: "new/b c".')
         assert not await client.list_access()
@@ -123,6 +141,7 @@ async def test_sharing_folders_names_missing_ones_and_an_address_that_ends_and_o
         await drive.sees("Please wait.")
         may_start.set()
         await drive.sees("secret, shown only now")
+        assert [key.read_only for key in await client.list_access()] == [True]
 
 
 async def test_an_existing_key_gets_a_new_code_for_the_address_of_a_proxy(own_world, monkeypatch):
@@ -135,7 +154,7 @@ async def test_an_existing_key_gets_a_new_code_for_the_address_of_a_proxy(own_wo
         await drive.press("7")
         await drive.sees("annas")
         await drive.press("L", "b")
-        await drive.sees("The device gets an access key")
+        await drive.sees("(*) read, write, delete")
         assert drive.app.focused.value == "b"
         await drive.press("escape", "L", "down")
         await drive.sees("Enter shows a new code")
@@ -204,7 +223,7 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
         (Route(host="8.8.8.8"), "which is a public internet address", "only people"),
         (Route(endpoint="https://s3.example.org"), "whenever the gateway at https://s3.example.org runs", "dashboard"),
         (Route(endpoint="http://s3.example.org"), "unencrypted", "only people"),
-        (Route(endpoint="http://localhost:7480"), "only people on this machine", "dashboard"),
+        (Route(endpoint="http://localhost:7480"), "only people on the gateway's machine", "dashboard"),
     ],
 )
 def test_the_terms_of_a_link_say_who_can_use_it_and_when_it_ends(route, said, unsaid):
@@ -219,6 +238,6 @@ async def test_a_long_link_is_on_one_line_or_can_be_shown_without_frames(own_wor
     async with on(own_world, (width, 24)) as (drive, _):
         await drive.press("4")
         await drive.sees("a long name")
-        await drive.press("L", "enter")
+        await drive.press("L", "up", "enter")
         await drive.sees("The link was copied")
         assert (drive.app.clipboard in drive.text, "t Text to select" in drive.text) == (width == 120, width == 80)

@@ -419,6 +419,14 @@ class GeneratedClient:
             api.AccessEntry("website", "DEMOWEBSITE000000003", True, "photos", began - 3_600_000),
         ]
 
+    async def s3_setting(self):
+        return api.S3Setting()
+
+    async def list_links(self):
+        began = int(self._cluster.wall_s * 1000)
+        issuer = "laptop", "DEMOLAPTOP0000000002"
+        return [api.LinkEntry("link/DEMOLINKAAAAAAAA", "photos/", *issuer, began, began + 6 * 86_400_000)]
+
     async def confirm_recovery(self):
         self._cluster.recovery_confirmed = True
 

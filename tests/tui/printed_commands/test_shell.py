@@ -252,7 +252,7 @@ async def _incomplete(user):
         user.running("dfs-core node --data-dir DIRECTORY", "ready", selects=False),
         user.running("dfs-core sync --watch", "watched/", more=" all watched"),
         user.running(f"dfs-core serve drive {listen}", "http://"),
-        user.running("dfs-core serve s3", "http://", more=f" {listen}"),
+        user.running(f"dfs-core serve s3 {listen}", "http://"),
     ):
         await user.repeat(make_link(user.bridge, OwnGateways(), KEY, Route(endpoint="http://127.0.0.1:1"), 60))
 

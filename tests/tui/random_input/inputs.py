@@ -60,6 +60,7 @@ ROUTES = {
     "PromptDialog": "ctrl+p",
     "RetrieveDialog": "4 G r",
     "RoleDialog": "2 A",
+    "S3Dialog": "7 B",
     "ShareDialog": "4 G L",
     "SheetDialog": "E",
     "StoreDialog": "=~/pics",

@@ -234,7 +234,7 @@ async def test_gateways_access_keys_and_operators_are_listed(drive):
     assert "http://127.0.0.1:7480" in drive.text
     await drive.press("y")
     assert "Address" in drive.text
-    await drive.press("escape", "tab", "y")
+    await drive.press("escape", "tab", "down", "y")
     assert "DEMOBACKUPS000000001 --by id" in drive.text
     drive.answer(list_access=mock.AsyncMock(side_effect=SourceError("no majority")))
     await drive.press("escape")

@@ -181,3 +181,28 @@ async def test_the_links_that_a_change_would_pause_are_counted(world, visitor, d
         (["a/b/", "ab"], 2, 1),
     ):
         assert (await dav("POST", box, json.dumps(names), query="linked")).json == {"own": own, "others": others}
+
+
+async def shared(world, dav, *arguments: str) -> Visitor:
+    code, output, *_ = await world.run("share", *arguments, "--endpoint", dav.url)
+    assert code == 0
+    return await opened({"url": output.split()[0]}, dav)
+
+
+@pytest.mark.parametrize("slash", ["", "/"])
+async def test_the_owner_shares_a_folder_with_a_listed_link(world, dav, box, slash):
+    guest = await shared(world, dav, box + slash, "--for", "30d")
+    assert (await guest("GET", f"{box}/first")).body == b"first"
+    assert [link.issuer for link in await world.client.list_links() if link.path == f"{box}/"] == ["links"]
+
+
+async def test_only_the_owner_shares_a_file_that_is_in_no_folder(world, dav, box):
+    name = f"{box}.txt"
+    await world.client.store(name, b"top")
+    await world.client.store(f"{name}.old", b"private")
+    guest = await shared(world, dav, name, "--drive")
+    assert len((await guest("GET", "", query="list")).json["entries"]) == 1
+    assert (await guest("GET", name)).body == b"top"
+    assert await guest.status("GET", f"{name}.old") == 404
+    member = Visitor(dav.http, dav.url, await world.client.create_access(f"{box}-all"))
+    assert await member.status("POST", name, query="share=60") == 404

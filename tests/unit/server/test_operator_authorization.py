@@ -90,9 +90,27 @@ async def test_the_number_of_copies_follows_a_folder_that_is_moved_by_an_operato
 async def test_only_a_manager_starts_or_lists_a_drive(enter):
     """The dashboard sends people and their secrets to the address of a listed drive."""
     storer = await enter("storer", "store")
-    for request in (storer.announce_drive(RunningDrive("https://elsewhere")), storer.set_drive("127.0.0.1:0")):
+    for request in (
+        storer.announce_drive(RunningDrive("https://elsewhere")),
+        storer.set_drive("127.0.0.1:0"),
+        storer.set_drive_url("https://elsewhere"),
+        storer.set_s3("127.0.0.1:0"),
+    ):
         with pytest.raises(NotAllowed):
             await request
+
+
+async def test_only_a_manager_makes_links_and_they_end_with_its_removal(client, enter):
+    storer, manager = await enter("storer", "store"), await enter("manager", "manage")
+    await client.store("box/a", b"a")
+    with pytest.raises(NotAllowed):
+        await storer.share_path("box/", 600)
+    await manager.share_path("box/", 600)
+    await manager.share_path("box/a", 600)
+    owners = await client.share_path("box/", 600)
+    assert len(await manager.list_links()) == 3
+    await client.remove_member("manager")
+    assert await client.list_links() == [owners.link]
 
 
 async def test_only_a_manager_changes_the_rules_of_a_bucket(client, enter):

@@ -1,0 +1,123 @@
+"""The owner's links to files and folders, which the drive serves (`dfs-core share` and the dashboard)."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Iterable
+
+from dfs_core.client import (
+    Client,
+    InvalidInput,
+    KeyNotFound,
+    LinkFound,
+    PeerStatus,
+    Refused,
+    RunningDrive,
+    confirmed_reads,
+)
+from dfs_core.client.filename_key_mapping import to_nfc
+from dfs_core.client.folders.batch_listing_and_hashing import release_of
+from dfs_core.gateway.key_mapping import can_be_bucket
+from dfs_core.gateway.share_links import Reach, reach_of, served_path, signing_key
+from dfs_core.model.shared_links import check_validity as check_validity
+
+_LINKS_RELEASE = (0, 13)
+_TOP_LEVEL_RELEASE = (0, 14)  # the first release whose drives serve links to files that are in no folder
+
+
+def url_of_link(drive_url: str, found: LinkFound) -> str:
+    return f"{drive_url}/.{found.link.id}/#{found.secret}"
+
+
+def address_of(drive: RunningDrive) -> str:
+    """Return the URL at which other people reach `drive`."""
+    return drive.public_url or drive.url
+
+
+def preference(drive: RunningDrive) -> tuple[Reach, bool]:
+    """Return the sort key that puts the most widely reachable drive first."""
+    return reach_of(address_of(drive)), not drive.public_url
+
+
+def choose_drive(peers: Iterable[PeerStatus], path: str) -> RunningDrive:
+    """Return the running drive for a link to `path`. Raises InvalidInput if there is none."""
+    running = [(peer, drive) for peer in peers if peer.liveness in ("self", "up") for drive in peer.drives]
+    if not running:
+        raise InvalidInput(
+            "no drive is running: start one with 'dfs-core serve drive', or give its URL with --endpoint"
+        )
+    peer, drive = min(running, key=lambda each: preference(each[1]))
+    if why := why_too_old(peer.name, peer.version, path):
+        raise InvalidInput(why)
+    if reach_of(address_of(drive)) is Reach.UNKNOWN:
+        raise InvalidInput("the drive listens on all addresses of its machine: give its URL with --endpoint")
+    return drive
+
+
+def why_too_old(node: str, version: str, path: str) -> str:
+    """Return why the drive of a node with this version cannot serve a link to `path`, or "" if it can."""
+    if release_of(version) < _LINKS_RELEASE:
+        return f"{node} runs dfs {version}, whose drive has no links: upgrade it"
+    if "/" not in path and release_of(version) < _TOP_LEVEL_RELEASE:
+        return f"{node} runs dfs {version}, whose drive serves only files in folders: move the file, or upgrade {node}"
+    return ""
+
+
+def link_warnings(path: str, *, has_own_authority: bool) -> list[str]:
+    """Return what the owner must know before sending a link to `path`."""
+    if path.endswith("/"):
+        warnings = ["the link also shows files that are later added to this folder"]
+    else:
+        warnings = ["the link also shows any file that is later stored under this name"]
+    if has_own_authority:
+        warnings.append("a browser without the drive's certificate authority shows a warning")
+    return warnings
+
+
+async def folder_named(client: Client, key: str) -> str:
+    """Return the folder `key` as it is stored, with its slash, or "". A file of that name comes first."""
+    name = key.rstrip("/")
+    for spelling in dict.fromkeys((name, to_nfc(name))):
+        entries = (await client.page_keys(f"{spelling}/", limit=1, folders=True)).entries
+        if entries and (key.endswith("/") or not await _is_file(client, key)):
+            return "/".join(entries[0].key.split("/")[: name.count("/") + 1]) + "/"
+    return ""
+
+
+async def _is_file(client: Client, key: str) -> bool:
+    try:
+        await client.stat(key, holders=False)
+    except KeyNotFound:
+        return False
+    return True
+
+
+async def shareable_path(client: Client, key: str) -> str:
+    """Return the path of a link to `key`. Raises KeyNotFound, or InvalidInput if the drive does not show it."""
+    if not key.strip("/"):
+        raise InvalidInput("a link cannot show the whole cluster: choose a file or a folder")
+    with confirmed_reads():
+        if folder := await folder_named(client, key):
+            if not can_be_bucket(folder.partition("/")[0]):
+                raise InvalidInput(f"{key!r} cannot be shared, because dfs reserves a part of this name")
+            return folder
+        if key.endswith("/"):
+            raise KeyNotFound(key, noun="folder")
+        entry = (await client.stat(key, holders=False)).entry
+    if stat.S_ISLNK(entry.mode):
+        raise InvalidInput(f"{key!r} is a symlink, which the drive does not show: share its target")
+    served_path(entry.key)  # refuses reserved names
+    return entry.key
+
+
+async def drive_link(client: Client, path: str, for_s: float, drive_url: str) -> str:
+    """Create a link to a result of `shareable_path`, and return its URL at the drive `drive_url`."""
+    valid_s = int(check_validity(for_s))
+    try:
+        found = await client.share_path(path, valid_s)
+    except Refused as error:
+        if error.reason != "version":
+            raise
+        # A node of 0.13 needs to be given the issuer, and serves only programs on its machine.
+        found = await client.create_link((await signing_key(client)).access_key_id, path, valid_s)
+    return url_of_link(drive_url, found)
