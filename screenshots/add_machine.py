@@ -1,4 +1,4 @@
-"""Capture the dialog that invites a machine. It needs a node of a real cluster, since a local one invites nobody."""
+"""Capture "To do" and the dialog that invites a machine. The practice cluster suggests nothing, and invites nobody."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ SIZE = (100, 26)
 ADDRESS = "192.168.1.20:7420"  # only shown: the node has no peers that would dial it
 
 
-async def capture(path: Path) -> None:
-    """Save the picture, in which the invitation is hidden."""
+async def capture(directory: Path) -> None:
+    """Save both pictures. The invitation is hidden."""
     await run_command("init", "--name", "desk", "--listen", f"127.0.0.1:{BASE_PORT}")
     clock = SystemClock()
     source = connect.attached(clock, data_dir=str(default_node()), label="this machine")
@@ -32,10 +32,14 @@ async def capture(path: Path) -> None:
         await run_command("recovery", "confirm")
         await camera.until_gone("recovery sheet")
         await camera.until_no_message()
-        await camera.press("A", "enter")
+        await camera.press("C", "j")
+        await camera.until_gone("checking this machine")
+        to_do = await camera.capture()
+        await camera.press("escape", "A", "enter")
         await camera.until_shown("dfs1-")
         assert isinstance(app.screen, InvitationDialog)
         app.screen.hide_secrets()
         await camera.until_shown(HIDDEN)
         screen = await camera.capture()
-    save_png(screen, path)
+    save_png(to_do, directory / "to-do.png")
+    save_png(screen, directory / "add-machine.png")

@@ -56,7 +56,7 @@ def main() -> None:
         with new_home():
             take_views(everything=options.all)
         with new_home():
-            asyncio.run(add_machine.capture(HERE / "add-machine.png"))
+            asyncio.run(add_machine.capture(HERE))
         print(HERE / "add-machine.png")
     if options.only in (None, "gif"):
         with new_home():

@@ -61,6 +61,18 @@ class Kind(NamedTuple):
         remaining = iter(arguments)
         return [str(next(remaining)) if word == "{}" else word for word in words]
 
+    def checked_command(self, problem: Problem) -> list[str]:
+        """Return this kind's command with the values that a node has sent in `problem`, or [] if they do not fit."""
+        words = self.command.split()
+        sent = problem.remedy.command
+        if len(sent) != len(words):
+            return []
+        for at, (word, value) in enumerate(zip(words, sent, strict=True)):
+            is_option = value.startswith("-") and "--" not in words[:at]
+            if value != word and (word != "{}" or is_option):
+                return []
+        return list(sent)
+
     def alert_delay(self, severity: str) -> Delay:
         """Return when a problem of this kind causes an alert."""
         return self.alert or {ERROR: Delay.USUAL, WARNING: Delay.DAY}.get(severity, Delay.NEVER)

@@ -76,10 +76,12 @@ from dfs_tui.nodes.machine_actions import MachineActions
 from dfs_tui.nodes.removal_actions import RemovalActions
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.nodes.unlock_actions import UnlockActions
+from dfs_tui.nodes.upkeep_actions import UpkeepActions
 from dfs_tui.own_node.actions import OwnNodeActions
 from dfs_tui.own_node.setup_actions import SetupActions
 from dfs_tui.peers.actions import PeerActions
 from dfs_tui.repair.actions import RepairActions
+from dfs_tui.repair.sheet_commands import SheetCommands
 from dfs_tui.settings.actions import ClusterSettings
 from dfs_tui.space.actions import SpaceActions
 from dfs_tui.sync.actions import SyncedFolders
@@ -167,6 +169,8 @@ class DfsApp(BaseApp):
         self.unlocking = UnlockActions(self)
         self.links = PeerActions(self)
         self.repair = RepairActions(self)
+        self.sheet = SheetCommands(self)
+        self.upkeep = UpkeepActions(self)
         self.to_do = ToDoActions(self)
         self.logs = LogActions(self)
         self.access = AccessPoller(self)

@@ -25,6 +25,7 @@ from dfs_tui.home.layouts import CARDS_MAX, HEIGHT_MAX, HEIGHT_MIN, height_for
 from dfs_tui.home.newest_files import NewestFiles
 from dfs_tui.home.node_map import NodeMap
 from dfs_tui.home.storage import storage_lines
+from dfs_tui.home.to_do_line import ToDoLine, to_do_text
 from dfs_tui.logs.render import HOME_LOG_COLUMNS, home_log_cells, log_empty
 from dfs_tui.logs.state import LogLine
 from dfs_tui.logs.timeline import TIMELINE_COLUMNS, Incident, incident_step_cells
@@ -89,6 +90,7 @@ class ClusterPane(Pane):
     def __init__(self) -> None:
         super().__init__(NodeMap())
         self.health = Lines("health")
+        self.to_do = ToDoLine("to-do-line")
         self.files = NewestFiles()
         self.transfers = VirtualTable("home-transfers", TRANSFER_COLUMNS, follow="start", sorts="rows", noun="transfer")
         self.traffic = Lines("traffic", classes="panel")
@@ -103,6 +105,7 @@ class ClusterPane(Pane):
 
     def compose(self) -> ComposeResult:
         yield self.health
+        yield self.to_do
         yield self._grid
 
     def boxes_with_node_data(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
@@ -130,6 +133,7 @@ class ClusterPane(Pane):
         has_storage = width >= TWO_COLUMNS_MIN and height >= THREE_ROWS_MIN
         problems = health_lines(view_model, width - 2, max(height // 6, 1), self._weakest, with_room=not has_storage)
         self.health.set_lines(problems)
+        self.to_do.set_lines([to_do_text(view_model)])
         for tone in ("warn", "bad"):
             self.health.set_class(health_tone(view_model) == tone, f"-{tone}")
         incident = view_model.incident
@@ -156,7 +160,8 @@ class ClusterPane(Pane):
             boxes += [self.traffic, *((self.events, self.weak if weak else self.storage) if three else ())]
         stacked = width < TWO_COLUMNS_MIN
         large, nodes = width >= LARGE_MIN[0] and height >= LARGE_MIN[1], len(node_rows(view_model.view))
-        rows = row_heights(height - health_height, nodes, three=len(boxes) > 4)
+        grid_height = height - health_height - 1  # for the line "To do"
+        rows = row_heights(grid_height, nodes, three=len(boxes) > 4)
         if large:
             boxes = [
                 self.table,
@@ -167,7 +172,7 @@ class ClusterPane(Pane):
                 *[self.weak] * weak,
                 self.events,
             ]
-            rows = large_row_heights(height - health_height, nodes, transfers=bool(view_model.transfers))
+            rows = large_row_heights(grid_height, nodes, transfers=bool(view_model.transfers))
         if not height or (arrangement := (boxes, rows, health_height, stacked)) == self._arrangement:
             return
         self._arrangement = arrangement

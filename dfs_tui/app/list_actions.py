@@ -68,6 +68,16 @@ class ListActions(Controller):
         keys = sorted(self.bridge.row_marks[NEWEST].marked) or [table.cursor_id]
         return [entries[key] for key in keys if key in entries]
 
+    def select_only(self, row: str) -> None:
+        """Make `row` the selection of the main table, whatever was marked or filtered."""
+        table = self.app.pane.main_table()
+        while self.clear_marks():  # a range in progress goes first
+            pass
+        if row not in table.ids:
+            self.filter_by("", table)
+        self.app.draw()
+        table.select(row)
+
     def unmark(self) -> None:
         """Clear the marks and redraw. Call this after an action on the marked rows."""
         self.clear_marks()
@@ -314,8 +324,9 @@ class ListActions(Controller):
         """Return the options that make a `dfs-core` command use the cluster on screen."""
         if (options := self.bridge.source.node_options) is not None:
             return options
-        running = (node.control for node in self.bridge.view.local.values() if node.pid and node.control)
-        return ("--control", control) if (control := next(running, "")) else ()
+        nodes = [node for node in self.bridge.view.local.values() if node.control]
+        # Even a stopped one: without an option, the command would act on this machine's real cluster.
+        return ("--control", max(nodes, key=lambda node: bool(node.pid)).control) if nodes else ()
 
     def _copyable(self) -> Copyable | None:
         """Return the object that the row under the cursor represents, or None if there is none."""

@@ -18,7 +18,10 @@ from dfs_core.util.child_python import python_environment
 from dfs_core.util.format import shell_line
 from dfs_tui.cluster.controller_base import Controller, user_environment
 from dfs_tui.cluster.core_command import CoreCommand, Outcome
+from dfs_tui.cluster.local_fs import expand_home, list_directory
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.nodes.state import NodeRow
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.format import printable
@@ -37,10 +40,12 @@ class TerminalCommands(Controller):
     @property
     def is_system_node(self) -> bool:
         """Whether the node on screen is this machine's system service, whose files this user needs sudo for."""
-        record = self._system_node()
+        record = self.system_node
         return record is not None and not is_administrator(record, os.geteuid())
 
-    def _system_node(self) -> RecordedNode | None:
+    @property
+    def system_node(self) -> RecordedNode | None:
+        """The record of this machine's system service, if that is the node on screen."""
         record = system_node()
         if record is None or self.bridge.view.can_run_nodes:
             return None
@@ -55,8 +60,42 @@ class TerminalCommands(Controller):
                     directory = default_node()
         return record if directory is not None and record.names(directory) else None
 
+    @property
+    def is_remote(self) -> bool:
+        """Whether the dashboard reaches the cluster over the network, as an operator."""
+        return "--connect" in (self.bridge.source.node_options or ())
+
+    def is_here(self, row: NodeRow) -> bool:
+        """Return whether the dashboard reaches the node of `row` on this machine."""
+        reports = self.bridge.view.reports.values()
+        return row.local or (not self.is_remote and any(each.report.node == row.node for each in reports))
+
+    def on_node(self, row: NodeRow, *arguments: str, needs_root: bool = False) -> CoreCommand:
+        """Return the command for the node of `row`. Other machines are taken to be set up like this one."""
+        command = CoreCommand(arguments, sudo=needs_root and self.is_system_node)
+        if local := self.bridge.view.local.get(row.id):
+            return CoreCommand(tuple(command.words([], ["--control", local.control])), selects_node=False)
+        return command if self.is_here(row) else command._replace(machine=row.name)
+
+    def ask_path(self, title: str, about: str, then: Callable[[str], None], initial: str = "") -> None:
+        """Ask for a path that a command needs. `then` gets it absolute, since no shell will expand it."""
+        from dfs_tui.widgets.path_dialogs import PathDialog
+
+        def chosen(typed: str) -> None:
+            try:
+                then(str(expand_home(typed).absolute()))
+            except SourceError as error:
+                self.show_message(str(error), Level.WARNING)
+
+        footer = [(), PathDialog.buttons([("enter", "Continue"), ("tab", "complete"), ("esc", "Cancel")])]
+        above = [cell(about), ()]
+        dialog = PathDialog(
+            title, "path", initial, list_directory, str, lambda _: [()], lambda: footer, self.glyphs, above=above
+        )
+        self.ask(dialog, chosen)
+
     def _node_options(self, command: CoreCommand) -> Sequence[str]:
-        if command.sudo and (record := self._system_node()):
+        if command.sudo and (record := self.system_node):
             return "--data-dir", record.data_dir  # root may have another default node
         return self.app.lists.node_options()
 

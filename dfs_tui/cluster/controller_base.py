@@ -20,7 +20,7 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.keymap import in_view, key_name
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, Glyphs, MenuItem
-from dfs_tui.widgets.confirm_dialogs import ConfirmDialog, MenuDialog
+from dfs_tui.widgets.confirm_dialogs import Choice, ConfirmDialog, MenuDialog
 from dfs_tui.widgets.dialog import Dialog
 from dfs_tui.widgets.lent_terminal import lent_terminal
 
@@ -105,6 +105,11 @@ class Controller:
             return
         with_keys = [replace(item, key=self._working_key(item.id)) for item in items]
         self.ask(MenuDialog(title, with_keys, self.glyphs), then)
+
+    def choose_from(self, title: str, choices: Sequence[Choice]) -> None:
+        """Open a menu, and run the choice that the user takes."""
+        items = [MenuItem(str(at), each.label, each.text) for at, each in enumerate(choices)]
+        self.ask(MenuDialog(title, items, self.glyphs), lambda at: choices[int(at)].run())
 
     def _working_key(self, name: str) -> str:
         """Return a key that runs the action `name` in the view on screen, or "". Enter belongs to the menu."""

@@ -1,31 +1,83 @@
-"""Open the dialog "To do", and dismiss suggestions."""
+"""Open the dialog "To do", start its remedies, and dismiss suggestions."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
+from dfs_core.client import DfsError, problems_of
+from dfs_core.problems.problem import Problem
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.home.to_do_dialog import ToDoDialog
+from dfs_tui.cluster.core_command import CoreCommand
+from dfs_tui.cluster.local_fs import with_deadline
+from dfs_tui.cluster.source import CALL_S, SourceError, with_names
+from dfs_tui.cluster.state import node_names
+from dfs_tui.home.problem_list import is_for_practice
+from dfs_tui.home.to_do_dialog import Item, ToDoDialog
+from dfs_tui.widgets.confirm_dialogs import Choice
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
+
+_PRACTICE = (
+    "This cluster is for practice: all copies are on this machine. A real one keeps them on three or more machines."
+    " The practice files are not moved."
+)
+_WAYS_TO_A_REAL_CLUSTER = {
+    "create_cluster": "Create a cluster on this machine",
+    "join_cluster": "Join with an invitation",
+}
 
 
 class ToDoActions(Controller):
     """The controller of the list of problems."""
 
     def do_to_do(self) -> None:
-        self.show_dialog(ToDoDialog(self.app.view_model, self._dismiss))
+        from dfs_tui.home.remedies import remedies_for  # imported late, to keep startup fast
 
-    def _dismiss(self, kind: str) -> None:
-        self.run(dismiss_suggestion(self.bridge, kind), "dismiss")
+        remedies = partial(remedies_for, self.app)
+        examine = partial(problems_of_machine, self.bridge, is_remote=self.app.terminal.is_remote)
+        dismiss = partial(dismiss_suggestion, self.bridge)
+        self.ask(ToDoDialog(self.app.view_model, remedies, self._next_steps, examine, dismiss), self._start)
+
+    def _next_steps(self) -> list[Item]:
+        if not is_for_practice(self.bridge.view):
+            return []
+        return [
+            Item(Problem(action, "next", label, _PRACTICE), [Choice(label, partial(self.app.perform, action))])
+            for action, label in _WAYS_TO_A_REAL_CLUSTER.items()
+        ]
+
+    def _start(self, item: Item) -> None:
+        if len(item.remedies) == 1:
+            item.remedies[0].run()
+        else:
+            self.choose_from(item.problem.summary, item.remedies)
+
+    def do_doctor(self) -> None:
+        text = ["This lists every check of the cluster and of this machine, also those that pass. It changes nothing."]
+        self.app.terminal.offer("Doctor", text, CoreCommand(("doctor",), sudo=self.app.terminal.is_system_node))
 
     def draw(self) -> None:
         """Update the dialog, if it is open."""
         dialog = self.app.screen
         if isinstance(dialog, ToDoDialog) and dialog.is_mounted:
             dialog.show()
+
+
+async def problems_of_machine(bridge: Bridge, *, is_remote: bool) -> list[Problem] | None:
+    """Return what `doctor` finds beyond the cluster's list, or None if the machine could not be examined."""
+    from dfs_core.doctor.diagnosis import diagnose, examine
+
+    try:
+        found = await bridge.source.call(examine)
+        findings = await with_deadline(CALL_S, partial(diagnose, found, is_remote=is_remote))
+    except (SourceError, DfsError):
+        return None
+    reported = {each.kind for each in problems_of(found.status)}
+    named = partial(with_names, names=node_names(bridge.view))
+    return [each.map(named) for finding in findings for each in finding.problems if each.kind not in reported]
 
 
 async def dismiss_suggestion(bridge: Bridge, kind: str) -> None:

@@ -1,7 +1,7 @@
 """Render the health of the cluster, which takes one line until something is wrong.
 
 The problems that explain the health state come first, then the repair and the states of nodes, then all other problems.
-Suggestions are only counted. The number of files is in the headline, and is not repeated.
+The number of files is in the headline, and is not repeated.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.empty_view_placeholders import brief, opening
 from dfs_tui.cluster.state import Connection
-from dfs_tui.home.health_layout import Entry, Statement, fitted, pointer
+from dfs_tui.home.health_layout import Entry, Statement, fitted
 from dfs_tui.home.outage import files_sentence, nodes_sentence, subject
 from dfs_tui.home.problem_list import all_problems, short_advice
 from dfs_tui.home.storage import room_text
@@ -65,9 +65,7 @@ def health_lines(
         age = fmt.age(view.age_s(view_model.now))
         return [cell(f"{glyphs.suspect} Health is unknown: the last report is {age} old.", "dim")]
 
-    listed = [each for each in all_problems(view) if not _is_premature(each, view_model)]
-    problems = [each for each in listed if each.severity != SUGGESTION]
-    suggestions = len(listed) - len(problems)
+    problems = [each for each in current_problems(view_model) if each.severity != SUGGESTION]
     reasons, others = _statements(view_model, report, problems, weak)
     entries: list[Entry]
     if health_tone(view_model) == "dim":
@@ -75,9 +73,14 @@ def health_lines(
     elif reasons:
         entries = _with_repair(reasons, view_model, report)
     else:
-        spare = width - len(pointer(0, suggestions)) if suggestions else width
-        entries = _with_repair([_summary(view_model, report, spare, with_room=with_room)], view_model, report)
-    return fitted([*entries, *_node_states(view_model, report)], others, suggestions, width, most, glyphs)
+        entries = _with_repair([_summary(view_model, report, width, with_room=with_room)], view_model, report)
+    lines = fitted([*entries, *_node_states(view_model, report)], width, most, glyphs)
+    return lines + fitted(others, width, most - len(lines), glyphs)
+
+
+def current_problems(view_model: ViewModel) -> list[Problem]:
+    """Return the problems and suggestions that Home names or counts."""
+    return [each for each in all_problems(view_model.view) if not _is_premature(each, view_model)]
 
 
 def _is_premature(problem: Problem, view_model: ViewModel) -> bool:
@@ -111,7 +114,7 @@ def _statements(
             others.append(Statement(problem.summary, short_advice(problem, view_model)))
     if outage:
         text, advice = _outage(view_model, report, outage, weak, is_counting=health_kinds.COUNTING.name in kinds)
-        reasons.insert(0, Statement(text, advice, tone, len(outage)))
+        reasons.insert(0, Statement(text, advice, tone))
     return reasons, others
 
 
@@ -149,8 +152,7 @@ def _outage(
         files = files_sentence(view_model, report, weak)
     else:
         files = ""  # the count may not yet know that the node is down
-    remedies = "; ".join(filter(None, (each.remedy.text for each in counts)))
-    return ". ".join(filter(None, (nodes, files))), remedies or advice
+    return ". ".join(filter(None, (nodes, files))), advice
 
 
 def _with_repair(reasons: Sequence[Entry], view_model: ViewModel, report: NodeStatus) -> list[Entry]:
@@ -165,11 +167,11 @@ def _node_states(view_model: ViewModel, report: NodeStatus) -> list[Statement]:
     """Return the states that are no problem, but for which a node's card has too little space."""
     rows = node_rows(view_model.view)
     draining = [row for row in rows if row.state is NodeState.DRAINING and row.note]
-    states = [Statement(f"{row.name} {row.state}: {row.note}", problems=0) for row in draining]
+    states = [Statement(f"{row.name} {row.state}: {row.note}") for row in draining]
     away = offline_as_expected(report)
     if expected := [row for row in rows if short_id(row.node) in away]:
         advice = START(it=it(len(expected))) if report.under_chunks else ""
-        states.append(Statement(f"{subject(expected)} offline, as expected", advice, problems=0))
+        states.append(Statement(f"{subject(expected)} offline, as expected", advice))
     return states
 
 

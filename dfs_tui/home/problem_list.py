@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client import problems_of
+from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.problems import wordings
+from dfs_core.problems.advice import START, it
 from dfs_core.problems.cluster_kinds import SHEET_UNCONFIRMED, UNREACHABLE
 from dfs_core.problems.dashboard_kinds import LOCAL_NODE_FAILED
 from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY, UNCLASSIFIED
@@ -70,15 +72,15 @@ def _failed_processes(view: ClusterView) -> Iterator[Problem]:
             yield LOCAL_NODE_FAILED(f"{row.name} {row.state}: {row.note}", subject=row.name)
 
 
-def key_hint(problem: Problem, view_model: ViewModel) -> str:
-    """Return the key of the dashboard that leads to the remedy for `problem`, as a phrase, or ""."""
-    return _KEY_HINTS.get(problem.kind, "") if view_model.changeable else ""
+def is_for_practice(view: ClusterView) -> bool:
+    return view.can_run_nodes and (view.reference is None or is_practice_cluster(view.reference))
 
 
 def short_advice(problem: Problem, view_model: ViewModel) -> str:
-    """Return the advice for Home. Nodes that have ended on this machine are no reason to check the network."""
-    if problem.kind in (UNREACHABLE.name, NO_MAJORITY.name):
+    """Return a first step for Home. The whole remedy is in "To do", which can also run its commands."""
+    if problem.kind in (UNREACHABLE.name, NO_MAJORITY.name) and problem.remedy.text:
         states = {row.state for row in node_rows(view_model.view)} & {*GONE, *UNRESPONSIVE, NodeState.STARTING}
-        if states and states <= _STOPPED_HERE:
+        if states and states <= _STOPPED_HERE:  # no reason to check the network
             return ""
-    return key_hint(problem, view_model) or problem.remedy.text
+        return START(it=it(len(problem.nodes) or 1))
+    return _KEY_HINTS.get(problem.kind, "") if view_model.changeable else ""

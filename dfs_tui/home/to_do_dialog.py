@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, ClassVar
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
 from rich.cells import chop_cells
 from textual.binding import Binding, BindingType
 
+from dfs_core.problems.kinds import gravest_first
 from dfs_core.problems.problem import ERROR, SUGGESTION, WARNING, Problem
+from dfs_core.util.shield import shield
 from dfs_tui.cluster.state import Connection
-from dfs_tui.home.problem_list import all_problems, key_hint
+from dfs_tui.home.problem_list import all_problems
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, Tone, cell
+from dfs_tui.widgets.confirm_dialogs import Choice
 from dfs_tui.widgets.input_events import CursorMoved
 from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.table import VirtualTable
@@ -31,8 +34,18 @@ _FRAME_WIDTH = 6  # with the padding, and the indentation of the text
 _WIDTH_MAX = 120
 
 
-class ToDoDialog(ListDialog[None]):
-    """The list, which follows the cluster while it is open."""
+class Item(NamedTuple):
+    """A row of the list."""
+
+    problem: Problem
+    remedies: Sequence[Choice]
+
+
+class ToDoDialog(ListDialog[Item]):
+    """The list, which follows the cluster while it is open. Its result is the row whose remedy is to start.
+
+    `next_steps` returns the rows that follow the problems. `examine` returns the problems of this machine, or None.
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("delete", "dismiss_suggestion", show=False),
@@ -41,16 +54,43 @@ class ToDoDialog(ListDialog[None]):
     ]
     kind = "-to-do"
 
-    def __init__(self, view_model: Callable[[], ViewModel], dismiss_kind: Callable[[str], object]) -> None:
+    def __init__(
+        self,
+        view_model: Callable[[], ViewModel],
+        remedies: Callable[[Problem], Sequence[Choice]],
+        next_steps: Callable[[], Sequence[Item]],
+        examine: Callable[[], Awaitable[list[Problem] | None]],
+        dismiss_kind: Callable[[str], Awaitable[object]],
+    ) -> None:
         self._text = Lines("to-do-text")
         super().__init__("To do", VirtualTable("to-do", _COLUMNS), view_model().glyphs, below=self._text)
         self._view_model = view_model
         self._dismiss_kind = dismiss_kind
+        self._remedies = remedies
+        self._next_steps = next_steps
+        self._examine = examine
+        self._of_machine: list[Problem] = []
+        self._note = "checking this machine"
         self._problems: dict[str, Problem] = {}
         self._page = 0
 
     def on_mount(self) -> None:
         self.show()
+        self.run_worker(self._check_machine(), exit_on_error=False)
+
+    async def _check_machine(self, after: Awaitable[object] | None = None) -> None:
+        if after is not None:
+            await shield(after)  # closing the dialog must not cancel it
+        found = await self._examine()
+        self._of_machine = found or []
+        self._note = "this machine was not checked" if found is None else ""
+        self.show()
+
+    def _item(self, row: str) -> Item | None:
+        if (problem := self._problems.get(row)) is None:
+            return None
+        steps = (each for each in self._next_steps() if each.problem == problem)
+        return next(steps, None) or Item(problem, self._remedies(problem))
 
     def on_resize(self) -> None:
         self.show()
@@ -61,7 +101,8 @@ class ToDoDialog(ListDialog[None]):
         self.show()
 
     def choose(self, row: str) -> None:
-        """Stay open: the details of the row are on screen already."""
+        if (item := self._item(row)) and item.remedies:
+            self.dismiss(item)
 
     def action_turn_page(self) -> None:
         self._page += 1
@@ -69,7 +110,7 @@ class ToDoDialog(ListDialog[None]):
 
     def action_dismiss_suggestion(self) -> None:
         if kind := self._dismissible_kind(self._view_model()):
-            self._dismiss_kind(kind)
+            self.run_worker(self._check_machine(after=self._dismiss_kind(kind)), exit_on_error=False)
 
     def _dismissible_kind(self, view_model: ViewModel) -> str:
         problem = self._problems.get(self.table.cursor_id)
@@ -79,29 +120,30 @@ class ToDoDialog(ListDialog[None]):
         """Draw the current list."""
         view_model = self._view_model()
         is_live = view_model.view.connection is Connection.LIVE
-        self._problems = _by_row(all_problems(view_model.view))
+        problems = gravest_first([*all_problems(view_model.view), *self._of_machine])
+        self._problems = _by_row([*problems, *(each.problem for each in self._next_steps())])
         empty = "There is nothing to do." if is_live else "The problems are unknown until a node answers."
         self.table.set_rows(list(self._problems), self._cells, empty=[cell(empty, "dim")])
-        age = view_model.age_note
-        self.set_frame_title(self.box, f"{self.heading} {self.glyphs.dot} {age}" if age else self.heading)
+        note = view_model.age_note or self._note
+        self.set_frame_title(self.box, f"{self.heading} {self.glyphs.dot} {note}" if note else self.heading)
         can_dismiss = self._dismissible_kind(view_model)
         self.box.border_subtitle = f"del dismisses it for the cluster, {self.keys}" if can_dismiss else self.keys
-        self._show_text(view_model)
+        self._show_text()
 
     def _cells(self, row: str) -> Row:
         problem = self._problems[row]
         return {
-            "severity": cell(problem.severity, _TONES[problem.severity]),
+            "severity": cell(problem.severity, _TONES.get(problem.severity, "accent")),
             "summary": cell(fmt.printable(problem.summary)),
         }
 
-    def _show_text(self, view_model: ViewModel) -> None:
+    def _show_text(self) -> None:
         """Share the height between the list and the text. A text that is still too long gets pages."""
         width = min(self.app.size.width - 2, _WIDTH_MAX)
         height = self.app.size.height - _FRAME_HEIGHT - 4  # the headline and the message line stay visible
-        problem = self._problems.get(self.table.cursor_id)
-        lines = _full_text(problem, view_model, max(width - _FRAME_WIDTH, 2)) if problem else []
-        wanted = max(len(lines), _TEXT_HEIGHT) if problem else 0
+        item = self._item(self.table.cursor_id)
+        lines = _full_text(item, max(width - _FRAME_WIDTH, 2)) if item else []
+        wanted = max(len(lines), _TEXT_HEIGHT) if item else 0
         text_height = min(wanted, max(height - _LIST_HEIGHT_MIN, 2))
         if len(lines) > text_height:
             starts = range(0, len(lines), text_height - 1)
@@ -125,13 +167,14 @@ def _by_row(problems: Sequence[Problem]) -> dict[str, Problem]:
     return rows
 
 
-def _full_text(problem: Problem, view_model: ViewModel, width: int) -> list[Cell]:
+def _full_text(item: Item, width: int) -> list[Cell]:
     def wrapped(text: str, tone: Tone = "") -> list[Cell]:
         return [cell(part, tone) for line in fmt.wrap(text, width) for part in chop_cells(line, width)]
 
-    lines = [*wrapped(problem.summary, "strong"), *wrapped(problem.details)]
-    if problem.remedy.text:
-        lines += [(), *wrapped(problem.remedy.text, "accent")]
-    if hint := key_hint(problem, view_model):
-        lines += wrapped(f"Or close this list: {hint}.", "dim")
-    return lines
+    problem = item.problem
+    lines = [*wrapped(problem.summary, "strong"), *wrapped(problem.details), ()]
+    if not item.remedies:
+        return [*lines, *wrapped(problem.remedy.text, "accent")]
+    offer = " / ".join(each.label for each in item.remedies)
+    advice = f"By hand: {problem.remedy.text}" if problem.remedy.text else ""
+    return [*lines, *wrapped(f"enter: {offer}", "accent"), *wrapped(advice, "dim")]

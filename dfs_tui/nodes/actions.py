@@ -249,10 +249,12 @@ class NodeActions(Controller):
         if not found:
             return
         items = node_items(found, can_run_nodes=self.bridge.view.can_run_nodes)
-        items += self.menu_items("operators")
+        if len(found) == 1 and found[0].node:
+            items += self.menu_items("disks", "autolock")
         if self.app.key_context == BOARD:
             items += self.menu_items("limit_less", "limit_more")
-        self.ask_action(f"What to do with {names_of(found)}", items, self.app.do)
+        items += self.menu_items("settings", "alerts", "recovery", "drill", "doctor", "operators")
+        self.ask_action(f"What to do with {names_of(found)}, or the cluster", items, self.app.do)
 
     def open_add(self, new: NewNode, error: str = "") -> None:
         """Open the dialog for adding a node, prefilled from `new`. `error` is the reason why an earlier attempt

@@ -8,7 +8,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import Refused, WorkerStatus
-from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import RepairLimitAsked
 from dfs_tui.cluster.shared_value_types import Level, Sheet
@@ -168,9 +167,18 @@ class RepairActions(Controller):
         if report is None:
             self.show_message("No node answers.", Level.WARNING)
             return
-        read = None if self.app.is_web else partial(recovery_sheet, self.bridge, self.app.clusters.location)
-        dialog = SheetDialog(read, self.glyphs, confirmed=report.recovery_confirmed)
-        self.ask(dialog, lambda _: self.run(self._confirm_sheet(self.bridge), "confirm"))
+        terminal = self.app.terminal
+        can_read = not (self.app.is_web or terminal.is_remote or terminal.is_system_node)
+        read = partial(recovery_sheet, self.bridge) if can_read else None
+        self.ask(SheetDialog(read, self.glyphs, confirmed=report.recovery_confirmed), self._use_sheet)
+
+    def _use_sheet(self, answer: str) -> None:
+        if answer == "show":
+            self.app.sheet.show()
+        elif answer == "save":
+            self.app.do("save_sheet")
+        else:
+            self.run(self._confirm_sheet(self.bridge), "confirm")
 
     async def _confirm_sheet(self, bridge: Bridge) -> None:
         if await confirm_recovery(bridge):
@@ -252,10 +260,8 @@ async def limit_repair(bridge: Bridge, bytes_s: int) -> None:
         bridge.receive(RepairLimitAsked(-1))
 
 
-async def recovery_sheet(bridge: Bridge, location: str) -> Sheet | str:
-    """Return the recovery sheet of the cluster at `location`, or an error message if it is not available."""
-    if is_remote(location):
-        return "the recovery sheet is not available remotely: view it on the machine of a full node"
+async def recovery_sheet(bridge: Bridge) -> Sheet | str:
+    """Return the recovery sheet, or an error message. The node must be on this machine."""
     from dfs_core.local.recovery_sheet_builder import (  # imported late: rarely needed
         BYTES_MAX,
         qr_matrix,

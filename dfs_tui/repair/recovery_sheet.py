@@ -7,8 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import ClassVar
 
 from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
 from textual.containers import Horizontal
 
 from dfs_tui.cluster.shared_value_types import Sheet
@@ -27,17 +29,17 @@ _ABOUT = (
     "can read every stored file."
 )
 _KEEP_SAFE = "Print it or write it down, and keep it away from these machines."
-_EXPORT = "'dfs-core recovery export sheet.png' saves the QR code to a file."
-_BROWSER = "The sheet is never sent to a browser. Run 'dfs-core recovery show' in a terminal."
+_SAVE = "Press s to save the sheet or its QR code to a file."
 
 
 class SheetDialog(Question[str]):
-    """The recovery sheet dialog. Its result is "confirm" if the user confirms that the sheet is in a safe place.
+    """The recovery sheet dialog. Its result is "confirm" if the sheet is in a safe place, "save" or "show".
 
-    `read` returns the sheet or an error message. If it is None, the sheet cannot be shown, only confirmed. The sheet is
+    `read` returns the sheet or an error message. If it is None, only a command can show the sheet. The sheet is
     secret, so the dialog discards it on closing and before a screenshot.
     """
 
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("s", "dismiss('save')", show=False)]
     cancel_label = "Close"
 
     def __init__(
@@ -71,9 +73,11 @@ class SheetDialog(Question[str]):
 
     def answers(self) -> list[Answer]:
         answers = []
-        if self._read is not None and self._sheet is None:
+        if self._read is None or self._error:  # the command can also ask for a passphrase
+            answers.append(Answer("Show it", partial(self.dismiss, "show")))
+        elif self._sheet is None:
             answers.append(Answer("Show it", partial(self._begin_reading, self._read)))
-        elif self._read is not None:
+        else:
             answers.append(Answer("Hide it", self.hide_secrets, harmless=True))
         if not self._confirmed:
             answers.append(Answer("It is kept safe", partial(self.dismiss, "confirm")))
@@ -100,7 +104,7 @@ class SheetDialog(Question[str]):
             code, beside = self._fit_code(self._sheet.code, len(lines))
             width = TEXT_WIDTH + (GAP + size_of(code)[0]) * beside
             why = "" if self.glyphs.box == "ascii" else "The window is too small for the QR code. "
-            lines += [(), *self.paragraphs([_KEEP_SAFE, *([] if code else [why + _EXPORT])], TEXT_WIDTH)]
+            lines += [(), *self.paragraphs([_KEEP_SAFE, *([] if code else [why + _SAVE])], TEXT_WIDTH)]
         self._frame.styles.width = MARGIN + width
         self._text.styles.width = TEXT_WIDTH + GAP if beside else "100%"
         self._sides.styles.layout = "horizontal" if beside else "vertical"
@@ -111,7 +115,7 @@ class SheetDialog(Question[str]):
     def _about(self) -> list[Cell]:
         """Return the explanation that the dialog shows while the sheet is hidden."""
         state = "The sheet is confirmed to be in a safe place." if self._confirmed else _KEEP_SAFE
-        text: list[str | Cell] = [_ABOUT, "", state, *(["", _BROWSER] if self._read is None else [])]
+        text: list[str | Cell] = [_ABOUT, "", state, _SAVE]
         text += ["", cell(printable(self._error), "warn")] if self._error else []
         return self.paragraphs(text, CLOSED_WIDTH)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import NamedTuple
 
 from textual import events
 from textual.app import ComposeResult
@@ -213,6 +214,14 @@ def ask_point_in_time(parse: Callable[[str], float | str], now_s: float, glyphs:
 
 LABEL_WIDTH, LABEL_WIDTH_MAX = 14, 50
 _FRAME_LINES = 3
+
+
+class Choice(NamedTuple):
+    """An item of a menu that is not an action of the key table."""
+
+    label: str
+    run: Callable[[], object]
+    text: str = ""
 
 
 class MenuDialog(ListDialog[str]):

@@ -67,6 +67,7 @@ from dfs_core.errors import (
 )
 from dfs_core.local.recovery_sheet_builder import BYTES_MAX, QUIET_ZONE, qr_code, qr_matrix, sheet_builder
 from dfs_core.util.format import counted, format_duration, format_size, short_id
+from dfs_core.util.sudo import sudo_user
 
 if TYPE_CHECKING:
     from dfs_core.cli.new_node import NodePlace
@@ -653,6 +654,10 @@ def _write_new(file: Path, content: bytes) -> None:
     except OSError as error:
         raise FileUnusable(str(file), f"cannot be written: {error.strerror}") from error
     with os.fdopen(handle, "wb") as stream:
+        # Under sudo, a file in the user's own directory is theirs, so that they can print it.
+        if (user := sudo_user()) and file.parent.stat().st_uid == user.pw_uid:
+            with suppress(PermissionError):  # FAT has no owners
+                os.fchown(handle, user.pw_uid, user.pw_gid)
         stream.write(content)
         stream.flush()
         os.fsync(handle)

@@ -24,6 +24,7 @@ from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.cluster.state import reduce
 from dfs_tui.home.health import health_lines
 from dfs_tui.home.storage import storage_lines
+from dfs_tui.home.to_do_line import to_do_text
 from dfs_tui.logs.timeline import Incident
 from dfs_tui.nodes.state import shared_disk_note
 from dfs_tui.repair.render import UnderReplicatedKeys
@@ -49,14 +50,12 @@ def health(view, width=78, most=3, now=1.0):
 
 def test_a_healthy_cluster_takes_one_line():
     assert health(reporting()) == ["* All files have 3 copies"]
-    assert health(reporting(problems=[NO_VAULT("no vault")])) == ["* All files have 3 copies   1 suggestion (C)"]
+    assert health(reporting(problems=[NO_VAULT("no vault")])) == ["* All files have 3 copies"]
 
 
-def test_a_problem_is_shown_below_healthy_files_and_cut_advice_points_to_the_list():
-    view = reporting(problems=[GATEWAY_DOWN("the drive is down", "advice " * 30)])
-    first, second, _ = health(view)
-    assert first == "* All files have 3 copies   more (C)"
-    assert second.startswith("! the drive is down → advice")
+def test_a_problem_is_shown_below_healthy_files_and_its_remedy_is_left_to_the_list():
+    view = reporting(problems=[GATEWAY_DOWN("the drive is down", "run 'dfs-core free'")])
+    assert health(view) == ["* All files have 3 copies", "! the drive is down"]
 
 
 def test_the_problems_of_an_outage_become_one_sentence_which_needs_a_current_count():
@@ -116,13 +115,14 @@ def test_a_vault_does_not_say_that_nothing_is_stored():
 
 def test_problems_that_do_not_fit_are_counted():
     view = reporting(health="AT RISK", reasons=["no majority can be reached: start n2", "second", "third", "fourth"])
-    assert health(view, 30) == ["! no majority can be reached:", "  start n2", "! second   +2 more (C)"]
+    assert health(view, 30) == ["! no majority can be reached:", "  start n2", "! second"]
+    assert text_of(to_do_text(picture_of(view, now=1.0))) == "C To do: 4 problems"
 
 
 def test_a_node_that_was_killed_here_is_no_reason_to_check_the_network():
     view = reporting(health="DEGRADED", reasons=[with_advice("1 node cannot be reached: n2", START(it="it"))])
     assert "check the network" in health(view, 120)[0]
-    assert health(view, 44, most=1) == ["! 1 node cannot be reached: n2   more (C)"]
+    assert health(view, 44, most=1) == ["! 1 node cannot be reached: n2"]
     view = reduce(view, events.LocalNodesListed((local("n1"), local("n2", ProcessState.KILLED), local("n3"))), 1.0)
     assert health(view, 120) == ["! 1 node cannot be reached: n2"]
 
@@ -133,12 +133,10 @@ def test_nodes_that_are_starting_are_not_a_problem():
     assert health(view) == [": Nodes are starting."]
 
 
-def test_an_interrupted_folder_move_is_shown_with_its_command_and_a_running_one_is_not():
+def test_an_interrupted_folder_move_is_shown_and_a_running_one_is_not():
     moves = (UnfinishedMove("old name", "new", "n1", 0, False), UnfinishedMove("busy", "other", "n1", 0, True))
     words = " ".join(" ".join(health(reporting(unfinished_moves=moves), 118)).split())
-    assert "was interrupted → finish it with" in words
-    assert "dfs-core mv -r 'old name' new" in words and "--give-up" in words
-    assert "busy" not in words
+    assert words.count("was interrupted") == 1
 
 
 @pytest.mark.parametrize(

@@ -43,7 +43,7 @@ async def test_delete_dismisses_a_suggestion_for_the_cluster_unless_read_only(ow
     clock = SystemClock()
     source = LiveSource(clock, "node", dial=partial(Client.connect, data_dir=own_world.node.data_dir))
     async with dashboard(source=source, clock=clock) as drive:
-        await drive.sees("suggestions (C)")
+        await drive.sees("To do: 1 problem, 4 suggestions")
         await drive.sees("No vault")
         drive.app.read_only = True
         await drive.press("C", "G", "delete")

@@ -42,7 +42,7 @@ async def test_text_and_code_are_shown_on_demand(size):
 
 @pytest.mark.parametrize(
     ("glyphs", "size", "why"),
-    [(UNICODE, (80, 24), "too small for the QR code"), (ASCII, (120, 50), "'dfs-core recovery export sheet.png'")],
+    [(UNICODE, (80, 24), "too small for the QR code"), (ASCII, (120, 50), "Press s to save")],
 )
 async def test_without_space_for_the_code_the_text_is_complete(glyphs, size, why):
     async with shown(lambda: SheetDialog(read, glyphs), size) as dialog:
@@ -60,10 +60,8 @@ async def test_the_reason_is_shown_if_there_is_no_sheet():
         assert "this node lacks the secret of epoch 2" in dialog.text
 
 
-async def test_a_browser_can_only_confirm_it():
+@pytest.mark.parametrize(("keys", "answer"), [("y", "show"), ("s", "save"), ("tab y", "confirm")])
+async def test_a_sheet_that_cannot_be_read_here_is_left_to_the_commands(keys, answer):
     async with shown(lambda: SheetDialog(None, UNICODE)) as dialog:
-        await dialog.press("enter")
-        assert "never sent to a browser" in dialog.text
-        assert "Show it" not in dialog.text
-        await dialog.press("y")
-        assert dialog.app.answers == ["confirm"]
+        await dialog.press(*keys.split())
+        assert dialog.app.answers == [answer]

@@ -1,0 +1,241 @@
+"""The steps with which the dashboard remedies each kind of problem.
+
+Every step first shows what it will do. A problem's kind chooses the steps from this module and the table of kinds. A
+node supplies only values, such as an id or a folder, and never the command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dfs_core.problems import cluster_kinds as cluster
+from dfs_core.problems import health_kinds as health
+from dfs_core.problems import machine_kinds as machine
+from dfs_core.problems import node_kinds as node
+from dfs_core.problems import suggestion_kinds as suggestion
+from dfs_core.problems.dashboard_kinds import LOCAL_NODE_FAILED
+from dfs_core.problems.kind import Kind
+from dfs_core.problems.kinds import kind_of
+from dfs_core.problems.problem import Problem
+from dfs_core.util.format import short_id
+from dfs_tui.cluster.core_command import CoreCommand
+from dfs_tui.nodes.state import NodeRow, node_rows
+from dfs_tui.widgets.answers import Answer
+from dfs_tui.widgets.confirm_dialogs import Choice
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client
+    from dfs_tui.app.dashboard import DfsApp
+
+Step = Callable[["DfsApp", Problem], Choice | None]  # None if it cannot be taken here
+
+
+def remedies_for(app: DfsApp, problem: Problem) -> list[Choice]:
+    """Return the steps that this dashboard can take about `problem`, the cheapest first."""
+    found = [choice for step in STEPS.get(kind_of(problem), ()) if (choice := step(app, problem))]
+    if not found and app.read_only and (shown := _command("Show the command")(app, problem)):
+        return [shown]
+    return found
+
+
+def _node_of(app: DfsApp, problem: Problem) -> NodeRow | None:
+    """Return the node that `problem` is about. Of several, or if it names none, that is the one on this machine."""
+    rows = node_rows(app.bridge.view)
+    if problem.kind == LOCAL_NODE_FAILED.name:
+        return next((row for row in rows if row.name == problem.subject), None)
+    if not problem.nodes:
+        return next(filter(app.terminal.is_here, rows), None)
+    named = [row for row in rows if short_id(row.node) in problem.nodes]
+    return max(named, key=app.terminal.is_here, default=None)
+
+
+def _action(label: str, action: str, view: str = "") -> Step:
+    """Return the step that runs an action of the dashboard, in `view` if it needs one."""
+
+    def start(app: DfsApp) -> None:
+        if view:
+            app.enter(view)
+        app.perform(action)
+
+    return lambda app, _: Choice(label, partial(start, app)) if app.is_available(action) else None
+
+
+def _node_action(label: str, action: str, *, only_local: bool = False) -> Step:
+    """Return the step that selects the problem's node, and runs an action on it. `label` gets the node's name."""
+
+    def start(app: DfsApp, row: NodeRow) -> None:
+        app.enter("nodes")
+        app.lists.select_only(row.id)
+        if app.lists.selected_rows() == [row.id]:  # the node may have left the list
+            app.perform(action)
+
+    def step(app: DfsApp, problem: Problem) -> Choice | None:
+        row = _node_of(app, problem)
+        if row is None or not app.is_available(action) or (only_local and not (row.local and row.has_ended)):
+            return None
+        return Choice(label.format(row.name), partial(start, app, row))
+
+    return step
+
+
+def _add(label: str, role: str) -> Step:
+    return lambda app, _: Choice(label, lambda: app.machines.add(role))
+
+
+def _setting(label: str, name: str) -> Step:
+    return lambda app, _: Choice(label, lambda: app.cluster_settings.open(name))
+
+
+def _command(label: str, *fixed: str) -> Step:
+    """Return the step that runs the command of the problem's kind, or the harmless command `fixed`."""
+
+    def step(app: DfsApp, problem: Problem) -> Choice | None:
+        command = _located(app, problem, fixed or kind_of(problem).checked_command(problem))
+        if command is None:
+            return None
+        return Choice(label, partial(app.terminal.offer, label, [problem.statement], command, harmless=bool(fixed)))
+
+    return step
+
+
+def _located(app: DfsApp, problem: Problem, arguments: Sequence[str]) -> CoreCommand | None:
+    """Return the command for the machine that the remedy names, or None if the command or the node is unknown."""
+    if not arguments:
+        return None
+    if not problem.remedy.node:
+        return CoreCommand(tuple(arguments))
+    row = _node_of(app, problem)
+    return app.terminal.on_node(row, *arguments) if row else None
+
+
+def _request(label: str, send: Callable[[Client, str], Awaitable[object]], *fixed: str) -> Step:
+    """Return the step that sends one request with the problem's subject, or else shows the equivalent command.
+
+    That is the command of the kind, or `fixed` followed by the subject.
+    """
+
+    async def run(app: DfsApp, problem: Problem, link: str, line: str) -> None:
+        bridge = app.bridge
+        with bridge.track_action(line, "Nothing was changed") as action:
+            await bridge.source.call(lambda client: send(client, problem.subject), link)
+            action.message = f"{label}: done"
+
+    def step(app: DfsApp, problem: Problem) -> Choice | None:
+        arguments = (*fixed, "--", problem.subject) if fixed else kind_of(problem).checked_command(problem)
+        if (command := _located(app, problem, arguments)) is None:
+            return None
+        reports = app.bridge.view.reports
+        link = next((name for name, each in reports.items() if short_id(each.report.node) == problem.remedy.node), "")
+        if app.read_only or (problem.remedy.node and not link):
+            return Choice(label, partial(app.terminal.offer, label, [problem.statement], command, harmless=False))
+        line = app.terminal.line_of(command)
+        answer = Answer(label, lambda: app.to_do.run(run(app, problem, link, line), "remedy"), harmless=not fixed)
+        return Choice(label, partial(app.to_do.confirm, f"{label}?", [problem.statement], answer))
+
+    return step
+
+
+def _service(label: str, verb: str) -> Step:
+    """Return the step that runs `dfs-core service VERB` for this machine's default node."""
+
+    def step(app: DfsApp, problem: Problem) -> Choice | None:
+        from dfs_core.local.service import has_service_manager
+
+        if app.bridge.source.node_options != () or app.bridge.view.can_run_nodes or not has_service_manager():
+            return None
+        is_system = app.terminal.system_node is not None and problem.kind != machine.SYNC_SERVICE_FAILING.name
+        arguments = ("service", verb, "--system") if is_system else ("service", verb)
+        command = CoreCommand(arguments, sudo=is_system and app.terminal.is_system_node, selects_node=False)
+        return Choice(label, partial(app.terminal.offer, label, [problem.statement], command))
+
+    return step
+
+
+_ADD_NODE = _add("Add a machine", "node")
+_ADD_VAULT = _add("Add a vault", "vault")
+_ALERTS = _action("Set up alerts", "alerts")
+_AUTOLOCK = _node_action("Set up autolock on {}", "autolock")
+_COPIES = _setting("Change the number of copies", "copies")
+_DISKS = _node_action("Change the disks of {}", "disks")
+_DOCTOR = _command("Examine the node", "doctor")
+_FILES = _action("Open Files, to change a folder's copies", "view_keys")
+_HELD = _command("Show what the vault keeps", "held")
+_REMOVE = _node_action("Remove {}", "remove_node")
+_SCRUB = _request("Scrub now", lambda client, _: client.start_scrub())
+_START = _node_action("Start {}", "start", only_local=True)
+_SYNC = _action("Open Sync", "view_folders")
+_WEAK_FILES = _action("List the files", "view_repair")
+_WORKERS = _command("List the workers", "workers")
+_INSTALL_SERVICE = _service("Install the service", "install")
+_MAKE_ROOM = (_action("Free up space", "free_space", "space"), _DISKS, _ADD_NODE)
+
+# The other kinds pass by themselves, need hands on a machine, or have a procedure in emergencies.md.
+STEPS: Mapping[Kind, Sequence[Step]] = {
+    health.DATA_LOST: [_command("List the lost files", "lost")],
+    health.NO_MAJORITY: [_START, _DOCTOR],
+    health.NO_LEADER: [_DOCTOR],
+    health.DATA_UNREACHABLE: [_WEAK_FILES],
+    health.STORAGE_FAILED: [_DISKS, _ADD_NODE, _REMOVE],
+    health.DISK_LOST: [_DISKS],
+    health.LOCKED: [_node_action("Unlock {}", "unlock"), _REMOVE],
+    health.FEW_NODES: [_ADD_NODE, _COPIES],
+    health.FEW_NODES_FOR_FOLDER: [_ADD_NODE, _FILES],
+    health.FEW_COPIES: [_WEAK_FILES],
+    health.VAULTS_FULL: [_ADD_VAULT],
+    LOCAL_NODE_FAILED: [_node_action("Read the log of {}", "node_log"), _START],
+    cluster.UNREACHABLE: [_START, _ADD_NODE, _REMOVE],
+    cluster.REJECTED: [_ADD_NODE, _REMOVE],
+    cluster.AWAY_TOO_LONG: [_ADD_NODE, _REMOVE],
+    cluster.LOG_FULL: _MAKE_ROOM,
+    cluster.DISK_CROWDED: _MAKE_ROOM,
+    cluster.NODE_FULL: _MAKE_ROOM,
+    cluster.NEARLY_FULL: _MAKE_ROOM,
+    cluster.GC_PAUSED: [_command("Resume garbage collection")],
+    cluster.DRILL_FAILED: [_action("Run a drill", "drill")],
+    cluster.BACKUP_OVERDUE: [
+        _request(
+            "Stop expecting this backup", lambda client, key: client.remove_expected_backup(key), "expect", "--remove"
+        )
+    ],
+    cluster.SHEET_UNCONFIRMED: [_action("Save and confirm the sheet", "recovery")],
+    cluster.LINK_BROKEN: [_action("Show the connections", "view_peers"), _DOCTOR],
+    cluster.FOLDER_WAITING: [_SYNC],
+    cluster.MOVE_INTERRUPTED: [_command("Finish the move")],
+    node.DATABASE_UNCHECKED: [_SCRUB],
+    node.SCRUB_INCOMPLETE: [_SCRUB],
+    node.DAMAGED_COPIES: [_SCRUB, _DISKS],
+    node.SCRUB_OVERDUE: [_WORKERS],
+    node.TASK_FAILING: [_WORKERS],
+    node.TASK_OVERDUE: [_WORKERS],
+    node.GATEWAY_DOWN: [_action("Open Sharing", "view_gateways")],
+    node.WORKER_PAUSED: [_request("Resume the worker", lambda client, name: client.set_worker(name, "resume"))],
+    node.PEER_BANNED: [_request("Lift the ban", lambda client, peer: client.allow_peer(peer))],
+    node.KEY_FILE_UNUSABLE: [_AUTOLOCK],
+    node.MASS_DELETION: [_HELD],
+    node.HOLD_FULL: [_ADD_VAULT, _HELD],
+    node.ALERT_UNDELIVERED: [_ALERTS],
+    node.FOLDER_FAILING: [_SYNC],
+    machine.NODE_LOCKED: [_action("Unlock this machine", "unlock")],
+    machine.DISK_MISSING: [_DISKS],
+    machine.LOW_DISK_SPACE: _MAKE_ROOM,
+    machine.SERVICE_FAILING: [_service("Show the service", "status"), _INSTALL_SERVICE],
+    machine.SYNC_SERVICE_FAILING: [_SYNC, _INSTALL_SERVICE],
+    machine.FOLDER_NOT_SYNCED: [_SYNC],
+    suggestion.SINGLE_NODE: [_ADD_NODE],
+    suggestion.SINGLE_COPIES: [_COPIES],
+    suggestion.SINGLE_COPY_FOLDERS: [_FILES],
+    suggestion.COPIES_EXCEED_NODES: [_ADD_NODE, _COPIES],
+    suggestion.NO_VAULT: [_ADD_VAULT],
+    suggestion.NO_ALERTS: [_ALERTS],
+    suggestion.NO_AUTOLOCK: [_AUTOLOCK],
+    suggestion.NO_KEEPER: [_ADD_NODE],
+    suggestion.MIXED_RELEASES: [_action("Show each node's release", "view_nodes")],
+    suggestion.TWO_VOTERS: [_command("Let the vault vote"), _add("Add a witness", "witness")],
+    suggestion.SHARED_MACHINE: [_command("Put them into one zone")],
+    suggestion.OFTEN_OFFLINE: [_command("Let it be offline for days"), _add("Add a witness", "witness")],
+    suggestion.NO_PLACEMENT_GROUPS: [_command("Switch to placement groups")],
+    suggestion.NO_COMPRESSION: [_setting("Turn on compression", "compress")],
+    suggestion.NO_SERVICE: [_INSTALL_SERVICE],
+}

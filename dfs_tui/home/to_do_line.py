@@ -1,0 +1,50 @@
+"""The line of Home that counts the problems and suggestions, and opens their list."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, ClassVar
+
+from textual.binding import Binding, BindingType
+
+from dfs_core.problems.problem import SUGGESTION
+from dfs_tui.cluster.state import Connection
+from dfs_tui.home.health import current_problems
+from dfs_tui.home.problem_list import is_for_practice
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell
+from dfs_tui.widgets.input_events import ActionRequested
+from dfs_tui.widgets.text_lines import Lines
+
+if TYPE_CHECKING:
+    from dfs_tui.app.view_model import ViewModel
+
+
+class ToDoLine(Lines, can_focus=True):
+    """Enter or a click opens the dialog "To do"."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("enter", "open", show=False)]
+    FOCUS_ON_CLICK = False
+
+    def action_open(self) -> None:
+        self.post_message(ActionRequested("to_do"))
+
+    def on_click(self) -> None:
+        self.action_open()
+
+
+def to_do_text(view_model: ViewModel) -> Cell:
+    """Return the line. The lines above it name the problems, so it names only a suggestion."""
+    start: Cell = (("C", "accent"), (" To do: ", ""))
+    if view_model.view.connection is not Connection.LIVE:
+        return (*start, ("unknown until a node answers", "dim"))
+    listed = current_problems(view_model)
+    suggestions = [each for each in listed if each.severity == SUGGESTION]
+    if problems := len(listed) - len(suggestions):
+        more = f", {fmt.plural(len(suggestions), 'suggestion')}" if suggestions else ""
+        return (*start, (fmt.plural(problems, "problem"), "warn"), (more, "dim"))
+    if is_for_practice(view_model.view):
+        return (*start, ("this cluster is for practice; create or join a real one", "dim"))
+    if suggestions:
+        first = fmt.printable(suggestions[0].summary)
+        return (*start, (fmt.plural(len(suggestions), "suggestion"), ""), (f" {view_model.glyphs.dot} {first}", "dim"))
+    return (*start, ("the cluster reports no problem", "dim"))

@@ -1,0 +1,118 @@
+"""Enter in "To do" starts the remedy."""
+
+from contextlib import asynccontextmanager
+from functools import partial
+
+import pytest
+
+from dfs_core.client import Client
+from dfs_core.problems.kinds import KINDS
+from dfs_core.problems.problem import Remedy
+from dfs_core.problems.suggestion_kinds import SHARED_MACHINE
+from dfs_core.util.format import short_id
+from dfs_tui.cluster.live_source import LiveSource
+from dfs_tui.cluster.source import SystemClock
+from dfs_tui.home.remedies import STEPS, remedies_for
+from dfs_tui.nodes.state import node_rows
+from tests.support.virtual_time import advance_until
+from tests.tui.app_driver import dashboard
+from tests.tui.home.test_to_do_dialog import report
+from tests.tui.values import replace
+
+
+@asynccontextmanager
+async def attached(world):
+    clock = SystemClock()
+    source = LiveSource(clock, "node", dial=partial(Client.connect, data_dir=world.node.data_dir))
+    async with dashboard(source=source, clock=clock) as drive:
+        yield drive
+
+
+async def start_remedy(drive, summary):
+    await drive.press("C")
+    await drive.until(lambda: "checking this machine" not in drive.text)
+    await drive.until(lambda: any(summary in row for row in drive.app.screen.table.ids))
+    table = drive.app.screen.table
+    table.select(next(row for row in table.ids if summary in row))
+    await drive.press("enter")
+
+
+def test_every_kind_with_a_command_has_a_remedy():
+    assert [kind.name for kind in KINDS.values() if kind.command and kind not in STEPS] == []
+
+
+async def test_no_remedy_changes_anything_before_it_is_confirmed(drive):
+    row = node_rows(drive.app.bridge.view)[1]
+    tried = set()
+    for kind in STEPS:
+        problem = kind("something", nodes=[short_id(row.node)], subject=row.name, arguments=["a", "b"])
+        for remedy in remedies_for(drive.app, problem):
+            if remedy.label in tried:
+                continue
+            tried.add(remedy.label)
+            remedy.run()
+            await drive.look()
+            assert not drive.app.bridge.activity.entries, remedy.label
+            assert "works only" not in drive.message, remedy.label
+            await drive.press("escape", "1")
+    assert len(tried) > 20
+
+
+@pytest.mark.parametrize(
+    ("sent", "is_offered"),
+    [
+        ("layout set abc --zone attic", True),
+        ("rm -r photos --purge --yes", False),
+        ("layout set abc --zone attic --yes", False),
+        ("layout set --connect=host:1 --zone attic", False),
+    ],
+)
+async def test_a_node_supplies_only_the_values_of_a_command(drive, sent, is_offered):
+    await report(drive, replace(SHARED_MACHINE("one machine"), remedy=Remedy("", sent.split())))
+    await drive.press("C", "enter")
+    assert ("$ dfs-core" in drive.text) == is_offered
+
+
+async def test_a_remedy_acts_on_its_node_whatever_is_marked_or_filtered(drive):
+    first, second, *_ = node_rows(drive.app.bridge.view)
+    await drive.press("2", "space")
+    await drive.filter(first.name)
+    await report(drive, KINDS["disk_lost"]("a disk is lost", nodes=[short_id(second.node)]))
+    await drive.press("C", "enter")
+    assert f"Disks of {second.name}" in drive.text
+
+
+@pytest.mark.real_time
+async def test_a_request_ends_the_problem_and_another_machine_gets_the_command(own_world):
+    other = await own_world.join("full")
+    await own_world.client.expect_backup("nightly", 1)
+    await own_world.client.set_worker("scrub", "pause")
+    await (await own_world.client_of(other)).set_worker("scrub", "pause")
+    async with attached(own_world) as drive:
+        await start_remedy(drive, f"worker_paused/{other.node_id.short}")
+        assert f"in a terminal on {(await other.status()).name}:" in drive.text
+        assert "$ dfs-core workers resume scrub" in drive.text
+        await drive.press("escape")
+
+        await start_remedy(drive, f"worker_paused/{own_world.node.node_id.short}")
+        await drive.press("enter")
+        await drive.sees("Resume the worker: done")
+        assert not next(each for each in await own_world.client.workers() if each.name == "scrub").paused
+
+        drive.app.read_only = True
+        await start_remedy(drive, "backup_overdue")
+        assert "$ dfs-core expect --remove -- nightly" in drive.text
+        await drive.press("y")
+        assert await own_world.client.expected_backups()
+        drive.app.read_only = False
+        await start_remedy(drive, "backup_overdue")
+        await drive.press("y")
+        await advance_until(own_world.client.expected_backups, lambda found: not found)
+
+
+@pytest.mark.real_time
+async def test_the_list_has_what_doctor_finds_on_this_machine(own_world):
+    async with attached(own_world) as drive:
+        await drive.press("C")
+        await drive.until(lambda: any(row.startswith("no_service") for row in drive.app.screen.table.ids))
+        assert sum(row.startswith("no_vault") for row in drive.app.screen.table.ids) == 1
