@@ -4,7 +4,7 @@ A short link is a random token that stands for a presigned URL. It fits into a s
 leaves the process, so the link cannot outlive the gateway, and the S3 gateway checks it like any other: it expires, and
 revoking the access key that signed it revokes it.
 
-The gateway has no certificate. On a loopback address it also serves S3 clients. On any other address it serves nothing
+The gateway has no certificate. Set `serves_s3` only on a loopback address. Without it, the gateway serves nothing
 but its links, so that access keys and other files never cross the network unencrypted.
 """
 

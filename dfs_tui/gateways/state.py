@@ -58,7 +58,7 @@ def connected_full_nodes(view: ClusterView) -> dict[str, str]:
 
 
 def grants(view: ClusterView) -> dict[str, Grant]:
-    """Return everybody who has access, by id. Returns nothing unless the list is complete."""
+    """Return everybody who has access, by id. Returns nothing unless the keys and links are known."""
     if not isinstance(view.access, tuple):
         return {}
     return {
