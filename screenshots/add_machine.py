@@ -40,6 +40,7 @@ async def capture(directory: Path) -> None:
         assert isinstance(app.screen, InvitationDialog)
         app.screen.hide_secrets()
         await camera.until_shown(HIDDEN)
+        await camera.until_gone("CPU")  # the start of the node may have caused a warning
         screen = await camera.capture()
     save_png(to_do, directory / "to-do.png")
     save_png(screen, directory / "add-machine.png")

@@ -219,7 +219,7 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
         lines += _detail_line("process", f"{row.pid}, up for {fmt.duration(row.up_s)}" if row.up_s else str(row.pid))
     lines += _detail_line("release", row.version)
     lines += _detail_line("autolock", row.autolock)
-    lines += _detail_line("node id", row.node)
+    lines += _detail_line("node id", fmt.short_id(row.node))
     lines += _detail_line("gateway", ", ".join(row.gateways))
     return lines + (_report_lines(report) if report is not None else [])
 
