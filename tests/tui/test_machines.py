@@ -5,7 +5,9 @@ import os
 from contextlib import asynccontextmanager
 
 import pytest
+from msgspec.structs import replace
 
+from dfs_core.client import LayoutPreviewed
 from dfs_core.server.cluster_join import join
 from dfs_tui.app.terminal_commands import TerminalCommands
 from dfs_tui.cluster.connect import attached
@@ -90,6 +92,18 @@ async def test_a_leader_of_three_is_removed_right_after_its_death(own_world):
         assert "cannot tell" not in drive.text
         await drive.enter("desk")
         await drive.sees("Removed desk permanently")
+
+
+async def test_a_removal_is_offered_only_once_the_copies_are_counted(own_world):
+    await three_nodes(own_world)
+    own_world.changes[LayoutPreviewed] = lambda found: replace(found, lost_unknown="still counting")
+    async with dashboard_of(own_world.node) as drive:
+        await drive.command("node remove pi")
+        await drive.sees("It is not known yet which files")
+        await drive.press("enter")
+        await advance(2)
+        own_world.calm()
+        await drive.sees("Remove pi?")
 
 
 async def test_a_removal_that_would_be_refused_offers_the_remedy_or_force(own_world):
