@@ -43,7 +43,8 @@ def _allows_system_service() -> bool:
         return False  # this user's commands would not find a system node
     if os.geteuid() != 0 and shutil.which("sudo") is None:
         return False
-    return all(_is_public(Path(each)) for each in (program()[0], os.__file__, __file__))
+    needed = (program()[0], __file__, shutil.__file__)  # the command, dfs, and Python's own library
+    return all(_is_public(Path(each)) for each in needed)
 
 
 def _is_public(file: Path) -> bool:
