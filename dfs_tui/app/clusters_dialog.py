@@ -20,7 +20,7 @@ from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.table import VirtualTable
 
 CLUSTER_COLUMNS = (
-    Column("name", "CLUSTER", 16, flex=1),
+    Column("name", "CLUSTER", 23, flex=1),
     Column("health", "HEALTH", 12),
     Column("nodes", "NODES", 6, align="right"),
     Column("keys", "FILES", 8, align="right", priority=3),

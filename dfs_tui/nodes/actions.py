@@ -249,6 +249,8 @@ class NodeActions(Controller):
         if not found:
             return
         items = node_items(found, can_run_nodes=self.bridge.view.can_run_nodes)
+        if self.app.own_node.is_selected:
+            items += self.menu_items("node_log")
         if len(found) == 1 and found[0].node:
             items += self.menu_items("disks", "autolock")
         if self.app.key_context == BOARD:
