@@ -161,7 +161,7 @@ ACTIONS: tuple[Action, ...] = (
         Action("stop", "", "Stop", "stop the marked local nodes cleanly, or the selected one", ("nodes",)),
         Action("kill", "ctrl+k", "Kill", "kill the node's process, as in a crash", _NODES, 26),
         Action("drain", "D", "Drain", "move all data off the node, or stop draining it", _NODES, 27),
-        Action("add", "A", "Add machine", "invite a machine, or add a node to the local cluster", _NODES, 20),
+        ReadAction("add", "A", "Add machine", "invite a machine, or add a node to the local cluster", _NODES, 20),
         Action("restart", "", "Restart", "restart the marked local nodes one by one", _NODES),
         Action("unlock", "K", "Unlock", "unlock this machine, or let the keepers unlock the selected node"),
         Action("remove_node", "", "Remove", "remove the node from the cluster permanently", _NODES),

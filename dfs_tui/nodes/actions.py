@@ -117,7 +117,7 @@ class NodeActions(Controller):
         wanted = int(words[0]) if words and words[0].isdecimal() else (0 if words else existing or NODES_DEFAULT)
         stopped = [name for name, node in local.items() if node.state in NOT_RUNNING and node.wish is None]
         running = sum(node.state not in NOT_RUNNING for node in local.values())
-        if not self.app.is_available("add"):
+        if self.app.read_only:
             self.show_message("Cannot start nodes: this dashboard was opened with --read-only.", Level.WARNING)
         elif not self.bridge.view.can_run_nodes:
             self.show_message("This is not the local cluster: start its nodes where they run.", Level.WARNING)

@@ -179,9 +179,12 @@ class SetupActions(Controller):
         self.confirm("Delete the practice cluster?", text, delete, danger=True)
 
     async def _delete_practice(self) -> None:
+        from dfs_core.local import LocalCluster
+
         try:
+            await LocalCluster().down()  # an earlier attempt may have failed
             await asyncio.to_thread(shutil.rmtree, local_root())
-        except OSError as error:
+        except (DfsError, OSError) as error:
             self.bridge.note(Level.ERROR, f"The practice cluster was not deleted: {error}")
         else:
             self.bridge.note(Level.INFO, "Deleted the practice cluster.")

@@ -27,6 +27,7 @@ from dfs_core.gateway.drive.locks import Locks
 from dfs_core.gateway.drive.paths import name_of, parent_of, path_of
 from dfs_core.gateway.drive.responses import json_reply, reply, send_file
 from dfs_core.gateway.drive.thumbnails import Thumbnails
+from dfs_core.gateway.drive_links import url_of_link as url_of_link  # 0.13.0 has it here
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import Peer
 from dfs_core.gateway.server import BROWSER_HEADERS, AccessCache, LookupCache
