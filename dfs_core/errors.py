@@ -23,6 +23,7 @@
     │   └── PeerRefused
     ├── NotAllowed              not_allowed   the caller has the wrong role
     ├── NotEnoughCopies         copies        try again later; has needed, reached, and failures by node
+    │   └── QuotaExceeded                     delete files in the folder, or raise its quota
     ├── NoMajority              majority      the operator: start the missing nodes
     ├── NotLeader               not_leader    send the request to the leader
     ├── OutcomeUnknown          unknown       try again, or query the command's outcome
@@ -333,6 +334,22 @@ class NotEnoughCopies(DfsError):
         return str(self.explanation.public)
 
 
+class QuotaExceeded(NotEnoughCopies):
+    """A change would make `folder` larger than its quota. Delete files there, or raise the quota.
+
+    It is a lack of room, so that programs and older clients take the same care as in a full cluster.
+    """
+
+    later_fields = ("folder", "quota_bytes", "used_bytes")
+
+    def __init__(self, folder: str, quota_bytes: int, used_bytes: int, text: str | Explanation) -> None:
+        super().__init__(1, 0, {"quota": NO_ROOM})
+        self.folder = folder
+        self.quota_bytes = quota_bytes
+        self.used_bytes = used_bytes
+        self.reword(as_explanation(text))
+
+
 class NoMajority(DfsError):
     """Too few voters are reachable to form a majority, so the cluster cannot commit changes.
 
@@ -625,6 +642,8 @@ def from_wire(code: str, text: str, facts: Mapping[str, Any], *, node: str = "th
         return PeerUnreachable(node, explanation)
     if kind is PeerTimeout and facts.get("is_busy"):
         kind = NodeBusy
+    if kind is NotEnoughCopies and all(name in facts for name in QuotaExceeded.later_fields):
+        kind = QuotaExceeded
     if kind is None or not all(name in facts for name in kind.fields):
         return PeerRefused(node, explanation, code)
     error = kind.__new__(kind)

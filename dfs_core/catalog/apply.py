@@ -34,6 +34,7 @@ from dfs_core.catalog import (
     apply_folder_moves,
     apply_gc,
     apply_object_lock,
+    apply_quotas,
     apply_rollback,
     content_token_index,
     folder_target_copies,
@@ -104,6 +105,7 @@ from dfs_core.encoding.commands import (
     SetCopies,
     SetMember,
     SetPresence,
+    SetQuota,
     SetSetting,
     Settle,
     SkipNumbers,
@@ -115,6 +117,7 @@ from dfs_core.errors import CatalogHalted, ChunksCondemned, Refused, RemoteProto
 from dfs_core.limits import MIB
 from dfs_core.model.ids import PARTITION_COUNT, is_hidden
 from dfs_core.model.layout import LEVEL_HEAD_ROWID, LEVEL_INDEXES
+from dfs_core.model.quotas import Quotas
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry, SnapshotPlace
 
 __all__ = ["Applier", "ApplyResult", "LogMoment"]
@@ -125,6 +128,7 @@ COMPARED_EVERY = 1024  # nodes compare their digests at multiples of this log in
 SHORT_BYTES = 64 * 1024  # entries up to this total size are applied within a few milliseconds
 DIGESTS_KEPT = 256
 CACHE_BYTES = 8 * MIB  # SQLite's page cache; eight times as much is not measurably faster
+_SET_QUOTA_TAG = b"set_quota"  # this command may count a large folder; a false match only costs a thread
 
 # For each reason of a refusal whose text may contain a key
 _TEXTS_WITHOUT_KEY = {
@@ -171,6 +175,7 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     ReviseMembers: apply_rollback.revise_members,
     BeginMove: apply_folder_moves.begin_move,
     EndMove: apply_folder_moves.end_move,
+    SetQuota: apply_quotas.set_quota,
 }
 
 
@@ -200,6 +205,7 @@ class Applier:
     - `condemned_at`: the log index of the newest deletion record (a row that lets nodes delete a chunk).
     - `horizon`: the log index up to which deletion records have been dropped.
     - `chooses_copies`: whether any folder has its own number of copies.
+    - `quotas`: the quota and the use of each folder that has one.
     - `deleted_versions`: as in `CatalogReader`.
 
     These are the newest entries of their kind since the catalog was opened, and are set before the transaction commits:
@@ -258,6 +264,7 @@ class Applier:
         # Set these before `applied_index`: a reader that sees the new index must also see its deletion records.
         self.condemned_at, self.horizon = self._rows.counter("condemned_at"), self._rows.counter("horizon")
         self.chooses_copies = self._rows.counter("folder_copies") + self._rows.counter("chunk_copies") > 0
+        self.quotas: Quotas = self._rows.quotas.copy()
         self.applied_index, self.applied_term = self._rows.applied_index, self._rows.applied_term
         self.digest = self._rows.digest
         self._digests[self.applied_index] = self.digest
@@ -318,6 +325,7 @@ class Applier:
             and not self._applying.locked()
             and not (self._sizes and self._sizes.is_behind)
             and sum(entry.size_bytes for entry in entries) <= SHORT_BYTES
+            and not any(_SET_QUOTA_TAG in entry.data for entry in entries)
         )
 
     @property

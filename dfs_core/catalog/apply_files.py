@@ -29,6 +29,7 @@ from dfs_core.catalog.apply_context import (
     require_valid,
 )
 from dfs_core.catalog.apply_gc import check_gc_not_paused, clear_deletion_records, deletion_records
+from dfs_core.catalog.apply_quotas import count_use
 from dfs_core.catalog.folder_target_copies import (
     count_page,
     effective_copies,
@@ -186,7 +187,10 @@ def set_current(context: ApplyContext, key: str, before: tuple[int, int] | None,
         rows.count("keys", -1)
     if context.sizes and after is not None:
         context.sizes.count_current(key, after[0], 1)
-    rows.count("bytes", (after[1] if after else 0) - (before[1] if before else 0))
+    added_bytes = (after[1] if after else 0) - (before[1] if before else 0)
+    rows.count("bytes", added_bytes)
+    if rows.quotas and added_bytes:
+        count_use(rows, key, added_bytes)
 
 
 def remove(context: ApplyContext, command: Remove) -> Outcome:

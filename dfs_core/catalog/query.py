@@ -58,10 +58,10 @@ from dfs_core.db.connection import Connection, batched_in_clauses, record_damage
 from dfs_core.encoding.commands import ManifestPage, Outcome
 from dfs_core.encoding.trash_messages import PlannedRemoval
 from dfs_core.errors import InvalidInput, StoreError
-from dfs_core.limits import COPIES_DEFAULT
+from dfs_core.limits import COPIES_DEFAULT, LIST_PAGE_MAX
 from dfs_core.model.file_history import FileHistory
 from dfs_core.model.file_version import Version, VersionsLost
-from dfs_core.model.ids import UPLOADS, NodeId, is_hidden, split_addresses
+from dfs_core.model.ids import FOLDER_PART, UPLOADS, NodeId, is_hidden, split_addresses
 from dfs_core.model.layout import (
     LEVEL_FOLDER_MOVES,
     LEVEL_IMPORTED_SECRETS,
@@ -882,6 +882,17 @@ class CatalogReader:
         with self._borrowed() as connection:
             query = "SELECT 1 FROM folder_copies WHERE path = ?"
             return bool(counter(connection, "folder_copies") and connection.execute(query, (path,)).fetchone())
+
+    def versions_below(self, folder: str, page_size: int = LIST_PAGE_MAX) -> Iterator[Version]:
+        """Yield the current versions in `folder` and its subfolders. Each page is read in a transaction of its own."""
+        after = ""
+        while page := self.list(f"{folder}/", after, page_size):
+            yield from page
+            after = page[-1].key
+
+    def has_files_below(self, folder: str) -> bool:
+        """Return whether `folder` or a subfolder has a current key that is not a folder entry."""
+        return any(not version.key.endswith(f"/{FOLDER_PART}") for version in self.versions_below(folder, 16))
 
     def folder_moves(self, limit: int) -> Sequence[RecordedMove]:
         """Return up to `limit` unfinished folder moves, the most recently started first."""

@@ -29,9 +29,11 @@ from dfs_core.model.layout import (
     LEVEL_MOVES,
     LEVEL_OBJECT_LOCK,
     LEVEL_PERMISSIONS,
+    LEVEL_QUOTAS,
     LEVEL_RECEIPTS,
     LEVEL_S3,
 )
+from dfs_core.model.quotas import Quota
 
 MARKER = int.from_bytes(b"dfsC", "big")
 
@@ -189,6 +191,8 @@ RECOUNT = _table("recount", 1, "path TEXT, key TEXT, number INTEGER, page INTEGE
 
 FOLDER_MOVE = _table("folder_move", 2, "source TEXT, target TEXT, started_by BLOB, started_ms INTEGER")
 
+QUOTA = _table("quota", 1, "path TEXT, quota_bytes INTEGER, used_bytes INTEGER, moved_from TEXT")
+
 GIVEN_SECRET = _table("given_secret", 1, "access_key_id TEXT, sealed BLOB")
 
 RECEIPT = _table(
@@ -231,6 +235,7 @@ ADDED_TABLES = {
     LEVEL_IMPORTED_SECRETS: (GIVEN_SECRET,),
     LEVEL_MOVES: (MOVE, FOLDER_MOVE),
     LEVEL_RECEIPTS: (RECEIPT,),
+    LEVEL_QUOTAS: (QUOTA,),
 }
 
 EVERY_TABLE = (*TABLES, *(table for tables in ADDED_TABLES.values() for table in tables))
@@ -326,8 +331,8 @@ class Rows:
 
     It covers all tables except `reference`, which `References` writes. After a rollback, create a new instance.
 
-    Counters are kept in memory and written once per transaction. A counter of zero has no row, so that the rows depend
-    only on the applied entries.
+    Counters and quotas are kept in memory and written once per transaction. A counter of zero has no row, so that the
+    rows depend only on the applied entries.
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -340,6 +345,9 @@ class Rows:
         self._digest = int.from_bytes(digest, "big")
         self._written: dict[str, int] = dict(connection.execute("SELECT name, value FROM counter"))
         self._counters = dict(self._written)
+        quotas = connection.execute("SELECT * FROM quota") if self.counter("level") >= LEVEL_QUOTAS else ()
+        self.quotas = {path: Quota(*values) for path, *values in quotas}
+        self._written_quotas: dict[str, Quota | None] = {}  # of the folders that this transaction has changed
 
     @property
     def digest(self) -> bytes:
@@ -394,8 +402,26 @@ class Rows:
     def set_counter(self, name: str, value: int) -> None:
         self._counters[name] = value
 
+    def set_quota(self, path: str, quota: Quota | None) -> None:
+        """Replace the quota of a folder, or remove it."""
+        self._written_quotas.setdefault(path, self.quotas.pop(path, None))
+        if quota is not None:
+            self.quotas[path] = quota
+
+    def _write_quotas(self) -> None:
+        while self._written_quotas:
+            path, before = self._written_quotas.popitem()
+            after = self.quotas.get(path)
+            if before and after:
+                self.replace(QUOTA, (path, *before), (path, *after))
+            elif after:
+                self.insert(QUOTA, (path, *after))
+            elif before:
+                self.delete(QUOTA, (path, *before))
+
     def finish(self, index: int, term: int) -> None:
-        """Write the counters, the digest and the log position. Call this last in the transaction."""
+        """Write the counters, the quotas, the digest and the log position. Call this last in the transaction."""
+        self._write_quotas()
         for name, value in self._counters.items():
             before = self._written.get(name, 0)
             if value == before:

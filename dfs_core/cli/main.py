@@ -82,6 +82,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "rename": CommandEntry("commands.cluster", "rename", "Rename a node."),
         "remove": CommandEntry("commands.cluster", "remove", "Remove a node from the cluster permanently."),
         "copies": CommandEntry("commands.copies", "copies", "Show or set the number of copies per folder."),
+        "quota": CommandEntry("commands.quota", "quota", "Show or limit the size of folders."),
         "settings": CommandEntry("commands.settings", "settings", "Show the cluster's settings, or change one."),
         "alerts": CommandEntry("commands.alerts", "alerts", "Configure alerts, and list recent ones."),
         "expect": CommandEntry("commands.expect", "expect", "Report a backup that has stopped."),

@@ -90,6 +90,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         Receiver as Receiver,
     )
     from dfs_core.encoding.choice_messages import ExpectedBackup as ExpectedBackup
+    from dfs_core.encoding.quota_messages import FolderQuota as FolderQuota
     from dfs_core.encoding.control_messages import (
         ChunkDamaged as ChunkDamaged,
         ChunkHolders as ChunkHolders,
@@ -163,6 +164,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         NotAdmitted as NotAdmitted,
         NotAllowed as NotAllowed,
         NotEnoughCopies as NotEnoughCopies,
+        QuotaExceeded as QuotaExceeded,
         NotFound as NotFound,
         OutcomeUnknown as OutcomeUnknown,
         PeerError as PeerError,
@@ -211,6 +213,7 @@ _EXPORTS = {  # module → the public names that it defines
     ),
     "dfs_core.encoding.alert_messages": "AlertTried AlertsListed Receiver",
     "dfs_core.encoding.choice_messages": "ExpectedBackup",
+    "dfs_core.encoding.quota_messages": "FolderQuota",
     "dfs_core.encoding.control_messages": (
         "ChunkDamaged ChunkHolders CollectReported EventRecorded EventsDropped FileStored FileVersion Invited "
         "KeyChanged KeyDetail KeyEntry KeyPage KeysRemoved LevelPage Load NodeStatus OperatorStatus PeerConnected "
@@ -227,6 +230,7 @@ _EXPORTS = {  # module → the public names that it defines
         "Cancelled ChunkCorrupt ChunkNotFound ChunksCondemned ConfigError DfsError FileChanged FileThere FileUnusable "
         "IntegrityError InvalidInput KeyNotFound NoMajority NodeBusy NodeLocked NodeNotRunning NotAdmitted "
         "NotAllowed NotEnoughCopies NotFound OutcomeUnknown PeerError PeerTimeout PeerUnreachable ProtocolError "
+        "QuotaExceeded "
         "Refused StoreError StoreFull VersionChanged VersionNotFound"
     ),
     "dfs_core.transport.control_socket": "find_control_socket",

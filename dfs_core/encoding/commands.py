@@ -409,6 +409,17 @@ class SetCopies(Command, frozen=True, tag="set_copies"):
     copies: int
 
 
+class SetQuota(Command, frozen=True, tag="set_quota"):
+    """Set the quota of a folder, or remove it with 0. Needs feature level 13.
+
+    `moved_from` is the old name of the folder until its rename has ended.
+    """
+
+    path: str
+    quota_bytes: int
+    moved_from: str = ""
+
+
 class Recount(Command, frozen=True, tag="recount"):
     """Update the target number of copies of the next batch of chunks, after a folder's setting has changed.
 
@@ -497,6 +508,7 @@ AnyCommand = (
     | MarkRemoved
     | LockVersion
     | SetCopies
+    | SetQuota
     | Recount
     | SkipNumbers
     | ReviseMembers

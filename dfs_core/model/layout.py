@@ -169,7 +169,8 @@ LEVEL_HEAD_ROWID = 11  # the table `head` gets a rowid; raised, if possible, by 
 LEVEL_PLACEMENT_GROUPS = 12  # `PlaceGroups`; raised on first use
 LEVEL_UNLOCK_SETTINGS = 12  # the settings `unlock_within` and `unlock_from`; raised on first use
 LEVEL_LINKS = 12  # the drive's links, among the access keys; raised on first use
-FEATURE_LEVEL = LEVEL_PLACEMENT_GROUPS
+LEVEL_QUOTAS = 13  # folders with a quota; raised on first use
+FEATURE_LEVEL = LEVEL_QUOTAS
 
 
 def needed_level(layout: Layout) -> int:

@@ -106,6 +106,14 @@ NEARLY_FULL = Kind(
     command="free",
     alert=Delay.USUAL,
 )
+QUOTA_NEARLY_FULL = Kind(
+    "quota_nearly_full",
+    WARNING,
+    "room",
+    "A folder uses at least 90 % of its [quota](../quotas.md). Delete files there, or raise the quota.",
+    alert=Delay.USUAL,
+    names_files=True,
+)
 VAULTS_INCOMPLETE = Kind(
     "vaults_incomplete",
     WARNING,

@@ -53,6 +53,7 @@ from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.key_describer import KeyDescriber
 from dfs_core.server.api.key_lookup import Lookup
 from dfs_core.server.api.object_lock import ObjectLockApi
+from dfs_core.server.api.quota_check import QuotaCheck
 from dfs_core.server.api.reservations import SpaceReservations
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.api.version_admission import VersionAdmission
@@ -101,6 +102,7 @@ class FullParts:
     levels: FeatureLevels
     bucket_settings: BucketSettings
     version_admission: VersionAdmission
+    quota_check: QuotaCheck
     aborted_uploads: AbortedUploads
     reservations: SpaceReservations
     apply_listener: ApplyListener
@@ -282,6 +284,7 @@ def build_full_parts(
     )
     bucket_settings = BucketSettings(context.consensus, reader)
     object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=levels)
+    quota_check = QuotaCheck(context, lambda: replica.applier.quotas)
     version_admission = VersionAdmission(
         context,
         reader=reader,
@@ -289,6 +292,7 @@ def build_full_parts(
         levels=levels,
         reservations=reservations,
         settings=bucket_settings,
+        quotas=quota_check,
         object_lock=object_lock,
     )
     later_admission.set(version_admission)
@@ -332,6 +336,7 @@ def build_full_parts(
         levels=levels,
         bucket_settings=bucket_settings,
         version_admission=version_admission,
+        quota_check=quota_check,
         aborted_uploads=aborted_uploads,
         reservations=reservations,
         apply_listener=apply_listener,

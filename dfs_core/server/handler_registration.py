@@ -18,6 +18,8 @@ from dfs_core.server.api.forwarding import Forwarding
 from dfs_core.server.api.gateway_settings import GatewaySettingsApi
 from dfs_core.server.api.key_operations import KeysApi
 from dfs_core.server.api.node_names import NamesApi
+from dfs_core.server.api.quota_moves import QuotaMoves
+from dfs_core.server.api.quotas import QuotasApi
 from dfs_core.server.api.s3 import S3Api
 from dfs_core.server.api.settings import SettingsApi
 from dfs_core.server.api.shared_links import LinksApi
@@ -117,9 +119,11 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
         running=parts.local.info.moving,
         buckets=buckets,
         renames=renames,
+        quotas=QuotaMoves(context.catalog, full.quota_check.quotas, writer.command_id),
     )
     return [
         folder_moves,
+        QuotasApi(context, writer, levels, full.quota_check),
         SyncCheckpointsApi(context.catalog, parts.local.state),
         BasesApi(lookup, reader, parts.transfers.places),
         FilesApi(

@@ -20,6 +20,7 @@ WITH_FIELDS = [
     errors.NodeBusy("the node", "it is busy"),
     PeerRefused(NODE, "no", "a_newer_code"),
     NotEnoughCopies(2, 1, {NODE: "switched off"}),
+    errors.QuotaExceeded("home/one", 100, 90, "it has no room"),
     NoMajority([NODE]),
     errors.NotLeader(NODE),
     errors.OutcomeUnknown("ee" * 16),
@@ -77,7 +78,7 @@ def test_the_docstring_lists_each_error_with_its_parent_and_code(kind):
 
 
 def test_codes_are_unique_except_for_errors_that_travel_as_their_base_class():
-    codes = [kind.code for kind in kinds() if kind not in (*OF_A_SIDE, errors.NodeBusy)]
+    codes = [kind.code for kind in kinds() if kind not in (*OF_A_SIDE, errors.NodeBusy, errors.QuotaExceeded)]
     assert len(set(codes)) == len(codes)
 
 

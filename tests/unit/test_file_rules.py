@@ -52,6 +52,7 @@ EXPIRY = (
 CHANGE_NO_VERSION = {
     *("SettleStore", "FindBases", "SignVersions", "MendFile", "LockKeyVersion", "GiveUpVersions", "DeleteAccess"),
     *("PrepareFolderCopy", "AnnounceFolderMove", "EndFolderMove", "ExpectBackup", "RemoveExpectedBackup"),
+    "CheckQuota",
 }
 
 

@@ -54,6 +54,7 @@ from dfs_core.encoding.control_messages import (
     VaultCover,
 )
 from dfs_core.encoding.link_messages import LinkEntry
+from dfs_core.encoding.quota_messages import FolderQuota
 from dfs_core.encoding.space_messages import DataSize, FolderCopies, Freeable, FreeableFound, Room
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
@@ -628,6 +629,11 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "number of consecutive attempts in which too few nodes accepted the files; retries then become less"
             " frequent"
         ),
+    },
+    FolderQuota: {
+        "path": "the folder",
+        "quota_bytes": "its quota",
+        "used_bytes": "the size of the current files in it and its subfolders",
     },
     ExpectedBackup: {
         "key": "the key that must get new versions",

@@ -59,6 +59,7 @@ from dfs_core.encoding.control_messages import (
     VaultCover,
 )
 from dfs_core.encoding.link_messages import LinkEntry
+from dfs_core.encoding.quota_messages import FolderQuota
 from dfs_core.encoding.space_messages import DataSize, FolderCopies, Freeable, FreeableFound, Room
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
@@ -177,6 +178,7 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("An item of `sent` in `alerts list --json`", AlertSent, {}),
     ("`alerts test --json`: one object per receiver", AlertTried, {}),
     ("`expect --json`: one object per key; none with `--remove`", ExpectedBackup, {}),
+    ("`quota --json`: one object per quota", FolderQuota, {}),
     ("`dismiss --json`: one object per suggestion", SuggestionEntry, {}),
     ("`scrub --json`: one object", ScrubStatus, {}),
     ("`repair --json`: one object", RepairStarted, {}),

@@ -26,6 +26,7 @@ from dfs_core.encoding import (
     job_messages,
     link_messages,
     peer_messages,
+    quota_messages,
     space_messages,
     sync_checkpoint_messages,
     trash_messages,
@@ -56,6 +57,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "Turning autolock on and off": declared_in(autolock_switch_messages),
     "Disks": declared_in(disk_messages),
     "Links of the drive": declared_in(link_messages),
+    "Quotas": declared_in(quota_messages),
     "Settings of the gateways": declared_in(gateway_messages),
 }
 ROLES = ("full", "vault", "operator", "local", "joiner", "recovery")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from pathlib import Path
@@ -20,6 +21,7 @@ from dfs_core.encoding import (
     disk_messages,
     gateway_messages,
     link_messages,
+    quota_messages,
 )
 from dfs_core.encoding.control_messages import (
     ConfirmRecovery,
@@ -44,12 +46,13 @@ from dfs_core.encoding.space_messages import (
     MeasureFolders,
     MeasureSpace,
 )
-from dfs_core.errors import PeerTooOld, Refused
+from dfs_core.errors import InvalidInput, PeerTooOld, Refused
 from dfs_core.limits import BAN_S_DEFAULT, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S
 from dfs_core.model.access_key_names import key_to_revoke
 from dfs_core.model.access_rules import BucketScope, KeyPolicy, KeyStatement, parse_bucket
 from dfs_core.model.expected_backups import check_expectation
 from dfs_core.model.ids import as_list
+from dfs_core.model.quotas import QUOTA_BYTES_MAX
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -79,6 +82,7 @@ if TYPE_CHECKING:
     from dfs_core.encoding.disk_messages import DiskChanged
     from dfs_core.encoding.gateway_messages import S3Setting
     from dfs_core.encoding.link_messages import LinkEntry, LinkFound
+    from dfs_core.encoding.quota_messages import FolderQuota
     from dfs_core.model.disk_report import DiskReport
 
 FREE_TIMEOUT_S = 600.0  # the node reads, and may delete, every old version
@@ -244,6 +248,35 @@ class AdministrationCalls(Calls):
         release.
         """
         await self._call(ChooseCopies(path, copies), Done)
+
+    async def quotas(self) -> list[FolderQuota]:
+        """Return the quota and the use of every folder that has a quota, sorted by folder."""
+        try:
+            listed = await self._call(quota_messages.ListQuotas(), quota_messages.QuotasListed)
+        except PeerTooOld:  # a cluster with such a member has none
+            return []
+        return listed.quotas
+
+    async def set_quota(self, folder: str, size_bytes: int | None) -> None:
+        """Limit the size of the current files in a folder or bucket, which need not exist yet. None removes the quota.
+
+        A change that would make the folder larger raises QuotaExceeded from then on. Raises InvalidInput if `folder`
+        is a file or the size is not positive, and Refused if a node runs an older release.
+        """
+        if size_bytes is not None and not 0 < size_bytes <= QUOTA_BYTES_MAX:
+            raise InvalidInput(f"a quota must be between 1 byte and 4 EiB, not {size_bytes} bytes")
+        await self._call(quota_messages.ChooseQuota(folder, math.ceil(size_bytes or 0)), Done)
+
+    async def check_quota(self, key: str, size_bytes: int, *, part: str = "") -> bool:
+        """Raise QuotaExceeded if a file of this size would be refused. Return whether the cluster has any quota.
+
+        A gateway calls this before it accepts data. With `part`, the key of a part, the upload's other parts count too.
+        """
+        try:
+            checked = await self._call(quota_messages.CheckQuota(key, size_bytes, part), quota_messages.QuotaChecked)
+        except PeerTooOld:
+            return False
+        return checked.has_quotas
 
     # -- layout
 

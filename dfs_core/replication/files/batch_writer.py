@@ -23,7 +23,7 @@ from blake3 import blake3
 from dfs_core.catalog.apply import CONDEMNED_REASONS
 from dfs_core.encoding.commands import Commit, Outcome
 from dfs_core.encoding.control_messages import FileStored
-from dfs_core.errors import DfsError, OutcomeUnknown
+from dfs_core.errors import DfsError, OutcomeUnknown, QuotaExceeded
 from dfs_core.limits import BATCH_BYTES_MAX, INLINE_BYTES_MAX, MIB, SMALL_FILES_MAX
 from dfs_core.model.chunking import chunk_count, chunk_length
 from dfs_core.model.ids import Address
@@ -77,8 +77,26 @@ async def write_batch(writer: FileWriter, files: Sequence[NewFile]) -> list[File
     Errors that affect the whole batch are raised instead of returned: NotEnoughCopies, NoMajority, OutcomeUnknown, and
     those of `CountedCopies.committing`.
     """
-    admitted = await writer.admit([file.request for file in files])
-    files = [file._replace(request=request) for file, request in zip(files, admitted, strict=True)]
+    async with writer.admit([file.request for file in files]) as admitted:
+        files = [file._replace(request=request) for file, request in zip(files, admitted, strict=True)]
+        return await _write_admitted(writer, files)
+
+
+async def _write_unrelated(writer: FileWriter, files: Sequence[NewFile]) -> Sequence[FileStored | DfsError]:
+    """Store the files of different requests, and return the result or error of each. A quota fails only its own."""
+    try:
+        return await write_batch(writer, files)
+    except QuotaExceeded as error:
+        if len(files) == 1:
+            return [error]
+    except OutcomeUnknown:  # the error names only one version id, so each upload gets its own
+        return [OutcomeUnknown(file.request.version_id.digest.hex()) for file in files]
+    except DfsError as error:
+        return [error] * len(files)
+    return list(chain.from_iterable(await asyncio.gather(*(_write_unrelated(writer, [file]) for file in files))))
+
+
+async def _write_admitted(writer: FileWriter, files: Sequence[NewFile]) -> list[FileStored | DfsError]:
     file_batch = _FileBatch(writer, files)
     size = sum(file.request.size for file in files)
     copies = await writer.chunks.target_copies.for_keys([file.request.key for file in files])
@@ -323,13 +341,8 @@ class UploadBatcher:
         self._writer.finish_in_background(asyncio.create_task(self._store(batch), name="store-collected"))
 
     async def _store(self, batch: Sequence[_QueuedUpload]) -> None:
-        results: Sequence[FileStored | DfsError]
         try:
-            results = await write_batch(self._writer, [upload.file for upload in batch])
-        except OutcomeUnknown:  # the error names only one version id, so each upload gets its own
-            results = [OutcomeUnknown(upload.file.request.version_id.digest.hex()) for upload in batch]
-        except DfsError as error:
-            results = [error] * len(batch)
+            results = await _write_unrelated(self._writer, [upload.file for upload in batch])
         except BaseException:
             for upload in batch:
                 upload.done.cancel()

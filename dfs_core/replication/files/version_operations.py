@@ -101,6 +101,7 @@ class FileCopier:
             version.mode,
             attributes=lambda: source.head.attributes,
             source=version,
+            moved_from=version.key if move else "",
         )
 
         def with_source(commit: Commit) -> Commit:
@@ -160,7 +161,12 @@ class FileCopier:
         self, request: UploadRequest, head: Head, sources: Sequence[OpenVersion], change: Callable[[Commit], Commit]
     ) -> FileStored:
         """Commit a new version that reuses the chunks of `sources`. `change` may modify the commit command first."""
-        (request,) = await self._writer.admit([request])
+        async with self._writer.admit([request]) as (admitted,):
+            return await self._commit_admitted(admitted, head, sources, change)
+
+    async def _commit_admitted(
+        self, request: UploadRequest, head: Head, sources: Sequence[OpenVersion], change: Callable[[Commit], Commit]
+    ) -> FileStored:
         head, epoch, chunks = replace(head, attributes=request.attributes()), self._writer.epoch, 0
         raised = await self._added_copies.raised_to([source.version for source in sources], request.key)
         if raised:

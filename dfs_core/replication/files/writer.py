@@ -24,7 +24,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple, Protocol
@@ -124,6 +124,7 @@ class UploadRequest:
     - `content_hash` is used only by `FileCopier.compose`, and is empty unless the client knows the hash.
     - `lock` is the Object Lock of the new version.
     - `source` is the version of which the new one is a copy with the same attributes.
+    - `moved_from` is the key that the same commit removes.
     - `is_from_older_client` says that the client's protocol is older than NODE_LOCKS_PROTOCOL.
     - `committed` is called with the number of the new version, before the client gets it.
     - `sent` is called for each batch of chunks, in order, when it starts on its way to the holders.
@@ -146,9 +147,11 @@ class UploadRequest:
     committed: Callable[[int], Awaitable[None]] | None = None
     sent: Callable[[SentSection], None] | None = None
     prefetch: Prefetch | None = None
+    moved_from: str = ""
 
 
-Admit = Callable[[Sequence[UploadRequest]], Awaitable[Sequence[UploadRequest]]]
+Admitted = contextlib.AbstractAsyncContextManager[Sequence[UploadRequest]]
+Admit = Callable[[Sequence[UploadRequest]], Admitted]
 
 
 class Leftovers(Protocol):
@@ -490,9 +493,9 @@ class FileWriter:
             content = bytes(first.buffer[:length])
         check_size(request, length)
         progress(length, frozenset(), 0)
-        (request,) = await self.admit([request])
-        head = Head(chunk_bytes, length, blake3(content).digest(), content, request.attributes())
-        return await self._commit(request, epoch, head, [], 0, None)
+        async with self.admit([replace(request, size=length)]) as (admitted,):
+            head = Head(chunk_bytes, length, blake3(content).digest(), content, admitted.attributes())
+            return await self._commit(admitted, epoch, head, [], 0, None)
 
     async def first_section(self, request: UploadRequest, source: ByteSource, chunk_bytes: int) -> Section:
         """Read the first section of an upload. The buffer of a small file has one more byte, to show that it grew."""
@@ -525,18 +528,18 @@ class FileWriter:
         try:
             await upload.read_stream(first, source)
             last_page = await upload.last_page()
-            (request,) = await self.admit([request])
-            head = Head(chunk_bytes, upload.size, upload.content_hash(), None, request.attributes())
-            stored = await self._commit(request, epoch, head, [last_page], last_page.number, upload)
+            async with self.admit([replace(request, size=upload.size)]) as (admitted,):
+                head = Head(chunk_bytes, upload.size, upload.content_hash(), None, admitted.attributes())
+                stored = await self._commit(admitted, epoch, head, [last_page], last_page.number, upload)
         except BaseException as error:
             await upload.abort(error)
             raise
         upload.finish()
         return stored
 
-    async def admit(self, requests: Sequence[UploadRequest]) -> Sequence[UploadRequest]:
-        """Return the requests from which the commits must be built. Call this once their content has arrived."""
-        return await self._admit(requests) if self._admit else requests
+    def admit(self, requests: Sequence[UploadRequest]) -> Admitted:
+        """Yield the requests that the block must commit. Call this with their real sizes, once they have arrived."""
+        return self._admit(requests) if self._admit else contextlib.nullcontext(requests)
 
     def chunk_size_for(self, size: int) -> int:
         """Return the chunk size for a new file of `size` bytes (-1 if unknown).

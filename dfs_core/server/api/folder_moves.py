@@ -1,4 +1,4 @@
-"""Handlers that begin and end the move of a folder, and that move its `copies` settings along with it.
+"""Handlers that begin and end the move of a folder, and that move its `copies` settings and quotas along with it.
 
 A folder or file can have its own target number of copies. Invariant: that number is set at the target before the first
 file moves, and removed from the source after the last, so that no chunk's target drops in between. The node takes both
@@ -16,10 +16,9 @@ from dfs_core.encoding.commands import AnyCommand, BeginMove, EndMove, SetCopies
 from dfs_core.encoding.control_messages import WatchStarted
 from dfs_core.encoding.folder_move_messages import AnnounceFolderMove, EndFolderMove, PrepareFolderCopy
 from dfs_core.errors import DfsError, Refused
-from dfs_core.limits import ENTRY_COMMANDS_MAX, LIST_PAGE_MAX
-from dfs_core.model.file_version import Version
+from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.folder_move import check_folders, copies_at
-from dfs_core.model.ids import FOLDER_PART, check_key, is_hidden
+from dfs_core.model.ids import check_key, is_hidden
 from dfs_core.model.layout import LEVEL_FOLDER_MOVES
 from dfs_core.replication.files.writer import FileWriter, refusal_error
 from dfs_core.replication.log.feature_level import FeatureLevels
@@ -29,6 +28,7 @@ from dfs_core.server.api.bucket_settings import BucketSettings
 from dfs_core.server.api.catching_up import catch_up_or_fail
 from dfs_core.server.api.copy_space import CopySpace
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.quota_moves import QuotaMoves
 from dfs_core.server.api.unfinished_moves import MOVES_MAX, move_id
 from dfs_core.transport.exchange import Exchange
 
@@ -49,11 +49,13 @@ class FolderMovesApi:
         running: list[str],
         buckets: BucketSettings,
         renames: BucketRenames,
+        quotas: QuotaMoves,
     ) -> None:
         """`running` receives the `move_id` of each move that a client of this node is carrying out."""
         self._context, self._catalog, self._writer = context, context.catalog, writer
         self._levels, self._space, self._running = levels, space, running
         self._buckets, self._renames = buckets, renames
+        self._quotas = quotas
 
     @answers(AnnounceFolderMove)
     async def _announce(self, exchange: Exchange, request: AnnounceFolderMove) -> None:
@@ -72,6 +74,8 @@ class FolderMovesApi:
         await catch_up_or_fail(self._context.consensus)
         if request.move:
             await self._buckets.check_unlocked(source, new_name=target)
+        may_manage = self._may_manage(exchange)
+        quotas = await asyncio.to_thread(self._quotas.begin, source, target, move=request.move, may_manage=may_manage)
         before = await asyncio.to_thread(self._numbers)
         moved = _at_or_below(before, source) if request.move else []
         carried = await asyncio.to_thread(self._carried, before, moved, source, target)
@@ -79,7 +83,7 @@ class FolderMovesApi:
             await self._space.check_folder(self._raised(request, before, before | carried), f"{target}/")
         if request.check_only:
             return
-        commands = self._set_copies(carried)
+        commands = [*self._set_copies(carried), *quotas]
         if request.move and await self._raise_level() and request.record:
             by, wall_ms = (
                 exchange.link.peer or self._context.node,
@@ -101,7 +105,10 @@ class FolderMovesApi:
             raise Refused("unfinished", f"{left[0]!r} is still in the old folder")
         if await asyncio.to_thread(self._catalog.level) >= LEVEL_FOLDER_MOVES:
             unused = {} if left else await asyncio.to_thread(self._unused, source, target)
-            await self._propose([*self._set_copies(unused), EndMove(self._writer.command_id(), source, target)])
+            quotas = await asyncio.to_thread(self._quotas.end, source, target)
+            await self._propose(
+                [*self._set_copies(unused), *quotas, EndMove(self._writer.command_id(), source, target)]
+            )
 
     @contextlib.asynccontextmanager
     async def moving_file(self, source: str, target: str) -> AsyncIterator[None]:
@@ -119,6 +126,12 @@ class FolderMovesApi:
         if await asyncio.to_thread(self._catalog.level) >= LEVEL_FOLDER_MOVES:
             with contextlib.suppress(DfsError):  # the file has moved, and a number without files does no harm
                 await self._propose(self._set_copies(await asyncio.to_thread(self._unused, source, target)))
+
+    def _may_manage(self, exchange: Exchange) -> bool:
+        if exchange.link.peer is None:  # the control socket
+            return True
+        member = self._context.members.member(exchange.link.peer)
+        return member is not None and member.can == "manage"
 
     async def _raise_level(self) -> bool:
         """Raise the feature level so that moves are recorded. Returns False if not every member supports that."""
@@ -151,7 +164,7 @@ class FolderMovesApi:
         carried = {}
         for path in paths:
             new = check_key(target + path.removeprefix(source))
-            if not self._has_files(new):
+            if not self._catalog.has_files_below(new):
                 is_taken = new in numbers or self._catalog.current(new) is not None
                 carried[new] = max(numbers[path], copies_at(numbers, new) if is_taken else 0)
         return {path: copies for path, copies in carried.items() if numbers.get(path) != copies}
@@ -166,22 +179,13 @@ class FolderMovesApi:
         numbers, unused = self._numbers(), {}
         for path in sorted(_at_or_below(numbers, source)):  # a folder precedes the paths that inherit from it
             has_moved = numbers.get(target + path.removeprefix(source)) == numbers[path]
-            if not has_moved or self._catalog.current(path) is not None or self._has_files(path):
+            if not has_moved or self._catalog.current(path) is not None or self._catalog.has_files_below(path):
                 continue
             inherited = copies_at(numbers, path.rpartition("/")[0])
             if numbers[path] <= inherited or not self._catalog.has_deleted(path):
                 unused[path] = 0
                 del numbers[path]
         return unused
-
-    def _has_files(self, folder: str) -> bool:
-        return any(not version.key.endswith(f"/{FOLDER_PART}") for version in self._versions_below(folder, 16))
-
-    def _versions_below(self, folder: str, page_size: int = LIST_PAGE_MAX) -> Iterator[Version]:
-        after = ""
-        while page := self._catalog.list(f"{folder}/", after, page_size):
-            yield from page
-            after = page[-1].key
 
     def _raised(
         self, request: PrepareFolderCopy, before: Mapping[str, int], after: Mapping[str, int]
@@ -191,7 +195,9 @@ class FolderMovesApi:
         A file takes its old versions along if it is moved, but not if it is copied. Does blocking I/O.
         """
         source, target = request.source, request.target
-        versions: Iterable[tuple[str, bytes]] = ((each.key, each.version_id) for each in self._versions_below(source))
+        versions: Iterable[tuple[str, bytes]] = (
+            (each.key, each.version_id) for each in self._catalog.versions_below(source)
+        )
         if request.move:
             versions = self._catalog.chunked_versions_at(source)
         for key, version_id in versions:

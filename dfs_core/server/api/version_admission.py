@@ -1,4 +1,4 @@
-"""The one place that admits a new version: its copies, its reserved space, its lock, and what it inherits.
+"""The one place that admits a new version: its copies, its reserved space, its quota, its lock, and what it inherits.
 
 `FileWriter` calls `admit` for every upload, batch, copy, move and composition just before it builds the commit. No
 handler can leave it out, and a long upload gets the rules that apply at its end.
@@ -40,6 +40,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.bucket_settings import BucketSettings
 from dfs_core.server.api.catching_up import catch_up_or_fail
 from dfs_core.server.api.object_lock import ObjectLockApi
+from dfs_core.server.api.quota_check import Arrival, QuotaCheck, QuotaLimitedSource
 from dfs_core.server.api.reservations import SpaceReservations
 from dfs_core.server.api.reserved_source import ReservedSource
 from dfs_core.store.blocking_io import InlineRunner
@@ -61,15 +62,25 @@ class VersionAdmission:
         levels: FeatureLevels,
         reservations: SpaceReservations,
         settings: BucketSettings,
+        quotas: QuotaCheck,
         object_lock: ObjectLockApi,
     ) -> None:
         self._log, self._catalog, self._clock = context.consensus, context.catalog, context.clock
         self._reader, self._writer, self._levels, self._reservations = reader, writer, levels, reservations
         self._settings, self._object_lock, self._inline = settings, object_lock, InlineRunner()
+        self._quotas = quotas
 
     @asynccontextmanager
     async def reserve(self, request: UploadRequest, source: ByteSource) -> AsyncIterator[ReservedSource]:
-        """Wrap the `source` of an upload so that space for all its copies is reserved before it is read."""
+        """Wrap the `source` of an upload so that space for all its copies is reserved before it is read.
+
+        Raises QuotaExceeded if its announced size does not fit.
+        """
+        if self._quotas.applies_to(request.key):
+            if request.size < 0:
+                source = QuotaLimitedSource(self._quotas, request.key, source)
+            else:
+                await self._quotas.check_file(request.key, request.size)
         copies = await self._writer.chunks.target_copies.for_keys([request.key])
         with self._reservations.for_upload(source, request, self._writer.write_quorum(request, copies), copies) as one:
             yield one
@@ -82,11 +93,26 @@ class VersionAdmission:
         async with self._reservations.for_batch(chunks, self._writer.write_quorum(copies=copies), copies):
             yield
 
-    async def admit(self, requests: Sequence[UploadRequest]) -> Sequence[UploadRequest]:
-        """Return `requests` with their final attributes, modes and locks.
+    @asynccontextmanager
+    async def admit(self, requests: Sequence[UploadRequest]) -> AsyncIterator[Sequence[UploadRequest]]:
+        """Yield `requests` with their final attributes, modes and locks, to a block that commits them.
 
-        Raises IntegrityError if the settings of a bucket are damaged, so that its default retention is unknown.
+        Raises QuotaExceeded unless they fit together. Raises IntegrityError if the settings of a bucket are damaged,
+        so that its default retention is unknown.
         """
+        admitted = await self._decide(requests)
+        if not self._quotas.quotas():
+            yield admitted
+            return
+        held = await self._quotas.hold(
+            [Arrival(each.key, each.size, each.moved_from) for each in admitted if not _is_stand_in(each)]
+        )
+        try:
+            yield admitted
+        finally:
+            self._quotas.release(held)
+
+    async def _decide(self, requests: Sequence[UploadRequest]) -> Sequence[UploadRequest]:
         for_settings = any(
             bucket_of_entry(each.key) and (each.source or CREATED in dict(each.attributes())) for each in requests
         )
@@ -173,6 +199,11 @@ class VersionAdmission:
 def is_older_client(exchange: Exchange) -> bool:
     """Return whether the sender may be a gateway that locks its uploads after their commit."""
     return exchange.link.hello.protocol_max < NODE_LOCKS_PROTOCOL
+
+
+def _is_stand_in(request: UploadRequest) -> bool:
+    """Return whether an admitted copy completes the deletion of a newer version, which no quota may refuse."""
+    return request.source is not None and not request.moved_from and STANDS_FOR in dict(request.attributes())
 
 
 def _original_of(request: UploadRequest, buckets: StoredBuckets) -> int:

@@ -15,6 +15,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.problems.member_checks import absent_members, full_members, link_problems, waiting_folders
 from dfs_core.server.problems.problem_list import ProblemList
+from dfs_core.server.problems.quota_checks import nearly_full_folders
 from dfs_core.server.problems.suggestions import Suggestions
 from dfs_core.server.problems.task_check import TaskCheck
 from dfs_core.server.problems.vault_checks import vault_problems
@@ -72,6 +73,7 @@ def _register_for_full_node(
     problems.check_cluster(full.recovery.problems)
     problems.check_node(full.recovery.rotation.problems)
     problems.check_cluster(full.moves.problems, full.moves.refresh)
+    problems.check_cluster(lambda: nearly_full_folders(full.applier.quotas))
     problems.check_cluster(full.expected_backups.problems, full.expected_backups.refresh)
     problems.dismissed = full.dismissals.kinds
     if full.drill is not None:

@@ -194,6 +194,15 @@ async def emptied_folder(world, monkeypatch):
         await until_gone(other, "folder_waiting")  # before the daemon stops, which would end it too
 
 
+@row("quota_nearly_full")
+async def folder_at_nine_tenths_of_its_quota(world, monkeypatch):
+    other = await world.join("full")
+    await world.client.set_quota("phone", 100)
+    await world.client.store("phone/a", bytes(90))
+    yield Caused(seen_on=other)
+    await world.client.set_quota("phone", 101)
+
+
 @row("move_interrupted")
 async def client_that_dies_after_the_first_step_of_a_move(world, monkeypatch):
     other = await world.join("full")

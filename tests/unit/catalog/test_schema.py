@@ -33,6 +33,7 @@ from dfs_core.encoding.commands import (
     Recount,
     SetCopies,
     SetPresence,
+    SetQuota,
 )
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import CONFIGURATION, Configuration, LogEntry
@@ -133,6 +134,7 @@ def full(ledger, drafts):
     copies = [SetCopies(drafts.bytes(), "a", 2), Recount(drafts.bytes()), SetCopies(drafts.bytes(), "b", 2)]
     assert not any(each.outcome.reason for each in ledger.results(*copies))
     assert ledger.apply(BeginMove(drafts.bytes(), "a", "b", node, 5)).reason == ""
+    assert ledger.apply(SetQuota(drafts.bytes(), "a", 5)).reason == ""
     vault, receipt = drafts.member(role="vault"), Receipt(bytes(32), 1, 1, 1, 1, [], 1)
     recorded = drafts.admit(vault, level=FEATURE_LEVEL), RecordReceipt(drafts.bytes(), vault.node, receipt)
     assert not any(each.outcome.reason for each in ledger.results(*recorded))
