@@ -14,6 +14,7 @@ import zipfile
 import zlib
 from collections.abc import Iterator, Sequence
 from importlib import import_module
+from itertools import islice
 from typing import IO, TYPE_CHECKING, cast
 
 import msgspec
@@ -141,7 +142,8 @@ def render_preview(
     """Render a preview of the file called `name` for a window of `width` × `height` cells. May block for a while.
 
     `text_bytes` is how much of a text to show: from its start or, if negative, from its end. If it is below TEXT_BYTES,
-    a photograph may be shown as its blurry thumbnail to save reading, and a file of a known type has no hex dump.
+    a photograph may be shown as its blurry thumbnail to save reading, a file of a known type has no hex dump, and only
+    the lines that can be seen without scrolling are highlighted.
 
     Raises PieceMissing if a piece of the file must be loaded first.
     """
@@ -149,13 +151,14 @@ def render_preview(
         return FilePreview("empty", ())
     start = file.peek(0, min(file.size, PIECE_BYTES))
     is_full = abs(text_bytes) >= TEXT_BYTES
+    visible = None if is_full else 2 * height  # the enlarged detail box gives an image half its height, and a text more
     if document := document_type(name, start):
         return _render_binary(document, file, start, width, with_dump=is_full)
     found = (
         _render_image(file, start, width, height, sharp=is_full)
         or _render_archive(file, start)
-        or _render_compressed(name, file, start, text_bytes)
-        or _render_text(name, file, start, text_bytes)
+        or _render_compressed(name, file, start, text_bytes, visible)
+        or _render_text(name, file, start, text_bytes, visible)
     )
     if found is not None:
         return found
@@ -361,7 +364,7 @@ def _entry(entry: tuple[str, int]) -> Cell:
     return (f"{size_text:>9}  ", "dim"), (folder + slash, "dim"), (leaf, "")
 
 
-def _render_compressed(name: str, file: PartialFile, start: bytes, text_bytes: int) -> FilePreview | None:
+def _render_compressed(name: str, file: PartialFile, start: bytes, text_bytes: int, visible: int | None) -> FilePreview | None:
     """Render the start of a compressed text, such as a rotated log. Returns None for any other file."""
     if not (suffix := _compression(start)[1]):
         return None
@@ -376,13 +379,13 @@ def _render_compressed(name: str, file: PartialFile, start: bytes, text_bytes: i
         data = data[: data.rfind(b"\n") + 1] or data
     whole = PartialFile(len(data), len(data))
     whole.add(0, data)
-    found = _render_text(name.removesuffix(suffix), whole, data[:PIECE_BYTES], len(data)) if data else None
+    found = _render_text(name.removesuffix(suffix), whole, data[:PIECE_BYTES], len(data), visible) if data else None
     if found is None:
         return None
     return FilePreview(f"{'the first ' * more}{found.what}, compressed", found.lines, more)
 
 
-def _render_text(name: str, file: PartialFile, start: bytes, text_bytes: int) -> FilePreview | None:
+def _render_text(name: str, file: PartialFile, start: bytes, text_bytes: int, visible: int | None) -> FilePreview | None:
     known = _decode(start, whole=len(start) == file.size)
     if known is None:
         return None
@@ -401,11 +404,7 @@ def _render_text(name: str, file: PartialFile, start: bytes, text_bytes: int) ->
     cut = abs(text_bytes) < file.size
     if cut and text_bytes > 0:
         text = text[: text.rfind("\n") + 1] or text
-    lines = (
-        _highlight(name, text)
-        if len(data) <= HIGHLIGHT_BYTES_MAX
-        else [cell(_printable_line(line)) for line in text.splitlines()]
-    )
+    lines = _text_lines(name, text, visible if len(data) <= HIGHLIGHT_BYTES_MAX else 0)
     count = fmt.plural(len(lines), "line")
     what = f"{count}{'' if encoding == 'utf-8' else f', {encoding}'}"
     return FilePreview(f"the {'last' if text_bytes < 0 else 'first'} {what}" if cut else what, lines, cut, cut)
@@ -430,26 +429,13 @@ def _decode(data: bytes, *, whole: bool) -> tuple[str, str] | None:
     return (data.decode("cp1252", errors="replace"), "windows-1252") if controls * 100 < len(data) else None
 
 
-def _highlight(name: str, text: str) -> list[Cell]:
-    """Split `text` into syntax-highlighted lines, using the terminal's ANSI colours so that they suit every theme."""
-    from pygments.lexers import get_lexer_for_filename  # type: ignore[import-untyped]
-    from pygments.util import ClassNotFound  # type: ignore[import-untyped]
-    from rich.console import Console
-    from rich.syntax import Syntax
+def _text_lines(name: str, text: str, highlighted: int | None) -> list[Cell]:
+    """Split `text` into lines, and highlight the first `highlighted` of them, or all if that is None."""
+    from dfs_tui.files.syntax_highlighting import highlighted_lines  # imported here: it loads Pygments
 
-    shown = "\n".join(map(_printable_line, text.splitlines()))
-    try:
-        lexer = get_lexer_for_filename(name, shown, stripnl=False)  # `Syntax.guess_lexer` would load all 240 lexers
-    except ClassNotFound:
-        lexer = "default"
-    syntax = Syntax(shown, lexer, theme="ansi_dark")
-    console = Console(width=80, color_system="truecolor")
-    lines = syntax.highlight(shown).split("\n", allow_blank=True)
-    if lines and not lines[-1].plain:
-        lines.pop()
-    return [
-        tuple((part.text, part.style or "") for part in line.render(console) if part.text != "\n") for line in lines
-    ]
+    plain = [_printable_line(line) for line in text.splitlines()]
+    first = [*islice(highlighted_lines(name, "\n".join([*plain, ""])), highlighted)]
+    return [*first, *map(cell, plain[len(first) :])]
 
 
 def _printable_line(line: str) -> str:

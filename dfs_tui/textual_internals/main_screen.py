@@ -11,6 +11,8 @@ from textual.reactive import Reactive
 from textual.screen import Screen
 from textual.widget import Widget
 
+from dfs_tui.textual_internals.partial_repaint import PartialCompositor
+
 
 class MainScreen(Screen[None]):
     """The screen behind all dialogs.
@@ -24,6 +26,7 @@ class MainScreen(Screen[None]):
     def __init__(self, main_list: Callable[[], Widget], draw: Callable[[], None]) -> None:
         """Create the screen. `main_list` returns the main table of the current view, and `draw` fills the widgets."""
         super().__init__(id="_default")
+        self._compositor = PartialCompositor()
         self._main_list, self._draw = main_list, draw
         self._filled_size: Size | None = None  # the size for which the widgets were filled; None before the first frame
 

@@ -43,7 +43,7 @@ from dfs_tui.widgets.cells import (
 from dfs_tui.widgets.filter import Ordering, RowFilter, nothing_found
 from dfs_tui.widgets.format import clip, printable
 from dfs_tui.widgets.input_events import CursorMoved, HeadingClicked, RowChosen
-from dfs_tui.widgets.text_lines import BoxTitles, base_style, blanks, line, tone_style
+from dfs_tui.widgets.text_lines import BoxTitles, base_style, blanks, line, refresh_lines, tone_style
 
 Cells = Callable[[str], Row]
 TableContents = tuple[Sequence[str], Cells, Sequence[Cell]]
@@ -256,10 +256,8 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         self._known_cells = {}
         if not self.is_attached or not self.display:
             return
-        height = self.size.height
-        for y in range(height):
-            if self._painted.get(y) != self._line_content(y):
-                self.refresh_line(y + self.scroll_offset.y)
+        changed = [y for y in range(self.size.height) if self._painted.get(y) != self._line_content(y)]
+        refresh_lines(self, changed)
 
     def select(self, row_id: str) -> bool:
         """Move the cursor to the row `row_id`, and return whether that row exists.

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
+from itertools import zip_longest
 from typing import cast
 
 from rich.segment import Segment
 from rich.style import Style
 from textual import events
-from textual.content import Content
 from textual.geometry import Region, Size
 from textual.strip import Strip
 from textual.widget import Widget
 
 from dfs_tui.keymap import Action, fit_hints, key_name
 from dfs_tui.textual_internals.lazy_styles import LazyStyles
+from dfs_tui.textual_internals.partial_repaint import set_border_label
 from dfs_tui.widgets.cells import UNICODE, Cell, Glyphs, Span, SpanStyle, clip_cell, text_of
 from dfs_tui.widgets.input_events import ActionRequested
 from dfs_tui.widgets.tab_layout import Tab, lay_out
@@ -57,6 +58,13 @@ def line(widget: Widget, spans: Cell, width: int, base: Style, ellipsis: str) ->
     if used < width:
         segments.append(Segment(blanks(width - used), base))
     return Strip(Segment.simplify(segments), width)
+
+
+def refresh_lines(widget: Widget, lines: Sequence[int]) -> None:
+    """Repaint these lines of the widget, counted from the top of its visible content."""
+    if lines:
+        width = widget.size.width
+        widget.refresh(*(Region(0, y, width, 1) for y in lines))
 
 
 @lru_cache(maxsize=512)
@@ -105,9 +113,9 @@ class BoxTitles:
             return
         box, before, self._drawn = cast("Widget", self), self._drawn, (title, below)
         if title != before[0]:
-            box.border_title = Content(title) if title else None
+            set_border_label(box, title, is_top=True)
         if below != before[1]:
-            box.border_subtitle = Content(below) if below else None
+            set_border_label(box, below, is_top=False)
 
 
 class Lines(LazyStyles, Widget, BoxTitles):  # type: ignore[misc]  # a class method of Textual
@@ -124,11 +132,8 @@ class Lines(LazyStyles, Widget, BoxTitles):  # type: ignore[misc]  # a class met
         if len(before) != len(self.shown) and self.styles.height is not None and self.styles.height.is_auto:
             self.refresh(layout=True)
             return
-        for y in range(max(len(before), len(self.shown))):
-            old = before[y] if y < len(before) else None
-            new = self.shown[y] if y < len(self.shown) else None
-            if old != new:
-                self.refresh(Region(0, y, self.size.width, 1))
+        changed = [y for y, (old, new) in enumerate(zip_longest(before, self.shown)) if old != new]
+        refresh_lines(self, changed)
 
     def get_content_height(self, container: Size, viewport: Size, width: int) -> int:
         return max(len(self.shown), 1)

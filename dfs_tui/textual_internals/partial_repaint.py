@@ -1,0 +1,70 @@
+"""Repaint only what has changed, which is most of the cost of a cursor key.
+
+To update one line, Textual renders all lines of the widgets around it, and of the containers that they cover. A new
+title in a border makes it render the whole box again.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+
+from textual._compositor import ChopsUpdate, Compositor
+from textual.content import Content
+from textual.geometry import Region
+from textual.strip import Strip
+from textual.widget import Widget
+
+
+class PartialCompositor(Compositor):
+    """A compositor that renders only the foremost widget of each changed part of the screen.
+
+    Textual cuts each line at the edges of all widgets, and calls the pieces "chops".
+    """
+
+    def render_partial_update(self) -> ChopsUpdate | None:
+        on_screen = [region.intersection(self.size.region) for region in self._dirty_regions]
+        self._dirty_regions.clear()
+        cuts = self.cuts
+        spans = []  # of whole chops, whose text for the terminal is cached
+        missing: dict[int, set[int]] = {}  # the lines of the chops that no widget has filled yet, by first column
+        for y, start, end in self._regions_to_spans(filter(None, on_screen)):
+            edges = cuts[y][bisect_right(cuts[y], start) - 1 : bisect_left(cuts[y], end) + 1]
+            spans.append((y, edges[0], edges[-1]))
+            for x in edges[:-1]:
+                missing.setdefault(x, set()).add(y)
+        if not spans:
+            return None
+        chops: list[dict[int, Strip | None]] = [dict.fromkeys(line[:-1]) for line in cuts]
+        for widget, (region, clip) in self.visible_widgets.items():  # from front to back
+            left, top, right, bottom = region.intersection(clip).corners
+            lines = {y for x in missing if left <= x < right for y in missing[x] if top <= y < bottom}
+            if not lines:
+                continue
+            first = min(lines)
+            crop = Region(left - region.x, first - region.y, right - left, max(lines) - first + 1)
+            strips = widget.render_lines(crop)
+            for y in lines:
+                edges = [x for x in cuts[y] if left <= x <= right]
+                strip = strips[y - first]
+                # Dividing a strip into one piece would leave a reference cycle for the garbage collector.
+                pieces = strip.divide([x - left for x in edges[1:]]) if len(edges) > 2 else [strip]
+                for x, piece in zip(edges, pieces, strict=False):
+                    if y in missing.get(x, ()):
+                        missing[x].remove(y)
+                        chops[y][x] = piece
+        return ChopsUpdate(chops, spans, [line[1:] for line in cuts])
+
+
+def set_border_label(box: Widget, text: str, *, is_top: bool) -> None:
+    """Show the first line of `text` in the top or bottom border of `box`, and repaint only that border."""
+    label = Content(text).expand_tabs(4).split()[0] if text else None
+    if is_top:
+        box._border_title = label
+    else:
+        box._border_subtitle = label
+    width, height = box.outer_size
+    if box.region.size != (width, height) or not height:  # hidden or not laid out: its last line is not known
+        box.refresh()
+        return
+    border = Region(0, 0 if is_top else height - 1, width, 1)
+    box.refresh(border.translate(-box.content_offset))
