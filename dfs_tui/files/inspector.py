@@ -20,7 +20,8 @@ from dfs_tui.files.state import LOOKUPS_MAX
 from dfs_tui.files.view import KeysPane
 from dfs_tui.widgets import filter as filters
 
-DEBOUNCE_S = 0.12  # how long the cursor must stay on a key before the key is inspected
+DEBOUNCE_S = 0.1  # how long the cursor must stay on a key before the key is inspected
+PLACEHOLDER_S = 0.05  # a preview that arrives within this time is drawn without emptying its box first
 REFRESH_S = 5.0
 DETAIL_TEXT_BYTES, DETAIL_BYTES_MAX = 16 << 10, 8 << 20  # read limits for the preview in the detail box; `i` reads more
 LOOKUP_CONCURRENCY = 4  # concurrent requests for the locations of keys
@@ -36,6 +37,7 @@ class KeyInspector(Controller):
         self._detail_size = Size()
         self._previewed: tuple[str, int, Size] | None = None  # key, version and box size of the last preview
         self._debounce_timer: Timer | None = None
+        self._placeholder_timer: Timer | None = None
         self._has_new_locations = False  # whether locations have arrived since the filter was last applied
 
     @property
@@ -52,9 +54,13 @@ class KeyInspector(Controller):
 
     def _cursor_stopped(self) -> None:
         self._debounce_timer = None
-        if self.app.is_drawn and self.app.view_name == "keys":
-            self.inspect_when_due()
-            self.pane.show_detail(self.bridge.view_model(self.glyphs))
+        if not self.app.is_drawn or self.app.view_name != "keys":
+            return
+        self.inspect_when_due()
+        if self.bridge.preview is not None or self.pane.table.cursor_id not in self.bridge.listed.entries:
+            self._show_detail()
+        elif self._placeholder_timer is None:
+            self._placeholder_timer = self.app.set_timer(PLACEHOLDER_S, self._show_detail)
 
     def inspect_when_due(self) -> None:
         """Fetch the details of the key under the cursor if they are missing or out of date.
@@ -118,7 +124,8 @@ class KeyInspector(Controller):
         self._record_location(found)
         if key == self.inspected_key:
             self.bridge.key_detail = found
-            self._show_detail()
+            if self._placeholder_timer is None:
+                self._show_detail()
         if isinstance(found, KeyDetail) and self._previewed != (
             at := (found.entry.key, found.entry.version, self._detail_size)
         ):
@@ -140,6 +147,9 @@ class KeyInspector(Controller):
             self._show_detail()
 
     def _show_detail(self) -> None:
+        if self._placeholder_timer is not None:
+            self._placeholder_timer.stop()
+            self._placeholder_timer = None
         if self.app.is_drawn:
             self.pane.show_detail(self.bridge.view_model(self.glyphs))
 

@@ -364,7 +364,9 @@ def _entry(entry: tuple[str, int]) -> Cell:
     return (f"{size_text:>9}  ", "dim"), (folder + slash, "dim"), (leaf, "")
 
 
-def _render_compressed(name: str, file: PartialFile, start: bytes, text_bytes: int, visible: int | None) -> FilePreview | None:
+def _render_compressed(
+    name: str, file: PartialFile, start: bytes, text_bytes: int, visible: int | None
+) -> FilePreview | None:
     """Render the start of a compressed text, such as a rotated log. Returns None for any other file."""
     if not (suffix := _compression(start)[1]):
         return None
@@ -385,7 +387,9 @@ def _render_compressed(name: str, file: PartialFile, start: bytes, text_bytes: i
     return FilePreview(f"{'the first ' * more}{found.what}, compressed", found.lines, more)
 
 
-def _render_text(name: str, file: PartialFile, start: bytes, text_bytes: int, visible: int | None) -> FilePreview | None:
+def _render_text(
+    name: str, file: PartialFile, start: bytes, text_bytes: int, visible: int | None
+) -> FilePreview | None:
     known = _decode(start, whole=len(start) == file.size)
     if known is None:
         return None
