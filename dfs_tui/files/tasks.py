@@ -48,17 +48,14 @@ VERIFY_TIMEOUT_S = 86400.0  # timeout for verifying a key, which reads every byt
 PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; an older node sends all deleted files as one page
 
 
-async def _read_piece(client: Client, entry: KeyEntry, piece: PieceMissing) -> bytes:
-    """Download one piece of a file for a preview.
+async def _read_unlisted(client: Client, key: str, version: KeyEntry, start: int, end: int) -> bytes:
+    """Read a range of a version of `key` in order to show it, so that no dashboard lists that as a transfer.
 
-    No single request covers the whole file, even a small one, because older nodes would list that request as a
-    transfer.
+    No single request covers the whole file, even a small one, because older nodes would list that request.
     """
-    most = min(PART_BYTES, max(entry.size - 1, 1))
-    starts = range(piece.start, piece.end, most)
-    parts = [
-        client.retrieve(entry.key, version=entry.version, start=at, end=min(at + most, piece.end)) for at in starts
-    ]
+    most = min(PART_BYTES, max(version.size - 1, 1))
+    starts = range(start, end, most)
+    parts = [client.retrieve(key, version=version.version, start=at, end=min(at + most, end)) for at in starts]
     return b"".join(await asyncio.gather(*parts))
 
 
@@ -154,7 +151,9 @@ class FileOperations:
         """Return the preview of a stored version for a window of this size, or an error message."""
 
         def read(piece: PieceMissing) -> Awaitable[bytes]:
-            return self.bridge.source.call(partial(_read_piece, entry=entry, piece=piece))
+            return self.bridge.source.call(
+                lambda client: _read_unlisted(client, entry.key, entry, piece.start, piece.end)
+            )
 
         return await load_preview(entry, read, width, height, text_bytes, bytes_max)
 
@@ -189,7 +188,8 @@ class FileOperations:
         detail = await self._inspect(key, version.version)
         if version.size > TEXT_BYTES_MAX:
             return detail.entry, None
-        return detail.entry, await self.bridge.source.call(lambda client: client.retrieve(key, version=version.version))
+        content = await self.bridge.source.call(lambda client: _read_unlisted(client, key, version, 0, version.size))
+        return detail.entry, content
 
     async def change_of_copies(self, path: str, copies: int) -> str | None:
         """Describe how setting the number of copies of `path` to `copies` would affect existing files.
