@@ -10,6 +10,7 @@ import os
 from array import array
 from collections.abc import Container, Iterator
 from dataclasses import dataclass
+from errno import EACCES
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -141,10 +142,16 @@ class Preview:
     async def end(self) -> None:
         if self._failures:
             self.skipped += await asyncio.to_thread(lambda: [*map(_skipped, self._failures)])
+        self.skipped += await asyncio.to_thread(self._unreadable)
         self.skipped.sort(key=lambda one: not one.unread)  # only the first few are shown
         if self.choices.left_out:
             self.choices = replace(self.choices, picked=await asyncio.to_thread(self._picked))
         self.is_complete = True
+
+    def _unreadable(self) -> list[SkippedPath]:
+        """Return the chosen files that this user may not read, which the walk does not notice. Does blocking I/O."""
+        denied = (path for path, _size in self.listed() if not os.access(path, os.R_OK) and os.access(path, os.F_OK))
+        return [SkippedPath(path, os.strerror(EACCES), unread=True) for path in denied if self.choices.wants(path)]
 
     def _picked(self) -> dict[str, frozenset[str]]:
         """Return `Plan.picked`. Without it, a deselected file would be stored if it were renamed before its turn."""
