@@ -367,7 +367,8 @@ class NoMajority(DfsError):
         names, they = ", ".join(node[:12] for node in missing), it(len(missing))
         fact = f"no majority of the voters responds{detail}" + (f"; unreachable: {names}" if names else "")
         steps = [START(it=they), *([FORCE(it=they)] if lost else [])] if names else [AWAIT_LEADER()]
-        super().__init__(as_explanation(why).within(after=detail) if why else explained(fact, *steps))
+        summary = f"too few nodes respond{detail}" + (f"; unreachable: {names}" if names else "")
+        super().__init__(as_explanation(why).within(after=detail) if why else explained(fact, *steps, summary=summary))
         self.missing = list(missing)
 
 

@@ -108,6 +108,7 @@ class TransferActions(Controller):
             excluded=excluded,
             practice=self._make_samples if self.app.preferences.guided else None,
             warning=warning,
+            outage=self.why_not_store,
         )
 
     def why_not_store(self) -> str:
@@ -139,11 +140,13 @@ class TransferActions(Controller):
         self.run(self._store_confirmed(request, self.bridge.own_transfers), "store", "transfers")
 
     async def _store_confirmed(self, confirmed: UploadRequest | PendingUpload, own: OwnTransfers) -> None:
-        name = own.new_id()
-        request = await own.wait_for_scan(confirmed, name) if isinstance(confirmed, PendingUpload) else confirmed
-        if request is not None:
+        def mark_temporary(request: UploadRequest) -> UploadRequest:
             is_temporary = self._private_dir is not None and Path(request.origin).parent == self._temp_dir()
-            await self._store_all(replace(request, is_temporary=is_temporary), own, name)
+            return replace(request, is_temporary=is_temporary)
+
+        name = own.new_id()
+        if (request := await own.wait_for_scan(confirmed, name, mark_temporary)) is not None:
+            await self._store_all(request, own, name)
 
     async def _store_all(self, request: UploadRequest, own: OwnTransfers, name: str = "") -> bool:
         """Upload the requested files, and return whether all of them were stored.
@@ -391,14 +394,14 @@ class TransferActions(Controller):
     ) -> None:
         own = self.bridge.own_transfers
         name = own.new_id()
-        request = await own.wait_for_scan(confirmed, name) if isinstance(confirmed, PendingUpload) else confirmed
+        expected = {opened.key: current.version if current else 0}
+        request = await own.wait_for_scan(confirmed, name, lambda chosen: replace(chosen, expected=expected))
         if request is None:
             return
-        expected = {opened.key: current.version if current else 0}
         opened.key = request.plan.single_key or opened.key
         with contextlib.suppress(OSError, FileUnusable):  # the upload reports it
             await opened.remember_content()
-        if not await self._store_all(replace(request, expected=expected), own, name) and name not in own.jobs:
+        if not await self._store_all(request, own, name) and name not in own.jobs:
             opened.offered_ns = 0  # it was skipped, because the file has changed while the dialog was open
 
     @property

@@ -513,11 +513,13 @@ class UploadRequest(msgspec.Struct, frozen=True):
 class PendingUpload(msgspec.Struct, frozen=True):
     """An upload that the user has confirmed while its directories were still being read.
 
-    `request` gives the request once they are read, or the reason why the upload cannot start.
+    `request` gives the request once they are read, or the reason why the upload cannot start. `choices` is the
+    request without any count, or None while its files are being generated.
     """
 
     name: str
     request: Awaitable[UploadRequest | str]
+    choices: UploadRequest | None = None
 
 
 class DownloadRequest(msgspec.Struct, frozen=True):

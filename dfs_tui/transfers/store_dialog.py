@@ -31,7 +31,7 @@ from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Conflict, Plan, SkippedPa
 from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell
-from dfs_tui.widgets.dialog import MARGIN, Dialog
+from dfs_tui.widgets.dialog import LINE_WIDTH, MARGIN, Dialog
 from dfs_tui.widgets.fields import DropInput, ListDirectory, PathInput
 from dfs_tui.widgets.path_completion import key_folders, split, split_path, user_home
 from dfs_tui.widgets.path_dialogs import BrowseDialog, choice_lines
@@ -52,6 +52,7 @@ MANY, DEBOUNCE_S = 1000, 0.15
 LOW_HEIGHT = 30  # on a screen with fewer lines, the lists are shortened so that the summary and buttons stay visible
 FILES_SHOWN, SKIPPED_LINES = (6, 3), (4, 2)  # at normal height, and below LOW_HEIGHT
 NAME_CELLS = 26
+ERROR_CELLS = 400
 TIGHT = 0.9  # warn if an upload needs more than this fraction of the room
 ScanPaths = Callable[[Preview], Awaitable[Preview | str]]  # str: an error message
 DroppedPaths = Callable[[str], Awaitable[Sequence[str]]]
@@ -65,7 +66,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
     `room` returns how many more bytes of files the cluster can take (-1 if unknown). `practice`, if given,
     creates a directory of sample files to upload when the user types no path. A `warning` about the existing file
-    is shown, and makes renaming the default.
+    is shown, and makes renaming the default. `outage` returns why the cluster cannot take files now, or "".
     """
 
     heading = "Store"
@@ -91,6 +92,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         excluded: Excluded = NO_EXCLUDES,
         practice: Callable[[], Path] | None = None,
         warning: str = "",
+        outage: Callable[[], str] = str,
     ) -> None:
         super().__init__(glyphs)
         self._practice = practice
@@ -103,6 +105,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._room = room
         self._room_shown = room()
         self._warning = warning
+        self._outage = outage
         self._conflict = Conflict.RENAME if warning else Conflict.SAME
         self._left_out: frozenset[str] = frozenset()
         self._scan: Preview | None = None  # the last complete one
@@ -328,7 +331,9 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
             self.run_worker(self._add_samples(self._samples), group="practice", exit_on_error=False)
 
     def _request(self, found: Preview, typed: str) -> UploadRequest:
-        plan = found.plan(self._existing, typed=typed, conflict=self._conflict)
+        return self._request_for(found.plan(self._existing, typed=typed, conflict=self._conflict), typed)
+
+    def _request_for(self, plan: Plan, typed: str) -> UploadRequest:
         return UploadRequest(plan, self._paths[0] if len(self._paths) == 1 else "", typed, self._excluded)
 
     def _confirm_early(self, reading: asyncio.Future[Preview | str]) -> None:
@@ -345,7 +350,9 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
         self._reading = self._samples = None
         names = fmt.names_or_count([self._root_name(path) for path in self._paths] or [_SAMPLES], "paths")
-        self.dismiss(PendingUpload(names, asyncio.ensure_future(request())))
+        plan = Plan(self._paths, typed, conflict=self._conflict, left_out=self._left_out)
+        choices = self._request_for(plan, typed) if self._paths else None
+        self.dismiss(PendingUpload(names, asyncio.ensure_future(request()), choices))
 
     async def _add_samples(self, samples: asyncio.Future[Path]) -> None:
         await asyncio.wait([samples])
@@ -394,7 +401,8 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
     def _draw_scan(self) -> None:
         self._about.set_lines([*self._root_lines(self._newest), ()])
-        lines = [cell("reading ...", "accent")]
+        outage = self._outage()  # the scan also lists the cluster, and so waits for it
+        lines = self.paragraphs([cell(outage, "warn") if outage else cell("reading ...", "accent")], LINE_WIDTH)
         if self._warning:
             lines.append(cell(self._warning, "warn"))
         elif self._existing:  # enter may be pressed before the plan shows which files exist
@@ -427,7 +435,8 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
     def _draw_path_prompt(self) -> None:
         lines: list[Cell] = [()]
         if self._error:
-            lines.append(cell(fmt.clip_middle(fmt.printable(self._error), 68, self.glyphs.ellipsis), "warn"))
+            error = fmt.clip_middle(fmt.printable(self._error), ERROR_CELLS, self.glyphs.ellipsis)
+            lines += self.paragraphs([cell(error, "warn")], LINE_WIDTH)
         elif self._choices:
             lines += choice_lines(self._choices, self.size.width - MARGIN, self.glyphs)
         else:

@@ -11,7 +11,7 @@ import asyncio
 import posixpath
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, suppress
 from functools import partial
 from itertools import chain, islice
 from pathlib import Path
@@ -321,18 +321,28 @@ class OwnTransfers:
         await self.bridge.source.call(preview.run, wait_s=None)
         return preview
 
-    async def wait_for_scan(self, pending: PendingUpload, name: str) -> UploadRequest | None:
+    async def wait_for_scan(
+        self, pending: UploadRequest | PendingUpload, name: str, amend: Callable[[UploadRequest], UploadRequest]
+    ) -> UploadRequest | None:
         """Show `pending` as the queued transfer `name` until its directories are read, and return its request.
 
-        Returns None, after reporting the reason, if the upload cannot start.
+        `amend` adds to a request what the dialog does not know. Returns None, after reporting the reason, if the upload
+        cannot start.
         """
+        if isinstance(pending, UploadRequest):
+            return amend(pending)
+        choices = pending.choices and amend(pending.choices)
         own = OwnJob(name, RunningJob("store", pending.name), advice="It had not begun: drop it again, or press s.")
+        own.is_temporary = choices is None or choices.is_temporary
         self.bridge.note(Level.INFO, f"{pending.name} will be stored as soon as it has been read")
         reading = asyncio.ensure_future(pending.request)
         try:
             async with self.track(own):
+                if choices is not None:
+                    await self._make_continuable(own, choices)
                 request = await own.gate.run_unpaused(lambda: asyncio.wait_for(shield(reading), None))
                 if isinstance(request, str):
+                    own.hint = "Press R to retry" if own.work else ""
                     own.job.end(request)
         finally:
             reading.cancel()
@@ -346,7 +356,25 @@ class OwnTransfers:
         if skipped := plan.skipped:
             more = f" and {fmt.count(len(skipped) - 1)} more" if len(skipped) > 1 else ""
             self.bridge.note(Level.WARNING, f"Not stored: {fmt.tilde(skipped[0].path)} ({skipped[0].why}){more}")
-        return request
+        return amend(request)
+
+    async def _make_continuable(self, own: OwnJob, choices: UploadRequest) -> None:
+        """Give a job its work before its files are counted, since continuing counts them anyway."""
+        preview = Preview(choices.plan, choices.excluded)
+        with suppress(SourceError):  # the scan reports a hanging disk, as it does invalid choices
+            if await preview.begin():
+                plan = preview.plan(self.bridge.keys.entries)
+                own.work = replace(choices, plan=plan)
+                own.history = self._new_history(plan.keys)
+                await asyncio.to_thread(own.save_work)
+
+    def _new_history(self, keys: frozenset[str]) -> UploadHistory:
+        """Return the history of an upload to the files and folders `keys` that starts now."""
+        history = UploadHistory(time.time_ns() // 1_000_000, existing={})
+        listed = self.bridge.keys
+        below = (key for top in keys if top.endswith("/") for key in listed.below(top))
+        history.note_listed(chain(below, (key for key in keys if key in listed.entries)))
+        return history
 
     async def store(self, request: UploadRequest, made: dict[str, int] | None = None, name: str = "") -> bool:
         """Upload all files of the request's plan, and return whether all of them were stored.
@@ -381,13 +409,9 @@ class OwnTransfers:
                 yield
 
         before = self.jobs.get(own.row)
-        own.history = before.history if before else UploadHistory(time.time_ns() // 1_000_000, existing={})
-        listed = self.bridge.keys
+        own.history = before.history if before else self._new_history(own.keys)
         tracker = UploadTracker(request, own, turn, node_names(self.bridge.view))
-        if before is None:
-            below = (key for top in own.keys if top.endswith("/") for key in listed.below(top))
-            own.history.note_listed(chain(below, (key for key in own.keys if key in listed.entries)))
-        else:
+        if before is not None:
             self._push_recorded_undo(before)
             tracker.over = dict(own.history.existing or {})
             own.job.set_total(before.state.size, before.state.files)
@@ -456,7 +480,9 @@ class OwnTransfers:
         """Count the files of an upload again, and let `tracker` follow the result. Raises SourceError."""
         request = tracker.request
         preview = await self.preview(Preview(request.plan, request.excluded, own.job.done or ()))
-        if not preview.listed_count and own.job.files > 0:  # as with a memory card that is not mounted
+        if not preview.roots or (
+            not preview.listed_count and own.job.files > 0
+        ):  # as with a memory card that is not mounted
             raise SourceError(f"no file was found at {fmt.tilde(request.plan.roots[0])}")
         plan = preview.plan()
         # A root that has gone since the start fails the job.

@@ -11,6 +11,7 @@ from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.transfers.job_records import JobRecords
 from dfs_tui.transfers.own_job import OwnJob
+from dfs_tui.transfers.progress import with_hint
 from dfs_tui.transfers.render import problem_text
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.widgets import format as fmt
@@ -44,9 +45,13 @@ class UnfinishedJobs(Controller):
         if not found:
             return
         what = fmt.plural(len(found), "unfinished transfer")
-        lines = [f"T{fmt.printable(describe(each))[1:]}" for each in found[:LISTED_MAX]]
+        lines = [fmt.printable(_with_next_step(each)) for each in found[:LISTED_MAX]]
         lines += [f"and {fmt.count(len(found) - LISTED_MAX)} more"] * (len(found) > LISTED_MAX)
         rows = [each.row for each in found]
+        if all(each.work is None for each in found):
+            forget = Answer("Forget", lambda: own.forget(rows), harmless=True)
+            self.confirm(what, lines, forget, missed=lines[0])
+            return
         may_be_unwanted = any(each.state.state == "cancelled" for each in found)  # see `JobRecord.read`
         self.confirm(
             f"Continue {what}?",
@@ -64,6 +69,11 @@ class UnfinishedJobs(Controller):
         if any(job.record is not None and job.work is not None for job in jobs):
             lines.append(f"dfs-tui: the next start offers to continue {'it' if len(jobs) == 1 else 'them'}")
         return lines
+
+
+def _with_next_step(own: OwnJob) -> str:
+    """Describe a job, and how to start it again if it cannot be continued."""
+    return with_hint(f"T{describe(own)[1:]}", own.advice if own.work is None else "")
 
 
 def describe(own: OwnJob) -> str:
