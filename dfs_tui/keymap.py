@@ -201,6 +201,8 @@ ACTIONS: tuple[Action, ...] = (
         Action("pause_folder", "P", "Pause", "pause or resume the selected folder", _FOLDERS, 11),
         Action("run_folder", "ctrl+s", "Sync now", "compare and sync the whole selected folder now", _FOLDERS, 12),
         Action("remove_folder", "", "Remove", "stop syncing the selected folder", _FOLDERS),
+        Action("exclude_from_folder", "", "Exclude", "leave files out of the selected synced folder", _FOLDERS),
+        Action("move_folder", "", "Moved", "continue a sync where its directory is now", _FOLDERS),
     ),
     *_group(
         "Sharing",

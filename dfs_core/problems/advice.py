@@ -260,7 +260,9 @@ class Explanation(NamedTuple):  # importing dataclasses would slow the start of 
     advice: str = ""
     separator: str = ARROW
     public_problem: str = ""
-    kind: str = ""  # "unreachable" if it explains a missing leader, and starting nodes would help
+    # "unreachable" if it explains a missing leader, and starting nodes would help. For a synced folder, the name of the
+    # advised step, which the dashboard words with its own keys.
+    kind: str = ""
     summary: str = ""  # `problem` in plain words, for the dashboard
 
     def __str__(self) -> str:

@@ -54,6 +54,22 @@ def decode_error(code: str, text: str) -> tuple[Explanation, dict[str, object]]:
     return decode_message(text), {}
 
 
+_SYNC_ADVICE = {
+    "move_folder": r"(.*)(\. )(If you have moved it, run 'dfs-core folder move .*)",
+    "exclude": r"(.*)(\. )(Make room, or exclude files with 'dfs-core folder add --exclude')",
+    "free": r"(.*)( → )(see 'dfs-core free')",
+    "restore": r"(.*)(\. )('dfs-core restore' brings them back)",
+}
+
+
+def decode_sync_text(text: str) -> Explanation:
+    """Return the parts of a question, a note or a file's problem in the state of a synced folder."""
+    for kind, pattern in _SYNC_ADVICE.items():
+        if found := re.fullmatch(pattern, text, re.DOTALL):
+            return Explanation(found[1], found[3], found[2], kind=kind)
+    return Explanation(text)
+
+
 def decode_health_reason(text: str) -> tuple[Explanation, str, list[str]]:
     """Return the explanation of a released node's health reason, its kind, and the short ids of its nodes."""
     explanation = decode_message(text)

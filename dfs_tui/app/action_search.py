@@ -72,6 +72,7 @@ SYNONYMS: Mapping[str, str] = {
     "cancel": "abort stop",
     "transfer_detail": "info properties",
     "add_folder": "sync watch mirror",
+    "exclude_from_folder": "ignore skip exclusions patterns",
     "free_space": "clean cleanup prune gc reclaim empty trash purge",
     "free_selected": "clean prune reclaim purge",
     "share_folders": "drive webdav device mobile qr login relative read-only",

@@ -138,7 +138,11 @@ class KeyActions(Controller):
     # -- previews
 
     def do_look(self) -> None:
-        entry = self.bridge.listed.entries.get(self.pane.table.cursor_id)
+        row = self.pane.table.cursor_id
+        if row.endswith("/") and row == self.app.inspector.inspected_key and self.bridge.folder_settings:
+            self.app.inspector.show_all_settings()
+            return
+        entry = self.bridge.listed.entries.get(row)
         if entry is None:
             self.show_message("There is no file to preview.", Level.WARNING)
             return

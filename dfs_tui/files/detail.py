@@ -64,7 +64,7 @@ def settings_lines(settings: Sequence[tuple[str, str]], width: int, height: int,
         for number, part in enumerate(fmt.wrap(fmt.printable(phrase), max(width - max(len(name), 7) - 1, 10)))
     ]
     if len(lines) > max(height, 1):
-        lines[max(height, 1) - 1 :] = [cell(f"{glyphs.ellipsis} 'dfs-core stat' shows all settings", "dim")]
+        lines[max(height, 1) - 1 :] = [cell(f"{glyphs.ellipsis} i shows all settings", "dim")]
     return lines
 
 

@@ -8,6 +8,7 @@ each key.
 from __future__ import annotations
 
 import asyncio
+import sys
 
 from textual.geometry import Size
 from textual.timer import Timer
@@ -15,7 +16,7 @@ from textual.timer import Timer
 from dfs_core.client import KeyDetail, KeyEntry
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.state import node_names
-from dfs_tui.files.detail import preview_height
+from dfs_tui.files.detail import preview_height, settings_lines
 from dfs_tui.files.state import LOOKUPS_MAX
 from dfs_tui.files.view import KeysPane
 from dfs_tui.widgets import filter as filters
@@ -23,6 +24,7 @@ from dfs_tui.widgets import filter as filters
 DEBOUNCE_S = 0.1  # how long the cursor must stay on a key before the key is inspected
 PLACEHOLDER_S = 0.05  # a preview that arrives within this time is drawn without emptying its box first
 REFRESH_S = 5.0
+_DIALOG_MARGIN = 16  # the cells beside the text of a dialog
 DETAIL_TEXT_BYTES, DETAIL_BYTES_MAX = 16 << 10, 8 << 20  # read limits for the preview in the detail box; `i` reads more
 LOOKUP_CONCURRENCY = 4  # concurrent requests for the locations of keys
 
@@ -115,6 +117,15 @@ class KeyInspector(Controller):
             settings = [("settings", ("unknown",))] if isinstance(found, str) else found.items()
             bridge.folder_settings = [(name, phrase) for name, phrases in settings for phrase in phrases]
             self._show_detail()
+
+    def show_all_settings(self) -> None:
+        """Show the settings of the inspected folder in a dialog, since the detail box may be too small for them."""
+        from dfs_tui.widgets.text_dialog import TextDialog
+
+        lines = settings_lines(
+            self.bridge.folder_settings, self.app.size.width - _DIALOG_MARGIN, sys.maxsize, self.glyphs
+        )
+        self.show_dialog(TextDialog(f"Settings of {self.inspected_key}", lines, self.glyphs))
 
     async def _inspect(self, key: str, version: int) -> None:
         bridge = self.bridge

@@ -69,9 +69,14 @@ class FolderNavigation(Controller):
         if self.bridge.past is not None and self.bridge.past.deleted:
             self.return_to_now()
         else:
-            self._show_past(
-                PastListing(self.bridge.wall(), KeyIndex(), deleted=True, return_folder=self._return_folder)
-            )
+            self.show_deleted(self.bridge.folders.path)
+
+    def show_deleted(self, folder: str, row: str = "") -> None:
+        """List the deleted files of `folder`, and put the cursor on `row` once they are loaded."""
+        past = PastListing(self.bridge.wall(), KeyIndex(), deleted=True, return_folder=self._return_folder)
+        self.bridge.folders.path = folder
+        self._show_past(past)
+        self.app.keys.pane.select_when_listed(row)
 
     @property
     def _return_folder(self) -> str:

@@ -6,17 +6,20 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
-from dfs_core.util.format import tilde
+from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder
+from dfs_core.problems.released_texts import decode_sync_text
+from dfs_core.util.format import shell_line, tilde
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.local_fs import list_directory
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.files.state import parent_of
 from dfs_tui.sync import tasks
 from dfs_tui.sync.questions import prompt_for
-from dfs_tui.sync.state import FolderWithState
-from dfs_tui.widgets import format as fmt
+from dfs_tui.sync.state import FolderChoices, FolderWithState
 from dfs_tui.widgets.answers import Answer
-from dfs_tui.widgets.cells import Cell, cell
+from dfs_tui.widgets.cells import Cell
+from dfs_tui.widgets.confirm_dialogs import ask_text
+from dfs_tui.widgets.path_completion import split
 from dfs_tui.widgets.text_lines import Tabs
 
 if TYPE_CHECKING:
@@ -106,15 +109,29 @@ class SyncedFolders(Controller):
             )
             return
         prompt = prompt_for(one)
-        text: list[str | Cell] = [f"{question.path}: {question.text}." for question in one.state.questions]
+        text: list[str | Cell] = [
+            f"{question.path}: {decode_sync_text(question.text).problem}." for question in one.state.questions
+        ]
         for paragraph in prompt.paragraphs:
             text += [(), paragraph]
-
-        def send(request: str) -> Callable[[], None]:
-            return lambda: self._run_and_poll(tasks.send_request(self.bridge, one, request))
-
-        answers = [Answer(label, send(request)) for label, request in prompt.choices]
+        answers = [Answer(label, partial(self._answer, one, request)) for label, request in prompt.choices]
         self.confirm(prompt.title, text, *answers, danger=True)
+
+    def _answer(self, one: FolderWithState, request: str) -> None:
+        if request == "move":
+            self._ask_new_path(one.folder)
+        elif request == "restore":
+            self._show_deleted(one.folder)
+        else:
+            self._run_and_poll(tasks.send_request(self.bridge, one, request))
+
+    def _show_deleted(self, folder: SyncedFolder) -> None:
+        report = self.bridge.view.reference
+        if report is not None and folder.cluster not in ("", report.cluster):
+            self.show_message(f"{folder.key}/ is in another cluster: press w to switch to it.", Level.WARNING)
+            return
+        self.app.enter("keys")
+        self.app.folders.show_deleted(parent_of(folder.key), f"{folder.key}/")
 
     async def _compare(self, copy: str, *, only_downloads: bool) -> None:
         from dfs_tui.sync.view import ConflictDialog
@@ -138,7 +155,7 @@ class SyncedFolders(Controller):
     def can_pause_folder(self) -> bool:
         return self.pane.selected is not None
 
-    can_run_folder = can_remove_folder = can_pause_folder
+    can_run_folder = can_remove_folder = can_exclude_from_folder = can_move_folder = can_pause_folder
 
     def label_pause_folder(self) -> str:
         one = self.pane.selected
@@ -159,41 +176,57 @@ class SyncedFolders(Controller):
         title = f"Stop syncing {tilde(one.folder.path)}?"
         self.confirm(title, text, Answer("Stop syncing", lambda: self._run_and_poll(tasks.remove(self.bridge, one))))
 
+    def do_move_folder(self) -> None:
+        if (one := self._chosen()) is not None:
+            self._ask_new_path(one.folder)
+
+    def _ask_new_path(self, folder: SyncedFolder) -> None:
+        about = "The sync continues there, with the same options. No file is moved."
+        self.app.terminal.ask_path(f"Where is {tilde(folder.path)} now?", about, partial(self._move, folder), "~/")
+
+    def _move(self, folder: SyncedFolder, path: str) -> None:
+        self._run_and_poll(tasks.move(self.bridge, folder, path))
+
+    def do_exclude_from_folder(self) -> None:
+        if (one := self._chosen()) is None:
+            return
+        folder = one.folder
+
+        def exclude(typed: str) -> None:
+            if added := tuple(pattern for pattern in split(typed) if pattern not in folder.excludes):
+                self.run(self._add(FolderChoices(folder.path, folder.key, added), lambda: folder.reach), "add folder")
+
+        prompt = "Type patterns, such as *.tmp node_modules/. Excluded files stay where they are, also in the cluster."
+        if folder.excludes:
+            prompt += f" Excluded already: {shell_line(folder.excludes)}"
+        self.ask(ask_text(f"Exclude from {tilde(folder.path)}", prompt, self.glyphs), exclude)
+
     def do_add_folder(self) -> None:
-        from dfs_tui.widgets.path_dialogs import PathDialog
+        from dfs_tui.sync.add_dialog import AddFolderDialog
 
         clusters = self.app.clusters
         if clusters.location == DEMO:
             self.show_message("Cannot sync with the demo cluster: it is deleted when you quit.", Level.WARNING)
             return
-        cluster = fmt.clip_middle(fmt.printable(clusters.shown), 20, self.glyphs.ellipsis)
+        target = partial(tasks.node_target, clusters.location, clusters.operator_folder)
+        self.ask(AddFolderDialog(self.glyphs), lambda choices: self.run(self._add(choices, target), "add folder"))
 
-        def preview(typed: str) -> list[Cell]:
-            name = fmt.printable(typed.rstrip("/").rpartition("/")[2])
-            folder = "the folder of the same name" if name in ("", "~", ".", "..") else f"{name}/"
-            return [
-                cell(f"It will be synced with {folder} in {cluster or 'the cluster'}.", "dim"),
-                cell("This installs a service for your user (systemd or launchd), which", ""),
-                cell("keeps syncing after you quit and after a restart.", ""),
-                cell("To choose another name or exclude files, use 'dfs-core folder add'.", "dim"),
-            ]
+    async def _add(self, choices: FolderChoices, target: Callable[[], NodeTarget]) -> None:
+        from dfs_core.client.sync_service.add import describe_move
 
-        def footer() -> list[Cell]:
-            return [(), PathDialog.buttons([("enter", "Add"), ("tab", "complete"), ("esc", "Cancel")])]
-
-        dialog = PathDialog("Sync a folder", "folder", "~/", list_directory, str, preview, footer, self.glyphs)
-        self.ask(dialog, lambda path: self.run(self._add(path, clusters.location), "add folder"))
-
-    async def _add(self, path: str, location: str) -> None:
-        found = await self.bridge.result_or_error(tasks.check_folder(path, location, self.app.clusters.operator_folder))
+        found = await self.bridge.result_or_error(tasks.check_folder(choices, target))
         if isinstance(found, str):
             self.bridge.note(Level.ERROR, found)
             return
-        if not found.warning:
-            self._run_and_poll(tasks.add(self.bridge, found))
-            return
-        text = [f"{found.warning[:1].upper()}{found.warning[1:]}."]
-        self.confirm("Add it anyway?", text, Answer("Add", lambda: self._run_and_poll(tasks.add(self.bridge, found))))
+        add = Answer("Add", lambda: self._run_and_poll(tasks.add(self.bridge, found)))
+        if (moved := found.moved) is not None:
+            keep = Answer("It was moved", partial(self._move, moved, found.folder.path))
+            effects = f'"{add.label}" starts {found.folder.key}/. "{keep.label}" keeps it in sync with {moved.key}/.'
+            self.confirm("Add it anyway?", [f"{describe_move(moved, found.folder.path)}.", "", effects], add, keep)
+        elif found.warning:
+            self.confirm("Add it anyway?", [f"{found.warning[:1].upper()}{found.warning[1:]}."], add)
+        else:
+            add.run()
 
     def _run_and_poll(self, task: Coroutine[Any, Any, None]) -> None:
         async def then() -> None:

@@ -6,16 +6,15 @@ from typing import Literal, NamedTuple
 
 from dfs_core.client.sync_service.status_text import UNDO_EFFECT
 from dfs_tui.sync.state import FolderWithState, describe_deletions
-from dfs_tui.widgets.shell_commands import operands
 
 _JUST_MOUNT = "If the files are on an unmounted disk, just mount it; no answer is needed."
 
 
 class Choice(NamedTuple):
-    """An answer: its label, and the request that it sends to the sync service."""
+    """An answer: its label, and the request that it sends to the sync service, or "move" or "restore"."""
 
     label: str
-    request: Literal["remove", "keep"]
+    request: Literal["remove", "keep", "move", "restore"]
 
 
 class Prompt(NamedTuple):
@@ -40,7 +39,7 @@ def prompt_for(one: FolderWithState) -> Prompt:
         return Prompt(
             "Create the missing folder again?",
             ["This creates it and brings its files back from the cluster.", _JUST_MOUNT],
-            [Choice("Bring back", "keep")],
+            [Choice("Bring back", "keep"), Choice("It was moved", "move")],
         )
     if not any(question.deletes for question in questions):
         return Prompt(
@@ -51,7 +50,8 @@ def prompt_for(one: FolderWithState) -> Prompt:
     delete = Choice("Delete everywhere", "remove")
     on_purpose = f'Deleted on purpose? "{delete.label}" will {wanted}.'
     if one.folder.direction == "down":
-        back = f"To bring them back to the cluster, run: dfs-core restore -r {operands(one.folder.key)}"
-        return Prompt("Delete these files everywhere?", [on_purpose, back, _JUST_MOUNT], [delete])
+        back = 'Deleted by mistake? "Show them" lists the deleted files in Files, where U restores them.'
+        choices = [delete, Choice("Show them", "restore")]
+        return Prompt("Delete these files everywhere?", [on_purpose, back, _JUST_MOUNT], choices)
     back = 'Deleted by mistake? "Bring back" copies the files from the side that still has them.'
     return Prompt("Bring these files back?", [back, on_purpose, _JUST_MOUNT], [Choice("Bring back", "keep"), delete])

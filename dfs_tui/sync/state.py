@@ -9,6 +9,7 @@ from typing import Literal, NamedTuple
 from dfs_core.client.filename_key_mapping import original_name
 from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.client.sync_service.state import FolderState, Question
+from dfs_tui.sync.advice import with_keys
 from dfs_tui.widgets import format as fmt
 
 Kind = Literal["question", "conflict", "problem", "pending", "recent"]
@@ -19,6 +20,14 @@ class FolderWithState(NamedTuple):
 
     folder: SyncedFolder
     state: FolderState
+
+
+class FolderChoices(NamedTuple):
+    """A directory to sync as the user has typed it, its folder in the cluster ("" for its name), and its excludes."""
+
+    path: str
+    key: str = ""
+    excludes: tuple[str, ...] = ()
 
 
 class FolderIssue(NamedTuple):
@@ -43,18 +52,18 @@ def issues_of(one: FolderWithState) -> Iterator[FolderIssue]:
     """Yield a folder's detail rows: first those that need attention, then pending changes, then recent changes."""
     state = one.state
     for question in state.questions:
-        yield FolderIssue("question", "question", f"{question.path}: {question.text}")
+        yield FolderIssue("question", "question", f"{question.path}: {with_keys(question.text)}")
     if state.problem:
         yield FolderIssue("problem", "problem", state.problem)
     for note in state.notes:
-        yield FolderIssue("problem", "note", note)
+        yield FolderIssue("problem", "note", with_keys(note))
     for copy in state.conflicts:
         path = Path(copy)
         original = path.with_name(original_name(path.name) or path.name)
         shown = original.relative_to(one.folder.path) if original.is_relative_to(one.folder.path) else original
         yield FolderIssue("conflict", "2 versions", str(shown), path=copy)
     for text in state.problems:
-        yield FolderIssue("problem", "problem", text)
+        yield FolderIssue("problem", "problem", with_keys(text))
     for left in state.pending:
         size = f" ({fmt.size(left.size)})" if left.size else ""
         yield FolderIssue("pending", left.act, left.name + size)

@@ -9,16 +9,18 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from dfs_core.client import DfsError
+from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders, find, load_folders, with_request
 from dfs_core.client.sync_service.state import current_state, question_digests
 from dfs_core.paths import default_node, operator_dir, own_node
-from dfs_core.util.format import shell_word, tilde
+from dfs_core.util.format import shell_line, tilde
 from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.local_fs import expand_home, with_deadline
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.sync.advice import with_keys
 from dfs_tui.sync.render import Version
-from dfs_tui.sync.state import FolderWithState
+from dfs_tui.sync.state import FolderChoices, FolderWithState
 from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
@@ -41,7 +43,7 @@ async def _run_blocking(work: Callable[[], R], timeout_s: float = READ_S) -> R:
     try:
         return await with_deadline(timeout_s, work)
     except DfsError as error:
-        raise SourceError(str(error)) from error
+        raise SourceError(with_keys(error.explanation)) from error
 
 
 async def folders() -> tuple[FolderWithState, ...]:
@@ -69,31 +71,49 @@ def node_target(location: str, operator_folder: str) -> NodeTarget:
     return NodeTarget.of_directory(path) if path == default_node() or path.is_dir() else NodeTarget(control=str(path))
 
 
-async def check_folder(path: str, location: str, operator_folder: str) -> CheckedFolder:
-    """Check whether the local directory `path` can be synced with the folder of the same name in a cluster.
+async def check_folder(choices: FolderChoices, target: Callable[[], NodeTarget]) -> CheckedFolder:
+    """Check whether a directory can be synced as chosen, or, if it is synced already, can get more excludes.
 
-    `location` identifies the cluster. Raises SourceError if syncing is not possible or the cluster is unreachable.
+    `target` returns how to reach the cluster, and may block. Raises SourceError if syncing is not possible or the
+    cluster is unreachable.
     """
     from dfs_core.client.sync_service.add import examine, new_synced_folder
     from dfs_core.client.sync_service.connections import connect
 
+    path, key, excludes = choices
     try:
-        reach = await _run_blocking(lambda: node_target(location, operator_folder))
-        wanted = await _run_blocking(lambda: new_synced_folder(expand_home(path), "", reach=reach))
+        wanted = await _run_blocking(
+            lambda: new_synced_folder(expand_home(path), key, excludes=excludes, reach=target())
+        )
         async with await connect(wanted.reach) as client:
             return await examine(client, wanted)
     except DfsError as error:
-        raise SourceError(str(error)) from error
+        raise SourceError(with_keys(error.explanation)) from error
 
 
 async def add(bridge: Bridge, found: CheckedFolder) -> None:
     """Add a folder to the list of synced folders, and make sure that the sync service is running."""
     from dfs_core.client.sync_service.add import add as add_to_list
 
-    path = found.folder.path
-    with bridge.track_action(f"dfs-core folder add {shell_word(path)}", path) as action:
-        await _run_blocking(lambda: add_to_list(found.folder))
-        await _keep_running(action, found.note or f"{tilde(path)} is now synced with {found.folder.key}/")
+    folder = found.folder
+    options = shell_line(Excluded(folder.excludes).arguments())
+    line = f"dfs-core folder add {operands(folder.path, folder.key, options=options)}"
+    with bridge.track_action(line, folder.path) as action:
+        await _run_blocking(lambda: add_to_list(folder))
+        await _keep_running(action, found.note or f"{tilde(folder.path)} is now synced with {folder.key}/")
+
+
+async def move(bridge: Bridge, folder: SyncedFolder, path: str) -> None:
+    """Continue to sync `folder` at the absolute `path`, to which the user has moved its directory."""
+    from dfs_core.client.sync_service.move import move as move_in_list
+
+    def save() -> None:
+        with edit_folders() as known:
+            move_in_list(known, find(known, folder.path), Path(path), is_certain=True)
+
+    with bridge.track_action(f"dfs-core folder move {operands(folder.key, path)}", folder.path) as action:
+        await _run_blocking(save, SERVICE_S)  # it looks for every file of the folder
+        await _keep_running(action, f"{tilde(path)} is now synced with {folder.key}/")
 
 
 async def pause(bridge: Bridge, one: FolderWithState) -> None:

@@ -25,6 +25,7 @@ from dfs_core.client.tree import has_files
 from dfs_core.disk import presence
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.model.ids import check_key, normal_forms
+from dfs_core.problems.advice import Explanation
 from dfs_core.system_node import may_use, refusal, system_node_in
 from dfs_core.util.format import shell_line
 from dfs_core.util.sudo import sudo_user
@@ -44,12 +45,18 @@ class CheckedFolder(NamedTuple):
     """A folder that passed the checks for being added to the list of synced folders.
 
     `warning` explains why adding it is probably a mistake, and `note` describes what the first sync will do. Both may
-    be empty.
+    be empty. `moved` is the synced folder whose files are now in this directory, if the warning is about that.
     """
 
     folder: SyncedFolder
     warning: str = ""
     note: str = ""
+    moved: SyncedFolder | None = None
+
+
+def describe_move(moved: SyncedFolder, path: str) -> str:
+    """Return why the directory `path` seems to be the new place of the folder `moved`."""
+    return f"{path} has the files of {moved.path}, which is missing"
 
 
 def default_key(path: Path) -> str:
@@ -82,7 +89,7 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
     has_local_files = await asyncio.to_thread(has_files, path)
     if moved is not None:
         command = shell_line(("dfs-core", "folder", "move", moved.key, str(path)))
-        warning = f"{path} has the files of {moved.path}, which is missing. To keep it in sync with {moved.key}/"
+        warning = f"{describe_move(moved, str(path))}. To keep it in sync with {moved.key}/"
         warning += f" instead of starting {key}/, run: {command}"
     elif not is_stored:
         if other := await _other_case(client, key):
@@ -98,7 +105,7 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
             f"{path} contains the settings and caches of your programs, which change all the time. It is better to add"
             " folders inside it, such as Documents"
         )
-    return CheckedFolder(found, warning, note)
+    return CheckedFolder(found, warning, note, moved)
 
 
 def _with_changes(known: SyncedFolder, requested: SyncedFolder, reach: NodeTarget | None = None) -> SyncedFolder:
@@ -126,7 +133,8 @@ def _changed(known: SyncedFolder, requested: SyncedFolder, cluster: str) -> Chec
     """
     remove, changed = shell_line(("dfs-core", "folder", "remove", known.path)), _with_changes(known, requested)
     if known.cluster and known.cluster != cluster:
-        raise InvalidInput(f"{known.path} is already synced with another cluster; to change that, first run: {remove}")
+        problem = f"{known.path} is already synced with another cluster"
+        raise InvalidInput(Explanation(problem, f"to change that, first run: {remove}", "; ", kind="remove_folder"))
     if _has_other_options(msgspec.structs.replace(requested, excludes=()), changed):
         raise InvalidInput(
             f"{known.path} is already synced with other options. To change only the address or add excludes, leave out"
@@ -151,9 +159,8 @@ def _continuation_of(moved: SyncedFolder, requested: SyncedFolder) -> CheckedFol
     """Return the folder `moved` with its new path. Raises InvalidInput if `requested` has other options."""
     if _has_other_options(requested, moved):
         command = shell_line(("dfs-core", "folder", "move", moved.key, requested.path))
-        raise InvalidInput(
-            f"{moved.path} was moved here, but is synced with other options. To keep them, run: {command}"
-        )
+        problem = f"{moved.path} was moved here, but is synced with other options"
+        raise InvalidInput(Explanation(problem, f"To keep them, run: {command}", ". ", kind="move_folder"))
     note = f"{moved.path} was moved to {requested.path}; the sync continues there with the same options"
     return CheckedFolder(msgspec.structs.replace(moved, path=requested.path), note=note)
 

@@ -22,6 +22,7 @@ from dfs_core.disk import presence
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import ConfigError, InvalidInput, NotFound
 from dfs_core.paths import home
+from dfs_core.problems.advice import Explanation
 from dfs_core.system_node import system_node_in
 from dfs_core.util.format import shell_word
 
@@ -253,22 +254,24 @@ def check_new(folders: list[SyncedFolder], path: str, key: str) -> None:
         shown = shell_word(one.path)
         if old == new:
             if one.key == key:
-                raise InvalidInput(f"{one.path} is already synced; 'dfs-core folder list' shows its status")
-            raise InvalidInput(
-                f"{one.path} is already synced with {one.key}/; 'dfs-core folder remove {shown}' stops syncing it"
-            )
+                advice = "'dfs-core folder list' shows its status"
+                raise InvalidInput(Explanation(f"{one.path} is already synced", advice, "; ", kind="list_folders"))
+            problem = f"{one.path} is already synced with {one.key}/"
+            advice = f"'dfs-core folder remove {shown}' stops syncing it"
+            raise InvalidInput(Explanation(problem, advice, "; ", kind="remove_folder"))
         if new.is_relative_to(old):
             raise InvalidInput(f"{path} is inside {one.path}, all of which is already synced with {one.key}/")
         if old.is_relative_to(new):
-            raise InvalidInput(
-                f"{one.path} is inside {path} and is already synced with {one.key}/; 'dfs-core folder remove {shown}'"
-                " stops syncing it and keeps all files"
-            )
+            problem = f"{one.path} is inside {path} and is already synced with {one.key}/"
+            advice = f"'dfs-core folder remove {shown}' stops syncing it and keeps all files"
+            raise InvalidInput(Explanation(problem, advice, "; ", kind="remove_folder"))
         if one.key == key and not presence.is_dir(old):
-            raise InvalidInput(
-                f"{key}/ is synced with {one.path}, which is missing. If it was moved here, run 'dfs-core folder move"
-                f" {shell_word(key)} {shell_word(path)}'; to start again, first run 'dfs-core folder remove {shown}'"
+            problem = f"{key}/ is synced with {one.path}, which is missing"
+            advice = (
+                f"If it was moved here, run 'dfs-core folder move {shell_word(key)} {shell_word(path)}'; to start again,"
+                f" first run 'dfs-core folder remove {shown}'"
             )
+            raise InvalidInput(Explanation(problem, advice, ". ", kind="move_folder"))
         if one.key == key or one.key.startswith(f"{key}/") or key.startswith(f"{one.key}/"):
             raise InvalidInput(
                 f"{one.path} is already synced with {one.key}/: give the new folder a key of its own, such as"

@@ -21,6 +21,7 @@ from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, che
 from dfs_core.disk import presence
 from dfs_core.disk.mounts import mounts_of
 from dfs_core.errors import FileUnusable, InvalidInput
+from dfs_core.problems.advice import Explanation
 from dfs_core.util.format import shell_word
 
 
@@ -63,10 +64,9 @@ def move(folders: list[SyncedFolder], index: int, path: Path, *, is_certain: boo
     if before != after:
         present, missing = _compare(old, path)
         if not present and not all(map(is_folder_key, missing)):
-            raise InvalidInput(
-                f"{path} has none of the files of {old.path}. To sync it with {old.key}/ anyway, run 'dfs-core folder"
-                f" remove {shell_word(old.key)}' and add it"
-            )
+            problem = f"{path} has none of the files of {old.path}"
+            advice = f"To sync it with {old.key}/ anyway, run 'dfs-core folder remove {shell_word(old.key)}' and add it"
+            raise InvalidInput(Explanation(problem, advice, ". ", kind="remove_folder"))
         with (
             contextlib.closing(SyncBase(old.cluster, before, old.key)) as source,
             contextlib.closing(SyncBase(old.cluster, after, old.key)) as target,

@@ -1,0 +1,49 @@
+"""The dialog that asks for a directory to sync, its name in the cluster, and the files to exclude."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
+
+from dfs_tui.cluster.local_fs import list_directory
+from dfs_tui.sync.state import FolderChoices
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Glyphs, cell
+from dfs_tui.widgets.fields import Field
+from dfs_tui.widgets.path_completion import split
+from dfs_tui.widgets.path_dialogs import PathDialog
+
+_SERVICE = "This installs a service for your user (systemd or launchd), which keeps syncing after you quit and after a restart."
+
+
+class AddFolderDialog(PathDialog[FolderChoices]):
+    """A path dialog with two optional fields, which up and down reach."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("down", "app.focus_next", show=False),
+        Binding("up", "app.focus_previous", show=False),
+    ]
+
+    def __init__(self, glyphs: Glyphs) -> None:
+        buttons = self.buttons([("enter", "Add"), ("tab", "complete"), ("down", "next field"), ("esc", "Cancel")])
+        super().__init__(
+            "Sync a folder", "folder", "~/", list_directory, self._chosen, self._effect, lambda: [(), buttons], glyphs
+        )
+        self._key = Field(placeholder="the same name", compact=True, select_on_focus=False)
+        self._patterns = Field(
+            placeholder="nothing; for example *.tmp node_modules/", compact=True, select_on_focus=False
+        )
+
+    def compose(self) -> ComposeResult:
+        optional = self.field("as", self._key), self.field("exclude", self._patterns)
+        yield self.frame(self.heading, self._row, *optional, self._below)
+
+    def _chosen(self, path: str) -> FolderChoices:
+        return FolderChoices(path, self._key.value.strip().strip("/"), tuple(split(self._patterns.value)))
+
+    def _effect(self, path: str) -> list[Cell]:
+        name = self._chosen(path).key or path.rstrip("/").rpartition("/")[2]
+        folder = "the folder of the same name" if name in ("", "~", ".", "..") else f"{fmt.printable(name)}/"
+        return [cell(f"It will be synced with {folder} in the cluster.", "dim"), cell(_SERVICE)]

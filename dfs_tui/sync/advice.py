@@ -1,0 +1,23 @@
+"""Word the advice on a synced folder with the dashboard's keys, where the command line names a command."""
+
+from __future__ import annotations
+
+from dfs_core.problems.advice import Explanation
+from dfs_core.problems.released_texts import decode_sync_text
+
+_BY_KIND = {
+    "list_folders": "",
+    "remove_folder": 'To stop that sync first, choose "Remove" in its menu (a); all files are kept',
+    "move_folder": 'If you have moved it, choose "Moved" in its menu (a)',
+    "exclude": 'Make room, or choose "Exclude" in the menu (a)',
+    "free": "Press u to free up space",
+    "restore": "In Files (4), d lists them and U brings them back",
+}
+
+
+def with_keys(message: Explanation | str) -> str:
+    """Return an error's explanation, or a text of the sync service, with advice for the dashboard."""
+    parts = decode_sync_text(message) if isinstance(message, str) else message
+    if parts.kind in _BY_KIND:
+        parts = parts._replace(advice=_BY_KIND[parts.kind], separator=". ")
+    return str(parts)
