@@ -143,7 +143,7 @@ def render_preview(
 
     `text_bytes` is how much of a text to show: from its start or, if negative, from its end. If it is below TEXT_BYTES,
     a photograph may be shown as its blurry thumbnail to save reading, a file of a known type has no hex dump, and only
-    the lines that can be seen without scrolling are highlighted.
+    the lines that can be seen without scrolling are highlighted or dumped.
 
     Raises PieceMissing if a piece of the file must be loaded first.
     """
@@ -153,7 +153,7 @@ def render_preview(
     is_full = abs(text_bytes) >= TEXT_BYTES
     visible = None if is_full else 2 * height  # the enlarged detail box gives an image half its height, and a text more
     if document := document_type(name, start):
-        return _render_binary(document, file, start, width, with_dump=is_full)
+        return _render_binary(document, file, start, width, None if is_full else 0)
     found = (
         _render_image(file, start, width, height, sharp=is_full)
         or _render_archive(file, start)
@@ -163,13 +163,14 @@ def render_preview(
     if found is not None:
         return found
     known = binary_type(name, start)
-    return _render_binary(known or "Binary data", file, start, width, with_dump=is_full or not known)
+    return _render_binary(known or "Binary data", file, start, width, visible if is_full or not known else 0)
 
 
-def _render_binary(file_type: str, file: PartialFile, start: bytes, width: int, *, with_dump: bool) -> FilePreview:
+def _render_binary(file_type: str, file: PartialFile, start: bytes, width: int, dumped: int | None) -> FilePreview:
+    """Render the type and size of a file, and `dumped` lines of its hex dump, or all if that is None."""
     lines = [cell(file_type, "strong"), cell(fmt.size(file.size))]
-    if with_dump:
-        lines += [(), *_hex_dump(start[:_HEX_BYTES], width)]
+    if dumped != 0:
+        lines += [(), *islice(_hex_dump(start[:_HEX_BYTES], width), dumped)]
     return FilePreview(file_type, lines)
 
 

@@ -80,6 +80,7 @@ async def load_preview(
     file = PartialFile(entry.size, bytes_max)
     while True:
         try:
+            file.peek(0, min(entry.size, 1))  # every preview needs the first piece; no thread has to find that out
             return await asyncio.to_thread(render_preview, entry.key, file, width, height, text_bytes=text_bytes)
         except MemoryError:
             return "this machine has too little free memory for a preview"

@@ -25,6 +25,8 @@ DEFERRED_MODULES = ("dfs_core.client.texts.timespec", "dfs_core.gateway.share_li
 _FOREIGN_WATCHER = "fsevents" if sys.platform == "linux" else "inotify"  # its library is not installed
 EXCLUDED_MODULES = ("dfs_tui.__main__", "dfs_tui.web", f"dfs_core.client.folders.{_FOREIGN_WATCHER}")
 
+YOUNG_OBJECTS_MAX = 20_000  # with the default of 700, the lines of a single frame start several garbage collections
+
 
 def run(app: DfsApp, splash: SplashScreen, shutdown: Shutdown) -> None:
     """Run the app until it exits, then restore the terminal.
@@ -33,6 +35,7 @@ def run(app: DfsApp, splash: SplashScreen, shutdown: Shutdown) -> None:
     user that they are still running.
     """
     gc.freeze()  # imported modules are never freed, so spare the garbage collector from scanning them
+    gc.set_threshold(YOUNG_OBJECTS_MAX)
     gc.enable()
     asyncio.run(_run(app, splash, shutdown))
 

@@ -1,18 +1,24 @@
 """Repaint only what has changed, which is most of the cost of a cursor key.
 
 To update one line, Textual renders all lines of the widgets around it, and of the containers that they cover. A new
-title in a border makes it render the whole box again.
+title in a border makes it render the whole box again, and it computes the sides of a box anew for each line.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from typing import Any
 
 from textual._compositor import ChopsUpdate, Compositor
+from textual._styles_cache import StylesCache
 from textual.content import Content
+from textual.css.styles import StylesBase
 from textual.geometry import Region
 from textual.strip import Strip
 from textual.widget import Widget
+
+# The styles that change the content of a line, too.
+_EFFECTS = ("tint", "hatch", "outline_top", "outline_right", "outline_bottom", "outline_left")
 
 
 class PartialCompositor(Compositor):
@@ -53,6 +59,36 @@ class PartialCompositor(Compositor):
                         missing[x].remove(y)
                         chops[y][x] = piece
         return ChopsUpdate(chops, spans, [line[1:] for line in cuts])
+
+
+class _SharedSides(StylesCache):
+    """A cache of a box's lines that renders the border and padding beside the content once per repaint."""
+
+    def render_widget(self, widget: Widget, crop: Region) -> list[Strip]:
+        styles = widget.styles
+        self._content = widget.content_region.translate(-widget.region.offset)
+        self._render_content = widget.render_line
+        self._sides: tuple[Strip, Strip] | None = None
+        self._is_plain = styles.text_opacity == widget.opacity == 1 and not any(map(styles.has_rule, _EFFECTS))
+        return super().render_widget(widget, crop)
+
+    def render_line(self, styles: StylesBase, y: int, *arguments: Any, **options: Any) -> Strip:
+        content = self._content
+        is_shared = self._is_plain and y in content.line_range
+        if is_shared and self._sides is not None:
+            left, right = self._sides
+            line = self._render_content(y - content.y)
+            if line.cell_length == content.width:
+                return Strip([*left, *line, *right], left.cell_length + content.width + right.cell_length)
+        whole = super().render_line(styles, y, *arguments, **options)
+        if is_shared:
+            self._sides = whole.crop(0, content.x), whole.crop(content.right)
+        return whole
+
+
+def share_sides(box: Widget) -> None:
+    """Make the lines of `box` cheaper to render. Call this when it is created."""
+    box._styles_cache = _SharedSides()
 
 
 def set_border_label(box: Widget, text: str, *, is_top: bool) -> None:

@@ -27,6 +27,7 @@ from textual.scrollbar import ScrollTo
 from textual.strip import Strip
 
 from dfs_tui.textual_internals.lazy_styles import LazyStyles
+from dfs_tui.textual_internals.partial_repaint import share_sides
 from dfs_tui.widgets.cells import (
     EMPTY_CELL,
     GAP,
@@ -153,6 +154,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         self._placed: tuple[SizedColumn, ...] = ()
         self._placed_for = -1
         self._drawn_size = Size(0, 0)
+        share_sides(self)
 
     @classmethod
     @cache
@@ -256,7 +258,8 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         self._known_cells = {}
         if not self.is_attached or not self.display:
             return
-        changed = [y for y in range(self.size.height) if self._painted.get(y) != self._line_content(y)]
+        layout = self._layout()
+        changed = [y for y in range(self.size.height) if self._painted.get(y) != self._line_content(y, layout)]
         refresh_lines(self, changed)
 
     def select(self, row_id: str) -> bool:
@@ -410,7 +413,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
             self._placed_for = available
         return self._placed
 
-    def _line_content(self, y: int) -> tuple[Cell, ...]:
+    def _line_content(self, y: int, layout: Sequence[SizedColumn]) -> tuple[Cell, ...]:
         """Return the content of screen line `y` as a comparable value, which is used to detect the lines that have
         changed.
         """
@@ -425,7 +428,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         sign = cell("cursor", "strong" if self.styled_focused else "") if row == self._row else EMPTY_CELL
         mark = cell(self.glyphs.mark if marked else "", "good" if self.marked is not None else "")
         found: list[Cell] = [sign, mark]
-        for placed in self._layout():
+        for placed in layout:
             wide = cells.get(f">{placed.column.name}")
             if wide is not None:
                 found.append(wide)
@@ -453,7 +456,8 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         ]
 
     def render_line(self, y: int) -> Strip:
-        content = self._line_content(y)
+        layout = self._layout()
+        content = self._line_content(y, layout)
         self._painted[y] = content
         width = self.size.width
         base = base_style(self)
@@ -461,7 +465,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         if y == 0:
             return self._header(width, base) if self.ids else Strip.blank(width, base)
         if row < len(self.ids):
-            return self._body(content, row == self._row, width, base)
+            return self._body(content, layout, row == self._row, width, base)
         if content:
             return line(self, ((blanks(GUTTER), ""), *content[0]), width, base, self.glyphs.ellipsis)
         return Strip.blank(width, base)
@@ -481,7 +485,9 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
             segments.append(Segment(fill + text if placed.column.align == "right" else text + fill, style))
         return Strip(segments).adjust_cell_length(width, style)
 
-    def _body(self, content: tuple[Cell, ...], at_cursor: bool, width: int, base: Style) -> Strip:
+    def _body(
+        self, content: tuple[Cell, ...], layout: Sequence[SizedColumn], at_cursor: bool, width: int, base: Style
+    ) -> Strip:
         if at_cursor and self.styled_focused:
             base = base + Style(bgcolor=self.get_component_rich_style("table--cursor").bgcolor)
         sign = self.glyphs.cursor if at_cursor else " "
@@ -490,7 +496,6 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         if self.marked is not None:
             segments.append(Segment(f"{text_of(content[1]) or ' '} ", base + tone_style(self, "good")))
         used = self.margin_width
-        layout = self._layout()
         for index, spans in enumerate(content[2:]):
             placed = layout[index]
             if index:

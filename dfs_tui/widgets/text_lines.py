@@ -16,7 +16,7 @@ from textual.widget import Widget
 
 from dfs_tui.keymap import Action, fit_hints, key_name
 from dfs_tui.textual_internals.lazy_styles import LazyStyles
-from dfs_tui.textual_internals.partial_repaint import set_border_label
+from dfs_tui.textual_internals.partial_repaint import set_border_label, share_sides
 from dfs_tui.widgets.cells import UNICODE, Cell, Glyphs, Span, SpanStyle, clip_cell, text_of
 from dfs_tui.widgets.input_events import ActionRequested
 from dfs_tui.widgets.tab_layout import Tab, lay_out
@@ -125,6 +125,8 @@ class Lines(LazyStyles, Widget, BoxTitles):  # type: ignore[misc]  # a class met
         super().__init__(id=id, classes=classes)
         self.disable_messages(events.Show, events.Hide)  # it has no focus to lose, and each message slows a view switch
         self.shown: tuple[Cell, ...] = ()  # the lines that were set last
+        self._width = 0  # as of the current repaint; Textual would look it up in the layout for each line
+        share_sides(self)
 
     def set_lines(self, lines: Sequence[Cell]) -> None:
         """Replace the text with `lines`, repainting only the lines that changed."""
@@ -138,9 +140,13 @@ class Lines(LazyStyles, Widget, BoxTitles):  # type: ignore[misc]  # a class met
     def get_content_height(self, container: Size, viewport: Size, width: int) -> int:
         return max(len(self.shown), 1)
 
+    def render_lines(self, crop: Region) -> list[Strip]:
+        self._width = self.size.width
+        return super().render_lines(crop)
+
     def render_line(self, y: int) -> Strip:
         spans = self.shown[y] if y < len(self.shown) else ()
-        return line(self, spans, self.size.width, base_style(self), self.glyphs.ellipsis)
+        return line(self, spans, self._width, base_style(self), self.glyphs.ellipsis)
 
 
 class Clickable(Lines):
