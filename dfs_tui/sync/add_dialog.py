@@ -15,7 +15,10 @@ from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.path_completion import split
 from dfs_tui.widgets.path_dialogs import PathDialog
 
-_SERVICE = "This installs a service for your user (systemd or launchd), which keeps syncing after you quit and after a restart."
+_SERVICE = (
+    "This installs a service for your user (systemd or launchd), which keeps syncing after you quit"
+    " and after a restart."
+)
 
 
 class AddFolderDialog(PathDialog[FolderChoices]):

@@ -480,9 +480,8 @@ class OwnTransfers:
         """Count the files of an upload again, and let `tracker` follow the result. Raises SourceError."""
         request = tracker.request
         preview = await self.preview(Preview(request.plan, request.excluded, own.job.done or ()))
-        if not preview.roots or (
-            not preview.listed_count and own.job.files > 0
-        ):  # as with a memory card that is not mounted
+        has_lost_all = not preview.listed_count and own.job.files > 0  # as with a memory card that is not mounted
+        if has_lost_all or not preview.roots:
             raise SourceError(f"no file was found at {fmt.tilde(request.plan.roots[0])}")
         plan = preview.plan()
         # A root that has gone since the start fails the job.

@@ -160,6 +160,7 @@ def test_the_error_of_a_released_node_gets_its_fields_from_its_text(code, text, 
     ("error", "plain"),
     [
         (errors.ChunkNotFound(NODE), "some data was not found on any reachable node"),
+        (errors.NoMajority([]), f"too few nodes respond → {errors.NoMajority([]).advice}"),
         (errors.ChunkCorrupt(NODE, "n2"), "some data is damaged on n2"),
         (PeerError("n2", explained("chunk 7 is gone", "wait", summary="data is gone")), "n2: data is gone → wait"),
         (errors.FileUnusable("notes/chunk 202401011200.txt", "busy"), "notes/chunk 202401011200.txt: busy"),

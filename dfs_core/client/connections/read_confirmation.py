@@ -15,7 +15,7 @@ from dfs_core.encoding.control_messages import KeyPage, ListKeys
 from dfs_core.errors import DfsError, NoMajority
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S
 from dfs_core.model.health_finding import findings_of
-from dfs_core.problems.advice import explained
+from dfs_core.problems.advice import Explanation, explained, no_majority_summary
 
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import NodeStatus
@@ -37,7 +37,9 @@ def unconfirmed_error(status: NodeStatus) -> NoMajority:
     up = {peer.node for peer in status.peers if peer.liveness in ("self", "up")}
     missing = [voter for voter in status.voters if voter not in up]
     found = [] if status.leader else findings_of(status)
-    why = explained(found[0].problem, found[0].advice) if found else ""
+    why = explained(found[0].problem, found[0].advice) if found else Explanation()
+    if found and found[0].kind == "unreachable" and missing and 2 * len(missing) >= len(status.voters):
+        why = why._replace(summary=no_majority_summary(", ".join(node[:12] for node in missing)))
     return NoMajority(missing, "; the list of stored files may be out of date", why=why)
 
 

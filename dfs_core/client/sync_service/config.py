@@ -268,8 +268,8 @@ def check_new(folders: list[SyncedFolder], path: str, key: str) -> None:
         if one.key == key and not presence.is_dir(old):
             problem = f"{key}/ is synced with {one.path}, which is missing"
             advice = (
-                f"If it was moved here, run 'dfs-core folder move {shell_word(key)} {shell_word(path)}'; to start again,"
-                f" first run 'dfs-core folder remove {shown}'"
+                f"If it was moved here, run 'dfs-core folder move {shell_word(key)} {shell_word(path)}';"
+                f" to start again, first run 'dfs-core folder remove {shown}'"
             )
             raise InvalidInput(Explanation(problem, advice, ". ", kind="move_folder"))
         if one.key == key or one.key.startswith(f"{key}/") or key.startswith(f"{one.key}/"):

@@ -138,11 +138,12 @@ async def bridge(world: World) -> Bridge:
 
 
 @pytest.mark.parametrize("size", [1, 2, 5_000, 900_000, 3_000_000])
-async def test_a_preview_is_not_shown_as_a_transfer(size, bridge, world):
+async def test_a_preview_or_comparison_is_not_shown_as_a_transfer(size, bridge, world):
     await world.put("picture.png", data=b"\x89PNG\r\n\x1a\n".ljust(size, b"x")[:size])
     entry = (await world.client.stat(world.key("picture.png"))).entry
     watcher = world.node.events.subscribe()
     assert not isinstance(await bridge.files.preview(entry, 80, 20, 1 << 14), str)
+    assert (await bridge.files.compare(entry.key, entry, entry)).same
     await world.put("whole")
     await world.client.retrieve(world.key("whole"))
     while not isinstance(event := await watcher.next(), TransferReported) or event.transfer.direction != "retrieve":

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import Freeable
 from dfs_core.client.sync_service.config import load_folders
-from dfs_core.client.sync_service.state import FolderState, Question
+from dfs_core.client.sync_service.state import FolderState
 from dfs_core.local import folder_service
 from dfs_core.util.format import shell_word
 from dfs_tui.app.clipboard import items_of
@@ -41,8 +41,7 @@ from dfs_tui.repair import actions as repair
 from dfs_tui.settings import tasks as settings
 from dfs_tui.space import actions as space
 from dfs_tui.sync import tasks as sync
-from dfs_tui.sync.questions import prompt_for
-from dfs_tui.sync.state import FolderWithState
+from dfs_tui.sync.state import FolderChoices, FolderWithState
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_line, store_line
 from dfs_tui.transfers.upload_plan import Plan
@@ -190,21 +189,19 @@ async def _transfers(user):
 async def _synced_folders(user):
     path = user.directory / FOLDER
     path.mkdir(exist_ok=True)
-    found = await sync.check_folder(str(path), user.node_options[1], "")
+    choices = FolderChoices(str(path), excludes=("*.tmp",))
+    found = await sync.check_folder(choices, lambda: sync.node_target(user.node_options[1], ""))
     add = await user.shown_for(sync.add(user.bridge, found))
     one = FolderWithState(load_folders()[0], FolderState(load_folders()[0].id))
     remove = await user.shown_for(sync.remove(user.bridge, one))
     await user.run(add)
     one = one._replace(folder=load_folders()[0])
+    assert one.folder.excludes == choices.excludes
+    await user.repeat(sync.move(user.bridge, one.folder, str(path)))
     await user.repeat(sync.pause(user.bridge, one))
     await user.repeat(sync.send_request(user.bridge, one, "run"))
     await user.run(remove)
     assert not load_folders()
-    await user.client.remove([KEY, OTHER])
-    asked = FolderState("", questions=(Question(str(path), "2 files are gone", "delete 2 files"),))
-    prompt = prompt_for(FolderWithState(replace(one.folder, direction="down"), asked))
-    await user.run(next(text.partition("run: ")[2] for text in prompt.paragraphs if "run: " in text))
-    assert await user.keys() >= {KEY, OTHER}
 
 
 async def _cluster(user):
@@ -244,7 +241,6 @@ async def _incomplete(user):
     """Run the commands that a sentence only names, or that keep running, with the arguments that a user would add."""
     listen = "--listen 127.0.0.1:0"
     await user.run("dfs-core folder add", more=" all")
-    await user.run("dfs-core stat", more=f" -- {shell_word(KEY)}")
     await user.run("dfs-core init", more=f" --data-dir DIRECTORY {listen}", selects=False)
     invitation = (await user.client.invite("operator")).line
     await user.run("dfs-core join", more=f" {shell_word(invitation)} --data-dir operator", selects=False)

@@ -50,7 +50,7 @@ async def test_without_space_for_the_code_the_text_is_complete(glyphs, size, why
         assert shows_letters(dialog)
         assert "▀" not in dialog.text
         assert why in " ".join(dialog.text.split())
-        assert "It is kept safe" in dialog.text
+        assert "It is kept safe" in dialog.text and "esc Close" in dialog.text
 
 
 async def test_the_reason_is_shown_if_there_is_no_sheet():

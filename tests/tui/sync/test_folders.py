@@ -5,16 +5,21 @@ from pathlib import Path
 
 import pytest
 
+from dfs_core.client import Client, DfsError
+from dfs_core.client.folders.disk_reserve import room_for
 from dfs_core.client.sync_service import state as state_module
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, default_config_dir, edit_folders, load_folders
 from dfs_core.client.sync_service.state import FolderState, PendingFile, Question, write_state
 from dfs_core.local import folder_service
 from dfs_tui.cluster.connect import DEMO
+from dfs_tui.cluster.live_source import LiveSource
+from dfs_tui.cluster.source import SourceError, SystemClock
 from dfs_tui.sync import tasks
 from dfs_tui.sync.actions import SHOWN_S
+from dfs_tui.sync.advice import with_keys
 from dfs_tui.sync.questions import prompt_for
 from dfs_tui.sync.render import stopped_text
-from dfs_tui.sync.state import FolderWithState
+from dfs_tui.sync.state import FolderChoices, FolderWithState
 from dfs_tui.sync.tasks import node_target
 from tests.tui.app_driver import dashboard
 
@@ -109,14 +114,14 @@ async def test_no_folder_can_be_synced_with_the_demo(drive):
 @pytest.mark.parametrize(
     ("question", "offered"),
     [
-        (Question("/srv/letters", "is not mounted", "sync it without that disk", 1, deletes=False), "Sync anyway"),
-        (Question("/srv/letters", "is missing"), "Bring back"),
+        (Question("/srv/letters", "is not mounted", "sync it without that disk", 1, deletes=False), ["Sync anyway"]),
+        (Question("/srv/letters", "is missing"), ["Bring back", "It was moved"]),
     ],
 )
 def test_a_question_about_a_disk_does_not_speak_of_a_deletion(question, offered):
     folder = SyncedFolder("letters", "/srv/letters", "letters")
     prompt = prompt_for(FolderWithState(folder, FolderState(folder.id, "waits", questions=(question,))))
-    assert [choice.label for choice in prompt.choices] == [offered]
+    assert [choice.label for choice in prompt.choices] == offered
     assert "Deleted" not in "".join(prompt.paragraphs)
 
 
@@ -157,3 +162,46 @@ async def test_the_folders_are_shown_even_if_reading_them_takes_longer_than_the_
     keep("/srv/letters", state="same")
     await drive.press("3")
     await drive.sees("/srv/letters")
+
+
+async def test_a_folder_gets_its_name_excludes_and_new_place_without_a_command(world, drive, home):
+    drive.app.clusters.known = {str(world.control): lambda: drive.app.bridge.source}
+    await drive.press("3", "A")
+    await drive.paste(str(home / "letters"))
+    (home / "letters").mkdir()
+    await drive.press("down", *"post", "down", "x")
+    assert "synced with post/ in the cluster" in drive.text
+    await drive.press("enter")
+    await drive.until(lambda: drive.app.synced.pane.selected)
+    await drive.act("Exclude")
+    await drive.enter("*.tmp")
+    await drive.until(lambda: load_folders()[0].excludes == ("x", "*.tmp"))
+    with pytest.raises(SourceError, match='choose "Remove"'):
+        await tasks.check_folder(FolderChoices(str(home / "letters")), lambda: load_folders()[0].reach)
+    (home / "letters").rename(home / "papers")
+    await drive.act("Moved")
+    await drive.paste(str(home / "papers"))
+    await drive.press("enter")
+    await drive.until(lambda: [(one.path, one.key) for one in load_folders()] == [(str(home / "papers"), "post")])
+
+
+async def test_the_files_of_a_folder_that_only_downloads_are_restored_in_files(own_world):
+    for key in ("letters/tea", "other/tea"):
+        await own_world.client.store(key, b"tea")
+        await own_world.client.remove(key)
+    keep("/srv/letters", "down", state="waits", questions=(ASKED,))
+    source = LiveSource(SystemClock(), "", dial=lambda: Client.connect(own_world.control))
+    async with dashboard(source=source, folders=True) as drive:
+        await drive.press("3")
+        await drive.sees("/srv/letters: is empty")
+        await drive.press("enter", "tab", "y")
+        await drive.sees("other/")
+        await drive.press("U")
+        await drive.sees("Restored letters/tea")
+
+
+async def test_a_problem_of_the_sync_service_names_the_menu_instead_of_a_command(home):
+    with pytest.raises(DfsError, match="dfs-core") as refusal:
+        async with room_for(home / "huge", 1 << 60):
+            pass
+    assert with_keys(str(refusal.value)).endswith('free. Make room, or choose "Exclude" in the menu (a)')

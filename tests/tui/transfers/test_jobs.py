@@ -23,9 +23,9 @@ from dfs_tui.cluster.source import SystemClock
 from dfs_tui.local_pane.tasks import FolderPair, SyncRequest, synchronise
 from dfs_tui.transfers.job_records import JobRecord, JobRecords
 from dfs_tui.transfers.render import transfer_cells, transfer_lines
-from dfs_tui.transfers.state import DownloadRequest
+from dfs_tui.transfers.state import DownloadRequest, PendingUpload, UploadRequest
 from dfs_tui.transfers.unfinished_jobs import describe
-from dfs_tui.transfers.upload_plan import Conflict
+from dfs_tui.transfers.upload_plan import Conflict, Plan
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.support.damaged_files import unlistable
 from tests.support.virtual_time import advance_until
@@ -550,3 +550,18 @@ def test_a_job_that_release_0_11_called_cancelled_is_kept_because_quitting_did_s
         record.write(job=job, downloads=[DownloadRequest("a", 1, "~/")])
     with closing(JobRecord(tmp_path / "1")) as record:
         assert record.read().job.name == "a"
+
+
+async def test_an_upload_that_failed_before_its_count_continues_with_its_choices(world, tmp_path):
+    await upload_of(world, tmp_path / "card", "1", "2")
+    await world.put("card/1", data=b"stored")
+    choices = UploadRequest(Plan((str(tmp_path / "card"),), world.key(), conflict=Conflict.RENAME), "")
+    pending = PendingUpload("card/", asyncio.sleep(0, "too few nodes respond"), choices)
+    first = started(world, tmp_path).own_transfers
+    assert await first.wait_for_scan(pending, first.new_id(), lambda request: request) is None
+    await first.close()
+    second = started(world, tmp_path)
+    assert await continued(second)
+    assert (row_of(second).state, row_of(second).files_done) == ("done", 2)
+    assert await world.client.retrieve(world.key("card/1")) == b"stored"
+    assert len((await world.client.page_keys(world.key("card/"))).entries) == 3

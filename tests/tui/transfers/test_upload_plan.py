@@ -306,3 +306,13 @@ async def test_only_a_single_small_new_file_is_stored_without_a_dialog(world, tm
 )
 def test_a_taken_name_gets_a_number(wanted, taken, name):
     assert free_name(wanted, taken) == name
+
+
+async def test_the_preview_names_a_chosen_file_that_may_not_be_read(world, tmp_path, monkeypatch):
+    for name in ("open", "shut", "deselected"):
+        (tmp_path / name).touch(0o600 if name == "open" else 0)
+    if os.geteuid() == 0:  # permissions would not stop root
+        monkeypatch.setattr(os, "access", lambda path, mode: mode == os.F_OK or path.endswith("open"))
+    preview = Preview(Plan((str(tmp_path),), world.key(), left_out=frozenset({str(tmp_path / "deselected")})))
+    await preview.run(world.client)
+    assert [(one.path, one.unread) for one in preview.skipped] == [(str(tmp_path / "shut"), True)]
