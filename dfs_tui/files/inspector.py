@@ -135,7 +135,7 @@ class KeyInspector(Controller):
         self._record_location(found)
         if key == self.inspected_key:
             self.bridge.key_detail = found
-            if self._placeholder_timer is None:
+            if self._placeholder_timer is None or isinstance(found, str):  # no preview follows an error
                 self._show_detail()
         if isinstance(found, KeyDetail) and self._previewed != (
             at := (found.entry.key, found.entry.version, self._detail_size)

@@ -22,13 +22,15 @@ def highlighted_lines(name: str, text: str) -> Iterator[Cell]:
     """Yield the lines of `text`, which is the printable content of the file `name`."""
     spans: list[Span] = []
     for token, value in _lexer_for(name.rpartition("/")[2], text).get_tokens(text):
-        style = _THEME.get_style_for_token(token)
+        style = _THEME.get_style_for_token(token) or ""
         for number, part in enumerate(value.split("\n")):
             if number:
                 yield tuple(spans)
                 spans = []
-            if part:
-                spans.append((part, style or ""))
+            if spans and spans[-1][1] == style:  # some lexers yield each character of plain text by itself
+                spans[-1] = (spans[-1][0] + part, style)
+            elif part:
+                spans.append((part, style))
 
 
 def _lexer_for(name: str, text: str) -> Lexer:

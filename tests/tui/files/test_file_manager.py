@@ -190,3 +190,14 @@ async def test_a_deleted_folder_comes_back_with_its_permissions(bridge, world):
     assert {entry.key: entry.mode for entry in back if entry.key == note} == {note: 0o40700}
     await bridge.steps.undo()
     assert not (await world.client.page_keys(folder, folders=True)).entries
+
+
+async def test_i_on_a_folder_shows_the_settings_that_do_not_fit_beside_the_list():
+    async with dashboard(folders=True) as drive:
+        await drive.press("4")
+        await drive.pass_time(1.0)
+        drive.app.bridge.folder_settings = [("expiry", f"rule {number}") for number in range(40)]
+        drive.app.draw()
+        await drive.sees("i shows all settings")
+        await drive.press("i", "G")
+        assert "rule 39" in drive.text

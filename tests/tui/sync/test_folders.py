@@ -164,8 +164,8 @@ async def test_the_folders_are_shown_even_if_reading_them_takes_longer_than_the_
     await drive.sees("/srv/letters")
 
 
-async def test_a_folder_gets_its_name_excludes_and_new_place_without_a_command(world, drive, home):
-    drive.app.clusters.known = {str(world.control): lambda: drive.app.bridge.source}
+async def test_a_folder_gets_its_name_excludes_and_new_place_without_a_command(own_world, drive, home):
+    drive.app.clusters.known = {str(own_world.control): lambda: drive.app.bridge.source}
     await drive.press("3", "A")
     await drive.paste(str(home / "letters"))
     (home / "letters").mkdir()
