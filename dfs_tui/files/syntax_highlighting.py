@@ -13,7 +13,7 @@ from pygments.lexer import Lexer  # type: ignore[import-untyped]
 from pygments.lexers import find_lexer_class, get_all_lexers, get_lexer_for_filename  # type: ignore[import-untyped]
 from rich.syntax import Syntax
 
-from dfs_tui.widgets.cells import Cell, Span
+from dfs_tui.widgets.cells import Cell, Span, SpanStyle
 
 _THEME = Syntax.get_theme("ansi_dark")
 
@@ -22,7 +22,7 @@ def highlighted_lines(name: str, text: str) -> Iterator[Cell]:
     """Yield the lines of `text`, which is the printable content of the file `name`."""
     spans: list[Span] = []
     for token, value in _lexer_for(name.rpartition("/")[2], text).get_tokens(text):
-        style = _THEME.get_style_for_token(token) or ""
+        style: SpanStyle = _THEME.get_style_for_token(token) or ""
         for number, part in enumerate(value.split("\n")):
             if number:
                 yield tuple(spans)

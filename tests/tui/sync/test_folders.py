@@ -164,25 +164,26 @@ async def test_the_folders_are_shown_even_if_reading_them_takes_longer_than_the_
     await drive.sees("/srv/letters")
 
 
-async def test_a_folder_gets_its_name_excludes_and_new_place_without_a_command(own_world, drive, home):
-    drive.app.clusters.known = {str(own_world.control): lambda: drive.app.bridge.source}
-    await drive.press("3", "A")
-    await drive.paste(str(home / "letters"))
-    (home / "letters").mkdir()
-    await drive.press("down", *"post", "down", "x")
-    assert "synced with post/ in the cluster" in drive.text
-    await drive.press("enter")
-    await drive.until(lambda: drive.app.synced.pane.selected)
-    await drive.act("Exclude")
-    await drive.enter("*.tmp")
-    await drive.until(lambda: load_folders()[0].excludes == ("x", "*.tmp"))
-    with pytest.raises(SourceError, match='choose "Remove"'):
-        await tasks.check_folder(FolderChoices(str(home / "letters")), lambda: load_folders()[0].reach)
-    (home / "letters").rename(home / "papers")
-    await drive.act("Moved")
-    await drive.paste(str(home / "papers"))
-    await drive.press("enter")
-    await drive.until(lambda: [(one.path, one.key) for one in load_folders()] == [(str(home / "papers"), "post")])
+async def test_a_folder_gets_its_name_excludes_and_new_place_without_a_command(own_world, home):
+    async with dashboard() as drive:
+        drive.app.clusters.known = {str(own_world.control): lambda: drive.app.bridge.source}
+        await drive.press("3", "A")
+        await drive.paste(str(home / "letters"))
+        (home / "letters").mkdir()
+        await drive.press("down", *"post", "down", "x")
+        assert "synced with post/ in the cluster" in drive.text
+        await drive.press("enter")
+        await drive.until(lambda: drive.app.synced.pane.selected)
+        await drive.act("Exclude")
+        await drive.enter("*.tmp")
+        await drive.until(lambda: load_folders()[0].excludes == ("x", "*.tmp"))
+        with pytest.raises(SourceError, match='choose "Remove"'):
+            await tasks.check_folder(FolderChoices(str(home / "letters")), lambda: load_folders()[0].reach)
+        (home / "letters").rename(home / "papers")
+        await drive.act("Moved")
+        await drive.paste(str(home / "papers"))
+        await drive.press("enter")
+        await drive.until(lambda: [(one.path, one.key) for one in load_folders()] == [(str(home / "papers"), "post")])
 
 
 async def test_the_files_of_a_folder_that_only_downloads_are_restored_in_files(own_world):
