@@ -20,6 +20,7 @@ from dfs_tui.files.detail import preview_height, settings_lines
 from dfs_tui.files.state import LOOKUPS_MAX
 from dfs_tui.files.view import KeysPane
 from dfs_tui.widgets import filter as filters
+from dfs_tui.widgets.dialog import LINE_WIDTH
 
 DEBOUNCE_S = 0.1  # how long the cursor must stay on a key before the key is inspected
 PLACEHOLDER_S = 0.05  # a preview that arrives within this time is drawn without emptying its box first
@@ -122,9 +123,8 @@ class KeyInspector(Controller):
         """Show the settings of the inspected folder in a dialog, since the detail box may be too small for them."""
         from dfs_tui.widgets.text_dialog import TextDialog
 
-        lines = settings_lines(
-            self.bridge.folder_settings, self.app.size.width - _DIALOG_MARGIN, sys.maxsize, self.glyphs
-        )
+        width = min(self.app.size.width - _DIALOG_MARGIN, LINE_WIDTH)
+        lines = settings_lines(self.bridge.folder_settings, width, sys.maxsize, self.glyphs)
         self.show_dialog(TextDialog(f"Settings of {self.inspected_key}", lines, self.glyphs))
 
     async def _inspect(self, key: str, version: int) -> None:

@@ -15,7 +15,7 @@ from textual.containers import Horizontal
 
 from dfs_tui.cluster.shared_value_types import Sheet
 from dfs_tui.widgets.answers import Answer, Question
-from dfs_tui.widgets.cells import Cell, Glyphs, cell
+from dfs_tui.widgets.cells import Cell, Glyphs, cell, text_of
 from dfs_tui.widgets.dialog import MARGIN
 from dfs_tui.widgets.format import printable
 from dfs_tui.widgets.qr_code import Code, QrCode, size_of
@@ -105,12 +105,13 @@ class SheetDialog(Question[str]):
             width = TEXT_WIDTH + (GAP + size_of(code)[0]) * beside
             why = "" if self.glyphs.box == "ascii" else "The window is too small for the QR code. "
             lines += [(), *self.paragraphs([_KEEP_SAFE, *([] if code else [why + _SAVE])], TEXT_WIDTH)]
-        self._frame.styles.width = MARGIN + width
+        below = self.answer_lines()
+        self._frame.styles.width = MARGIN + max(width, *(len(text_of(line)) for line in below))
         self._text.styles.width = TEXT_WIDTH + GAP if beside else "100%"
         self._sides.styles.layout = "horizontal" if beside else "vertical"
         self._code.set_code(code)
         self._text.set_lines(lines)
-        self._below.set_lines(self.answer_lines())
+        self._below.set_lines(below)
 
     def _about(self) -> list[Cell]:
         """Return the explanation that the dialog shows while the sheet is hidden."""

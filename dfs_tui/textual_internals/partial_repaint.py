@@ -1,7 +1,7 @@
 """Repaint only what has changed, which is most of the cost of a cursor key.
 
 To update one line, Textual renders all lines of the widgets around it, and of the containers that they cover. A new
-title in a border makes it render the whole box again, and it computes the sides of a box anew for each line.
+title in a border makes it render the whole box again, and it computes the sides of a box for each line.
 """
 
 from __future__ import annotations
