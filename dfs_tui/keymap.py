@@ -137,6 +137,7 @@ ACTIONS: tuple[Action, ...] = (
         Action("restore", "U", "Restore", "restore the marked files and folders, or the selected one", (PAST,), 5),
         Action("share", "L", "Share", "make a link to this file or folder, as text and QR code", _KEYS, 17),
         Action("copies", "", "Copies", "set the number of copies of a folder or file", _KEYS),
+        ReadAction("quota", "", "Quota", "limit the size of the folder", _KEYS),
         Action("verify", "", "Verify", "check every copy and replace damaged ones", _KEYS),
         ReadAction("folders", "e", "All folders", "switch between one folder and the files of all folders", _KEYS, 32),
         ReadAction("reveal", "J", "Go to folder", "jump from a search result to its folder", _KEYS),

@@ -79,7 +79,7 @@ SYNONYMS: Mapping[str, str] = {
     "add_access": "access new credentials token secret password login",
     "revoke": "revoke remove unshare links operator",
     "s3": "start serve enable disable endpoint restic rclone",
-    "view_space": "du df usage quota capacity disk full",
+    "view_space": "du df usage capacity disk full",
     "view_cluster": "cluster overview status health dashboard",
     "view_nodes": "machines servers cpu memory load disks release upgrade",
     "view_peers": "network connections links",

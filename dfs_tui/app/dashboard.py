@@ -47,6 +47,7 @@ from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.inspector import KeyInspector
 from dfs_tui.files.navigation import FolderNavigation
 from dfs_tui.files.organize import OrganizeActions
+from dfs_tui.files.quota_actions import QuotaActions
 from dfs_tui.files.view import KeysPane
 from dfs_tui.gateways.actions import AccessActions, AccessPoller
 from dfs_tui.gateways.device_actions import DeviceActions
@@ -157,6 +158,7 @@ class DfsApp(BaseApp):
         self.inspector = KeyInspector(self)
         self.folders = FolderNavigation(self)
         self.organize = OrganizeActions(self)
+        self.quotas = QuotaActions(self)
         self.file_menu = FileMenu(self)
         self.transfers = TransferActions(self)
         self.unfinished_jobs = UnfinishedJobs(self)

@@ -23,6 +23,7 @@ _ITEMS = {
     "share": ("row", "create a link for other people"),
     "history": ("file", "compare, restore or retrieve versions"),
     "copies": ("row", "set the number of copies"),
+    "quota": ("folder", "limit the size of the folder"),
     "verify": ("rows", "check every copy"),
     "copy": ("rows", "copy the name to the clipboard"),
     "new_folder": ("folder", "create a folder in the open folder"),

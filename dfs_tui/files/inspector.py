@@ -17,6 +17,7 @@ from dfs_core.client import KeyDetail, KeyEntry
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.state import node_names
 from dfs_tui.files.detail import preview_height, settings_lines
+from dfs_tui.files.quota_actions import describe_quotas
 from dfs_tui.files.state import LOOKUPS_MAX
 from dfs_tui.files.view import KeysPane
 from dfs_tui.widgets import filter as filters
@@ -54,6 +55,10 @@ class KeyInspector(Controller):
         if self._debounce_timer is not None:
             self._debounce_timer.stop()
         self._debounce_timer = self.app.set_timer(DEBOUNCE_S, self._cursor_stopped)
+
+    def inspect_again(self) -> None:
+        """Fetch the details at the next opportunity, because the user has changed them."""
+        self._inspected_at -= REFRESH_S
 
     def _cursor_stopped(self) -> None:
         self._debounce_timer = None
@@ -114,8 +119,11 @@ class KeyInspector(Controller):
 
         bridge = self.bridge
         found = await bridge.result_or_error(bridge.source.call(lambda client: summarize_settings(client, folder)))
+        quotas = await bridge.result_or_error(bridge.source.call(lambda client: describe_quotas(client, folder)))
         if bridge is self.bridge and folder == self.inspected_key:
             settings = [("settings", ("unknown",))] if isinstance(found, str) else found.items()
+            if not isinstance(quotas, str):
+                settings = [("quota", tuple(quotas)), *settings]
             bridge.folder_settings = [(name, phrase) for name, phrases in settings for phrase in phrases]
             self._show_detail()
 

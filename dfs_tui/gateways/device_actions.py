@@ -10,6 +10,7 @@ from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.texts.link_issuers import is_issuer
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.files.quota_actions import set_quota
 from dfs_tui.gateways.actions import create_access
 from dfs_tui.gateways.drive_setup import route_to_drive, set_drive
 from dfs_tui.gateways.state import (
@@ -97,6 +98,9 @@ async def add_device(bridge: Bridge, new: NewAccessKey, route: DriveRoute) -> De
     existing = await bridge.result_or_error(bridge.source.call(partial(_prepare, new)))
     if isinstance(existing, str):
         return existing
+    # The quota comes first, so that a refusal leaves no login without one.
+    if new.quota_bytes and (error := await set_quota(bridge, new.buckets[0].rstrip("/"), new.quota_bytes)):
+        return error
     drive = route.running or await set_drive(bridge, route.link, f"{route.host}:{route.port}")
     if isinstance(drive, str):
         return drive

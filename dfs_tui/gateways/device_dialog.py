@@ -11,8 +11,9 @@ from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import Horizontal
 
-from dfs_core.client import AccessEntry
+from dfs_core.client import AccessEntry, InvalidInput
 from dfs_core.client.texts.change_preview_text import describe_access
+from dfs_core.client.texts.quota_text import parse_quota
 from dfs_core.gateway.drive.login_token import LINK_S, login_link
 from dfs_core.gateway.endpoint import AUTHORITY_PATH
 from dfs_core.gateway.key_mapping import SIGNER
@@ -61,8 +62,15 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         self._read_only = False
         self._key_name = Field(id="name", compact=True, placeholder="of the device, such as annas-phone")
         self._folders = Field(id="folders", compact=True, placeholder="with commas, such as home/anna, family")
+        self._quota = Field(
+            id="quota", compact=True, placeholder="optional: the most for the first folder, such as 50G"
+        )
         self._port = Field(id="port", compact=True)
-        self._rows = self.field("name", self._key_name), self.field("folders", self._folders)
+        self._rows = (
+            self.field("name", self._key_name),
+            self.field("folders", self._folders),
+            self.field("quota", self._quota),
+        )
         self._port_row = self.field("port", self._port)
         self._address = Field(id="address", compact=True, placeholder=URL_HINT)
         self._address_row = self.field("URL", self._address)
@@ -115,18 +123,26 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         route = self._shown_route
         typed = (each.strip().strip("/") for each in self._folders.value.split(","))
         folders = ",".join(f"{each}/" for each in typed if each)  # without the slash, home/an would cover home/anna
+        try:
+            quota_bytes = parse_quota(self._quota.value)
+        except InvalidInput as error:
+            self.error = fmt.printable(str(error))
+            self.set_focus(self._quota)
+            return None
         if not name or name == SIGNER:
             self.error = f"The name {SIGNER} is reserved." if name else "Type a name."
         elif not folders and not self._key_named(name):
             self.error = "Type the folders that the device may use."
             self.set_focus(self._folders)
+        elif quota_bytes and not folders:
+            self.error = "This login exists. Set a quota in Files, with the menu (a) of its folder."
         elif (port := port_number(self._port.value, route.port)) is None:
             self.error = BAD_PORT
         elif (address := drive_address(self._address.value)) is None:
             self.error = BAD_URL
             self.set_focus(self._address)
         elif not route.problem:
-            new = NewAccessKey(name, Permission.READ if self._read_only else Permission.OBJECTS, folders)
+            new = NewAccessKey(name, Permission.READ if self._read_only else Permission.OBJECTS, folders, quota_bytes)
             return self._share(new, replace(route, port=port, address=address))
         return None
 

@@ -119,6 +119,7 @@ class NewAccessKey(msgspec.Struct, frozen=True):
     name: str
     permission: Permission
     bucket: str
+    quota_bytes: int | None = None  # for the first folder of a login
 
     @property
     def buckets(self) -> list[str]:

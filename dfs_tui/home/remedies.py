@@ -88,6 +88,10 @@ def _setting(label: str, name: str) -> Step:
     return lambda app, _: Choice(label, lambda: app.cluster_settings.open(name))
 
 
+def _quota(app: DfsApp, problem: Problem) -> Choice | None:
+    return Choice("Change the quota", partial(app.quotas.open, problem.subject)) if problem.subject else None
+
+
 def _command(label: str, *fixed: str) -> Step:
     """Return the step that runs the command of the problem's kind, or the harmless command `fixed`."""
 
@@ -192,6 +196,7 @@ STEPS: Mapping[Kind, Sequence[Step]] = {
     cluster.DISK_CROWDED: _MAKE_ROOM,
     cluster.NODE_FULL: _MAKE_ROOM,
     cluster.NEARLY_FULL: _MAKE_ROOM,
+    cluster.QUOTA_NEARLY_FULL: [_quota],
     cluster.GC_PAUSED: [_command("Resume garbage collection")],
     cluster.DRILL_FAILED: [_action("Run a drill", "drill")],
     cluster.BACKUP_OVERDUE: [

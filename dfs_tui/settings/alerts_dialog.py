@@ -13,11 +13,11 @@ from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.settings.fetched_list_dialog import FetchedListDialog
 from dfs_tui.settings.tasks import Report, add_receiver, label_of, remove_receiver, try_receiver
-from dfs_tui.settings.value_dialog import ValueDialog
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, Column, MenuItem, Row, cell
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
+from dfs_tui.widgets.value_dialog import ValueDialog
 
 if TYPE_CHECKING:
     from dfs_core.client import Receiver

@@ -11,10 +11,10 @@ from dfs_core.client.texts.setting_text import expected_input, format_value
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.settings.fetched_list_dialog import FetchedListDialog
 from dfs_tui.settings.tasks import change_setting
-from dfs_tui.settings.value_dialog import ValueDialog
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, Column, Row, cell
 from dfs_tui.widgets.format import printable, sentence
+from dfs_tui.widgets.value_dialog import ValueDialog
 
 if TYPE_CHECKING:
     from dfs_core.client import SettingEntry

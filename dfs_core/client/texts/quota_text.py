@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import to_nfc
+from dfs_core.model.quantities import parse_size
 from dfs_core.util.format import format_size
 
 if TYPE_CHECKING:
@@ -14,6 +16,16 @@ if TYPE_CHECKING:
     from dfs_core.encoding.quota_messages import FolderQuota
 
 WHAT_COUNTS = "A quota limits the size of a folder's current files. Old versions and deleted files do not count."
+NO_QUOTA = "none"
+
+
+def parse_quota(text: str) -> int | None:
+    """Return the bytes of a quota that was typed into a form, or None for no quota. Raises InvalidInput."""
+    if text.strip().lower() in ("", NO_QUOTA):
+        return None
+    if size_bytes := parse_size(text.strip()):
+        return size_bytes
+    raise InvalidInput(f"a quota cannot be 0; type {NO_QUOTA} for no quota")
 
 
 def use_text(quota: FolderQuota) -> str:
