@@ -327,7 +327,7 @@ def others_of(options: argparse.Namespace, named: Mapping[str, str]) -> list[Clu
             found.append(_local_cluster(options))
         if is_operator():
             found.append(joined_cluster(options.operator_dir))
-    at = partial(source_at, operator_folder=options.operator_dir)
+    at = partial(source_at, operator_folder=options.operator_dir, can_start=not options.read_only)
     return [*found, *(Cluster(label, partial(at, location=where), where) for label, where in named.items())]
 
 

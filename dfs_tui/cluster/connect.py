@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
@@ -32,6 +33,10 @@ P = ParamSpec("P")
 R = TypeVar("R")
 DIAL_S = 5.0
 DEMO = "demo"
+
+
+class StoppedNodeError(SourceError):
+    """A node of this machine is not running. The dashboard can attach to it, and then start it."""
 
 
 class LazySource(Source):
@@ -135,16 +140,21 @@ def attached(
     return source
 
 
+def _could_start(data_dir: Path) -> bool:
+    from dfs_core.local import why_rejected
+
+    return not is_node_missing(data_dir) and not why_rejected(data_dir)
+
+
 async def _dial_node_in(data_dir: Path, *, can_start: bool) -> Client:
     from dfs_core.client import Client, NodeLocked, NodeNotRunning, NotAllowed
-    from dfs_core.local import why_rejected
 
     try:
         return await Client.connect(data_dir=data_dir, timeout_s=DIAL_S)
     except NodeLocked:
         raise
     except NodeNotRunning as error:
-        if not can_start or await asyncio.to_thread(lambda: is_node_missing(data_dir) or bool(why_rejected(data_dir))):
+        if not (can_start and await asyncio.to_thread(_could_start, data_dir)):
             raise
         raise NodeNotRunning("", "S starts it, l shows its log") from error
     except NotAllowed as error:
@@ -189,7 +199,7 @@ def connected(clock: Clock, address: str, operator_folder: str = "", label: str 
 
 
 @lazy
-def source_at(clock: Clock, location: str, operator_folder: str = "") -> Source:
+def source_at(clock: Clock, location: str, operator_folder: str = "", *, can_start: bool = False) -> Source:
     """Return a source for the cluster or the recording at `location`."""
     if location == DEMO:
         return demo(clock)
@@ -198,7 +208,7 @@ def source_at(clock: Clock, location: str, operator_folder: str = "") -> Source:
     path, is_dir, _ = _inspect_path(location)
     if is_recording(path):
         return ReplaySource(path, clock)
-    return attached(clock, data_dir=str(path)) if is_dir else attached(clock, control=str(path))
+    return attached(clock, data_dir=str(path), can_start=can_start) if is_dir else attached(clock, control=str(path))
 
 
 def is_path(location: str) -> bool:
@@ -212,14 +222,15 @@ def is_remote(location: str) -> bool:
 
 
 async def check_reachable(location: str, operator_folder: str = "") -> None:
-    """Check that `location` is the demo, a recording or a node that responds.
+    """Check that `location` is the demo, a recording, a node that responds, or a stopped node of this machine.
 
     Raises SourceError, with advice for the user, if it is none of these.
     """
     if location != DEMO and not (
         is_path(location) and await asyncio.to_thread(lambda: is_recording(expand_home(location)))
     ):
-        await (await dial(location, operator_folder)).close()
+        with suppress(StoppedNodeError):
+            await (await dial(location, operator_folder)).close()
 
 
 async def dial(location: str, operator_folder: str = "") -> Client:
@@ -227,7 +238,7 @@ async def dial(location: str, operator_folder: str = "") -> Client:
 
     Raises SourceError, with advice for the user, if no node accepts the connection.
     """
-    from dfs_core.client import Client, NodeNotRunning, NotAdmitted
+    from dfs_core.client import Client, NodeLocked, NodeNotRunning, NotAdmitted
     from dfs_core.local import LocalCluster, why_rejected
 
     if location == DEMO:
@@ -252,6 +263,8 @@ async def dial(location: str, operator_folder: str = "") -> Client:
     except NotAdmitted as error:
         raise SourceError(f"{error}; {CERTIFICATE}") from error
     except NodeNotRunning as error:
+        if is_path(location) and not isinstance(error, NodeLocked) and await asyncio.to_thread(_could_start, path):
+            raise StoppedNodeError("its node is stopped; open it to start it") from error
         if not is_path(location) or await asyncio.to_thread(is_recorded, path):
             raise SourceError(str(error)) from error
         if is_dir and (why := await asyncio.to_thread(why_rejected, path)):

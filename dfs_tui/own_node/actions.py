@@ -31,6 +31,8 @@ from dfs_tui.widgets.text_dialog import TextDialog
 if TYPE_CHECKING:
     from dfs_core.local.service import Service
 
+_DIALOG_WIDTH_MAX = 140  # as in the style sheet
+_DIALOG_MARGIN = 14
 _LOG_TITLE = "Log of this machine's node"
 
 
@@ -134,7 +136,8 @@ class OwnNodeActions(Controller):
 
     def _show_lines(self, lines: Sequence[str]) -> None:
         # The reason for a failed start is at the end of a long line.
-        wrapped = TextDialog.paragraphs([log_line(line) for line in lines], max(self.app.size.width - 12, 20))
+        width = max(min(self.app.size.width, _DIALOG_WIDTH_MAX) - _DIALOG_MARGIN, 20)
+        wrapped = TextDialog.paragraphs([log_line(line) for line in lines], width)
         dialog = TextDialog(_LOG_TITLE, wrapped, self.glyphs, start="end", reload_hint="r reloads")
         self.renew_origin()  # it only shows text, so keys that were pressed meanwhile do no harm
         self.ask(dialog, lambda _: self.open_log())

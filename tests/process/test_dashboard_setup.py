@@ -45,7 +45,7 @@ def test_a_cluster_is_created_on_another_disk_and_its_stopped_node_is_started(da
     terminal.sees("background process")
     terminal.wait_for_dialog()
     terminal.press("\t")
-    terminal.press("~/disk/my node")
+    terminal.press("~/disk/node")
     with socket.create_server(("127.0.0.1", 0)) as taken:
         terminal.press(f"\t\t127.0.0.1:{taken.getsockname()[1]}{ENTER}")
         terminal.sees("another program uses")
@@ -65,6 +65,9 @@ def test_a_cluster_is_created_on_another_disk_and_its_stopped_node_is_started(da
     terminal.sees("Log of this machine's node")
     terminal.sees('"ready"')
     terminal.answer("q", "Log of this machine's node")
+    terminal = dashboard("other")
+    terminal.press(f":attach ~/disk/node{ENTER}")
+    terminal.sees("S starts it")
     terminal.press("S")
     terminal.sees("after you quit")
     terminal.answer(ENTER, "after you quit")

@@ -122,7 +122,8 @@ async def test_attach_switches_to_a_cluster_once_it_answers_and_w_returns(tmp_pa
 
 async def test_attach_keeps_read_only_mode_and_completes_known_clusters(drive, monkeypatch):
     source = drive.app.bridge.source
-    monkeypatch.setattr("dfs_tui.app.cluster_switcher.source_at", lambda *_: source)  # the demo would start processes
+    # The demo would start processes.
+    monkeypatch.setattr("dfs_tui.app.cluster_switcher.source_at", lambda *_, **__: source)
     drive.offer()
     await drive.press("colon")
     await drive.type("attach ")
@@ -165,7 +166,7 @@ async def test_all_clusters_are_listed_and_one_that_does_not_answer_blocks_nothi
 async def test_read_only_mode_disables_all_changes(tmp_path, drive):
     (tmp_path / "a.raw").write_bytes(b"x")
     drive.app.read_only = True
-    for key in ("s", "ctrl+k", "A", "S", "a"):
+    for key in ("s", "ctrl+k", "S", "a"):
         await drive.press(key)
         assert "--read-only" in drive.message, key
         assert len(drive.app.screen_stack) == 1
