@@ -86,6 +86,13 @@ def recovery_sheet_of(data_dir: Path) -> str:
         return RecoverySheet(directory.marker.cluster, stored_secrets(directory)).text()
 
 
+def parse_sheet(text: str) -> RecoverySheet:
+    """Return the sheet in the output of `recovery show`."""
+    from dfs_core.crypto.recovery import RecoverySheet
+
+    return RecoverySheet.parse(text)
+
+
 def qr_matrix(text: str) -> list[list[bool]]:
     """Return the QR code for `text` as rows of modules (True is dark), including the quiet zone.
 

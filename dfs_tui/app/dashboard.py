@@ -82,7 +82,7 @@ from dfs_tui.own_node.actions import OwnNodeActions
 from dfs_tui.own_node.setup_actions import SetupActions
 from dfs_tui.peers.actions import PeerActions
 from dfs_tui.repair.actions import RepairActions
-from dfs_tui.repair.sheet_commands import SheetCommands
+from dfs_tui.repair.sheet_actions import SheetActions
 from dfs_tui.settings.actions import ClusterSettings
 from dfs_tui.space.actions import SpaceActions
 from dfs_tui.sync.actions import SyncedFolders
@@ -171,7 +171,7 @@ class DfsApp(BaseApp):
         self.unlocking = UnlockActions(self)
         self.links = PeerActions(self)
         self.repair = RepairActions(self)
-        self.sheet = SheetCommands(self)
+        self.sheet = SheetActions(self)
         self.upkeep = UpkeepActions(self)
         self.to_do = ToDoActions(self)
         self.logs = LogActions(self)

@@ -149,7 +149,10 @@ class TerminalCommands(Controller):
         assert self.can_hand_over
         assert not command.machine
         line = self.line_of(command)
-        with self.bridge.track_action(line, "") as action, lent_terminal(self.app) as terminal:
+        with (
+            self.bridge.track_action(line, "") as action,
+            lent_terminal(self.app, has_secrets=command.has_secrets) as terminal,
+        ):
             terminal.write(f"\n$ {printable(line)}\n")
             outcome = await _run(self.argv_of(command), terminal, stdin, capture=capture)
             if outcome.code == 0:

@@ -18,6 +18,11 @@ class CoreCommand(NamedTuple):
     machine: str = ""
     selects_node: bool = True
 
+    @property
+    def has_secrets(self) -> bool:
+        """Whether a sheet, passphrase or invitation may appear on the terminal while it runs."""
+        return self.arguments[0] in ("autolock", "init", "invite", "join", "recovery", "unlock")
+
     def words(self, program: Sequence[str], node_options: Sequence[str]) -> list[str]:
         """Return the whole command line."""
         arguments = list(self.arguments)

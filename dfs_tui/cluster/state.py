@@ -183,6 +183,11 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
         return found.report if (found := self.freshest) is not None else None
 
     @property
+    def is_of_vault(self) -> bool:
+        """Whether the dashboard hears only from a vault."""
+        return self.reference is not None and self.reference.role == "vault"
+
+    @property
     def leader(self) -> str:
         """The leader's id according to `reference`. Empty if there is no leader or no node responds."""
         report = self.reference

@@ -76,6 +76,8 @@ def keys_empty(view_model: ViewModel) -> list[Cell]:
     absent = why_empty(view_model, "Files")
     if absent:
         return absent
+    if view_model.view.is_of_vault:
+        return [cell("A vault cannot list the files.", "dim")]
     if view_model.keys.loading:
         return [cell("Loading files ...", "accent"), (), cell("You can work with files as soon as they appear.", "dim")]
     if not view_model.changeable:

@@ -78,6 +78,8 @@ def _placeholder(view_model: ViewModel) -> list[Cell]:
     if absent := brief(view_model.view, "Files"):
         return absent
     if view_model.keys.loading:
+        if view_model.view.is_of_vault:
+            return [cell("A vault cannot list the files.", "dim")]
         return [cell("Loading files ...", "accent")]
     if not view_model.changeable:
         return [cell("Files that other clients store appear here.", "dim")]

@@ -1,18 +1,16 @@
-"""Actions on background workers, repair and its rate limit, garbage collection, and the recovery sheet."""
+"""Actions on background workers, repair and its rate limit, and garbage collection."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Sequence
-from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client import Refused, WorkerStatus
+from dfs_core.client import WorkerStatus
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import RepairLimitAsked
-from dfs_tui.cluster.shared_value_types import Level, Sheet
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.nodes.secret_dialog import SecretDialog
 from dfs_tui.repair.render import format_limit, next_limit
 from dfs_tui.repair.state import (
     ALL_WORKERS,
@@ -31,10 +29,8 @@ from dfs_tui.widgets.confirm_dialogs import MenuDialog
 from dfs_tui.widgets.filter import parse_size
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client
     from dfs_tui.app.event_bridge import Bridge
 
-_CONFIRMED = "confirmed: the recovery sheet is in a safe place"
 _REPAIR_ACTIONS = ("repair_now", "limit_less", "limit_more")
 LIMIT_SETTING = "repair_bytes_s"  # the name of the cluster setting that limits the repair rate
 
@@ -158,40 +154,6 @@ class RepairActions(Controller):
     def _unknown_node_message(node: str) -> str:
         return f"Node {node} is unknown, or not connected to this dashboard." if node else "No node answers."
 
-    # -- the recovery sheet
-
-    def do_recovery(self) -> None:
-        from dfs_tui.repair.recovery_sheet import SheetDialog  # imported late, to keep startup fast
-
-        report = self.bridge.view.reference
-        if report is None:
-            self.show_message("No node answers.", Level.WARNING)
-            return
-        terminal = self.app.terminal
-        can_read = not (self.app.is_web or terminal.is_remote or terminal.is_system_node)
-        read = partial(recovery_sheet, self.bridge) if can_read else None
-        self.ask(SheetDialog(read, self.glyphs, confirmed=report.recovery_confirmed), self._use_sheet)
-
-    def _use_sheet(self, answer: str) -> None:
-        if answer == "show":
-            self.app.sheet.show()
-        elif answer == "save":
-            self.app.do("save_sheet")
-        else:
-            self.run(self._confirm_sheet(self.bridge), "confirm")
-
-    async def _confirm_sheet(self, bridge: Bridge) -> None:
-        if await confirm_recovery(bridge):
-            self._ask_for_sheet(bridge)
-
-    def _ask_for_sheet(self, bridge: Bridge) -> None:
-        async def submit(sheet: str) -> str | None:
-            return await bridge.result_or_error(bridge.source.call(lambda client: client.confirm_recovery(sheet)))
-
-        text = ["Earlier sheets will no longer unlock the nodes. Type the code from your copy of the new sheet."]
-        dialog = SecretDialog("Test the new sheet", text, "Confirm", submit, self.glyphs)
-        self.ask(dialog, lambda _: bridge.note(Level.INFO, _CONFIRMED.capitalize()))
-
     # -- repair
 
     def do_repair_now(self) -> None:
@@ -258,47 +220,6 @@ async def limit_repair(bridge: Bridge, bytes_s: int) -> None:
         action.message = f"Repair is limited to {fmt.rate(bytes_s)} on each node" if bytes_s else "Repair has no limit"
     if action.failed:
         bridge.receive(RepairLimitAsked(-1))
-
-
-async def recovery_sheet(bridge: Bridge) -> Sheet | str:
-    """Return the recovery sheet, or an error message. The node must be on this machine."""
-    from dfs_core.local.recovery_sheet_builder import (  # imported late: rarely needed
-        BYTES_MAX,
-        qr_matrix,
-        read_recovery_sheet,
-    )
-
-    activity_id = bridge.begin("dfs-core recovery show", ":recovery")
-    found = await bridge.result_or_error(bridge.source.call(read_recovery_sheet))
-    bridge.end(activity_id, found if isinstance(found, str) else "shown", failed=isinstance(found, str))
-    if isinstance(found, str):
-        return found
-    text = found.qr_text()
-    return Sheet(found.text(), tuple(map(tuple, qr_matrix(text))) if len(text) <= BYTES_MAX else ())
-
-
-async def confirm_recovery(bridge: Bridge) -> bool:
-    """Record that the sheet is in a safe place. Returns True instead if the user's copy has to be tested first."""
-    with bridge.track_action(
-        "dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery"
-    ) as action:
-        if not await bridge.source.call(_confirm_without_sheet):
-            action.outcome = "the code of the new sheet is needed"
-            return True
-        action.outcome = _CONFIRMED
-        action.message = _CONFIRMED.capitalize()
-    return False
-
-
-async def _confirm_without_sheet(client: Client) -> bool:
-    """Confirm the recovery sheet. Returns False if that needs its code."""
-    try:
-        await client.confirm_recovery()
-    except Refused as error:
-        if error.reason != "sheet":
-            raise
-        return False
-    return True
 
 
 async def set_workers(bridge: Bridge, request: WorkerRequest, chosen: Sequence[WorkerAt]) -> None:

@@ -73,7 +73,7 @@ class SheetDialog(Question[str]):
 
     def answers(self) -> list[Answer]:
         answers = []
-        if self._read is None or self._error:  # the command can also ask for a passphrase
+        if self._read is None:
             answers.append(Answer("Show it", partial(self.dismiss, "show")))
         elif self._sheet is None:
             answers.append(Answer("Show it", partial(self._begin_reading, self._read)))

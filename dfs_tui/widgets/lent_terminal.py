@@ -15,6 +15,8 @@ from typing import Any
 from textual.app import App
 
 _POLL_S = 0.05
+_ENTER_ALTERNATE_SCREEN = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?7h"
+_LEAVE_ALTERNATE_SCREEN = "\x1b[2J\x1b[?1049l"
 
 
 class LentTerminal:
@@ -50,8 +52,11 @@ class LentTerminal:
 
 
 @contextmanager
-def lent_terminal(app: App[Any]) -> Iterator[LentTerminal]:
-    """Suspend `app` for the `with` block. Meanwhile, ctrl+c does not end it."""
+def lent_terminal(app: App[Any], *, has_secrets: bool = False) -> Iterator[LentTerminal]:
+    """Suspend `app` for the `with` block. Meanwhile, ctrl+c does not end it.
+
+    With `has_secrets`, the block uses the alternate screen, so that nothing stays in the scrollback.
+    """
     terminal = LentTerminal()
     suspension = ExitStack()
     try:
@@ -59,6 +64,9 @@ def lent_terminal(app: App[Any]) -> Iterator[LentTerminal]:
         suspension.enter_context(app.suspend())
         before = signal.signal(signal.SIGINT, terminal.interrupt)  # not SIG_IGN, which a program would inherit
         suspension.callback(signal.signal, signal.SIGINT, before)
+        if has_secrets:
+            terminal.write(_ENTER_ALTERNATE_SCREEN)
+            suspension.callback(terminal.write, _LEAVE_ALTERNATE_SCREEN)
         yield terminal
     finally:
         suspension.close()  # Textual would not resume if it saw an exception

@@ -13,16 +13,10 @@ from textual.app import App
 from dfs_tui.widgets.format import printable
 from dfs_tui.widgets.lent_terminal import lent_terminal
 
-# The alternate screen keeps the text, which may be a secret, out of the terminal's scrollback.
-_ENTER, _LEAVE = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?7h", "\x1b[2J\x1b[?1049l"
-
 
 async def show_plain_text(app: App[Any], *texts: str) -> None:
     """Suspend `app`, and show `texts` until the user presses enter or ctrl+c."""
     shown = "\n\n".join(map(printable, texts))
-    with lent_terminal(app) as terminal:
-        try:
-            terminal.write(f"{_ENTER}{shown}\n\nSelect and copy the text, then press enter to go back. ")
-            await terminal.wait_for_enter()
-        finally:
-            terminal.write(_LEAVE)
+    with lent_terminal(app, has_secrets=True) as terminal:
+        terminal.write(f"{shown}\n\nSelect and copy the text, then press enter to go back. ")
+        await terminal.wait_for_enter()

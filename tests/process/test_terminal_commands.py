@@ -54,7 +54,7 @@ def test_a_disk_is_added_the_sheet_saved_and_an_interrupted_autolock_repeated(cl
     terminal.answer("n", "It is kept safe")
 
     for is_interrupted in (True, False):
-        search(terminal, "stolen", "in case it is stolen")
+        search(terminal, "autolock", "in case it is stolen")
         terminal.sees("Turn on with a passphrase")
         terminal.press("\r")
         run_it(terminal)
@@ -65,6 +65,9 @@ def test_a_disk_is_added_the_sheet_saved_and_an_interrupted_autolock_repeated(cl
         terminal.sees(f"{'Interrupted' if is_interrupted else 'Done'}. {RETURN}")
         go_back(terminal)
     terminal.sees("Done: dfs-core autolock on")
+    before, echoed, _ = bytes(terminal.raw).partition(b"DFSR1")
+    assert echoed
+    assert before.rfind(b"\x1b[?1049h") > before.rfind(b"\x1b[?1049l"), "the sheet would stay in the scrollback"
     terminal.press("q")
     assert terminal.leaves() == 0
     assert b"already on" in cli.ok("autolock", "on", "--sheet", sheet)

@@ -118,7 +118,10 @@ def create_despite_mistakes(first: Dashboard) -> None:
 
 
 def save_and_confirm_sheet(first: Dashboard) -> None:
-    first.at("It is kept safe", "s")
+    first.at("It is kept safe", "y")
+    first.sudo()
+    first.at("Hide it")
+    first.at("DFSR1", "s")
     first.at("recovery-sheet.txt", ENTER)
     first.at("Run it", ENTER)
     first.sudo()

@@ -1,0 +1,133 @@
+"""Show, save and confirm the recovery sheet, and try it in a drill."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dfs_core.client import NotAllowed, Refused
+from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.core_command import CoreCommand, Outcome
+from dfs_tui.cluster.shared_value_types import Level, Sheet
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.nodes.secret_dialog import SecretDialog
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client
+    from dfs_tui.app.event_bridge import Bridge
+
+_CONFIRMED = "confirmed: the recovery sheet is in a safe place"
+
+
+class SheetActions(Controller):
+    """The controller of the recovery sheet."""
+
+    def _with_secrets(self, *arguments: str) -> CoreCommand:
+        """Return a command that reads the secrets from the files of a full node."""
+        if self.app.terminal.is_remote or self.bridge.view.is_of_vault:
+            return CoreCommand(arguments, machine="the machine of a full node")
+        return CoreCommand(arguments, sudo=self.app.terminal.is_system_node)
+
+    def do_recovery(self) -> None:
+        from dfs_tui.repair.recovery_sheet import SheetDialog  # imported late, to keep startup fast
+
+        report = self.bridge.view.reference
+        if report is None:
+            self.show_message("No node answers.", Level.WARNING)
+            return
+        can_read = self.app.terminal.can_hand_over and not self._with_secrets().machine
+        read = partial(self._read, self.bridge) if can_read else None
+        self.ask(SheetDialog(read, self.glyphs, confirmed=report.recovery_confirmed), self._use_sheet)
+
+    def _use_sheet(self, answer: str) -> None:
+        if answer == "show":
+            text = ["The sheet is never sent over the network, or to a browser."]
+            self.app.terminal.offer("Show the recovery sheet", text, self._with_secrets("recovery", "show"))
+        elif answer == "save":
+            self.do_save_sheet()
+        else:
+            self.run(self._confirm_sheet(self.bridge), "confirm")
+
+    async def _confirm_sheet(self, bridge: Bridge) -> None:
+        if await confirm_recovery(bridge):
+            self._ask_for_sheet(bridge)
+
+    def _ask_for_sheet(self, bridge: Bridge) -> None:
+        async def submit(sheet: str) -> str | None:
+            return await bridge.result_or_error(bridge.source.call(lambda client: client.confirm_recovery(sheet)))
+
+        text = ["Earlier sheets will no longer unlock the nodes. Type the code from your copy of the new sheet."]
+        dialog = SecretDialog("Test the new sheet", text, "Confirm", submit, self.glyphs)
+        self.ask(dialog, lambda _: bridge.note(Level.INFO, _CONFIRMED.capitalize()))
+
+    async def _read(self, bridge: Bridge) -> Sheet | str:
+        """Return the sheet, or an error message. If it takes sudo or a passphrase, the command reads it."""
+        from dfs_core.local.recovery_sheet_builder import BYTES_MAX, parse_sheet, qr_matrix, read_recovery_sheet
+
+        try:
+            found = await bridge.source.call(read_recovery_sheet)
+            bridge.end(bridge.begin("dfs-core recovery show", ":recovery"), "shown")
+        except SourceError as error:
+            if not isinstance(error.__cause__, NotAllowed):
+                return str(error)
+            command = self._with_secrets("recovery", "show")
+            outcome = await self.app.terminal.hand_over(command, capture=True, pause=False)
+            if outcome.code:
+                return "The sheet was not read: the command failed or was interrupted."
+            found = parse_sheet(outcome.output)
+        text = found.qr_text()
+        return Sheet(found.text(), tuple(map(tuple, qr_matrix(text))) if len(text) <= BYTES_MAX else ())
+
+    def do_save_sheet(self) -> None:
+        if self._with_secrets().machine or not self.app.terminal.can_hand_over:
+            self._save("recovery-sheet.txt")
+            return
+        about = "A new file, best on a USB stick. A name that ends in .png or .svg gets the QR code."
+        self.app.terminal.ask_path("Save the recovery sheet", about, self._save, "~/recovery-sheet.txt")
+
+    def _save(self, path: str) -> None:
+        text = ["Anyone who has this file can read every stored file. Print it, or keep it away from these machines."]
+
+        def confirm(outcome: Outcome) -> None:
+            report = self.bridge.view.reference
+            if outcome.code == 0 and report is not None and not report.recovery_confirmed:
+                self.app.do("recovery")
+
+        self.app.terminal.offer(
+            "Save the recovery sheet", text, self._with_secrets("recovery", "export", path), confirm
+        )
+
+    def do_drill(self) -> None:
+        report = self.bridge.view.reference
+        if report is not None and all(peer.role != "vault" or peer.member_state == "removed" for peer in report.peers):
+            self.show_message("A drill restores from the vaults, and there is none: A in Home adds one.", Level.WARNING)
+            return
+        text = [
+            "The drill tests whether the vaults and your copy of the recovery sheet could restore everything. It asks"
+            " for that sheet, and changes nothing."
+        ]
+        self.app.terminal.offer("Drill", text, CoreCommand(("recovery", "drill")))
+
+
+async def confirm_recovery(bridge: Bridge) -> bool:
+    """Record that the sheet is in a safe place. Returns True instead if the user's copy has to be tested first."""
+    with bridge.track_action(
+        "dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery"
+    ) as action:
+        if not await bridge.source.call(_confirm_without_sheet):
+            action.outcome = "the code of the new sheet is needed"
+            return True
+        action.outcome = _CONFIRMED
+        action.message = _CONFIRMED.capitalize()
+    return False
+
+
+async def _confirm_without_sheet(client: Client) -> bool:
+    """Confirm the recovery sheet. Returns False if that needs its code."""
+    try:
+        await client.confirm_recovery()
+    except Refused as error:
+        if error.reason != "sheet":
+            raise
+        return False
+    return True
