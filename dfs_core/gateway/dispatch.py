@@ -10,7 +10,7 @@ import dataclasses
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from dfs_core.client import Client
+from dfs_core.client import Client, QuotaExceeded
 from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE, as_private, asks_for_grants, with_acl
 from dfs_core.gateway.authorization import Authorizer
 from dfs_core.gateway.bucket_stubs import BucketStubs
@@ -25,6 +25,7 @@ from dfs_core.gateway.object_lock import LOCK_ENABLED, enables_locks
 from dfs_core.gateway.objects import Objects
 from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT, SETTABLE
 from dfs_core.gateway.public_access import PublicAccess
+from dfs_core.gateway.quotas import EarlyQuotaCheck, disclose
 from dfs_core.gateway.request import Operation, S3Request, S3Response, access_denied
 from dfs_core.gateway.request_object_scope import Scope, scope_of, scoped_client, set_scope
 
@@ -42,7 +43,9 @@ class S3Dispatcher:
         scoped = scoped_client(client)
         self._listings = Listings(scoped, buckets)
         self._public_access = PublicAccess(client, buckets)
-        self.objects = Objects(scoped, buckets, self._listings, self._public_access, NullMarkers(client))
+        self.objects = Objects(
+            scoped, buckets, self._listings, self._public_access, NullMarkers(client), EarlyQuotaCheck(client)
+        )
         self.uploads = MultipartUploads(scoped, buckets, self.objects)
         self._authorizer = Authorizer(buckets, self._public_access, self.objects.find, self.uploads.initial_headers)
         self.operations = {  # each requires the policy action listed in `ACTIONS`
@@ -140,7 +143,26 @@ class S3Dispatcher:
             request = dataclasses.replace(request, headers=as_private(request.headers))
         if (headers := with_acl(request.headers)) is not request.headers:
             request = dataclasses.replace(request, headers=headers)
-        return await operation(await self._authorizer.authorize(request, subresource))
+        response = await self._disclosing(request, operation(await self._authorizer.authorize(request, subresource)))
+        if response.later is not None:
+            response.later = self._disclosing(request, response.later)
+        return response
+
+    async def _disclosing(self, request: S3Request, work: Awaitable[S3Response]) -> S3Response:
+        try:
+            return await work
+        except QuotaExceeded as error:
+            await disclose(error, partial(self._may_list, request))
+            raise
+
+    async def _may_list(self, request: S3Request, folder: str) -> bool:
+        """Return whether the access key of `request` may list all of a folder in the request's bucket."""
+        query = {"prefix": object_key(f"{folder}/")}
+        listing = dataclasses.replace(request, method="GET", key="", query=query)
+        try:
+            return (await self._authorizer.authorize(listing, "")).public_kinds is None
+        except S3Error:
+            return False
 
     async def authorize(self, request: S3Request) -> S3Request:
         """Authorize a request of the drive, and limit `objects` and `uploads` to its keys in the current task.

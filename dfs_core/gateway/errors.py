@@ -64,6 +64,7 @@ STATUS = {
     "OwnershipControlsNotFoundError": 404,
     "PreconditionFailed": 412,
     "ReplicationConfigurationNotFoundError": 404,
+    "QuotaExceeded": 403,  # as in Ceph; clients repeat a request after a 5xx
     "RequestTimeTooSkewed": 403,
     "RequestTimeout": 400,
     "ServiceUnavailable": 503,

@@ -33,12 +33,14 @@ from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.null_markers import NullMarkers
 from dfs_core.gateway.object_lock import ObjectLocks, may_bypass, permitted_lock
 from dfs_core.gateway.public_access import PublicAccess
+from dfs_core.gateway.quotas import EarlyQuotaCheck
 from dfs_core.gateway.request import S3Request, S3Response, access_denied, s3_error, with_failover
 from dfs_core.gateway.request_object_scope import extend_scope, without_taken_away
 from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
 from dfs_core.gateway.transfer_buffers import TransferBuffers
 from dfs_core.gateway.upload_retry_buffer import ReplayBuffer
+from dfs_core.model.ids import is_hidden
 from dfs_core.model.object_acl import ACL, ACL_PERMISSION, inherited_acl
 from dfs_core.model.s3_versioning import original_number
 
@@ -53,12 +55,19 @@ class Objects:
     """Handles the S3 operations that read, write, copy and delete objects."""
 
     def __init__(
-        self, client: Client, buckets: Buckets, listings: Listings, public_access: PublicAccess, markers: NullMarkers
+        self,
+        client: Client,
+        buckets: Buckets,
+        listings: Listings,
+        public_access: PublicAccess,
+        markers: NullMarkers,
+        quotas: EarlyQuotaCheck,
     ) -> None:
         self._client, self._buckets, self._listings = client, buckets, listings
         self._public_access, self._markers = public_access, markers
         self.locks = ObjectLocks(client, buckets, self.find)
         self._replay_buffer = ReplayBuffer()
+        self._quotas = quotas
 
     # -- resolving versions
 
@@ -385,6 +394,10 @@ class Objects:
             attributes.update(metadata.digest_attributes(body))
 
         expects = await self.expected_version(request, bucket)
+        if is_hidden(key):  # a part, for which the node knows no folder
+            await self._quotas.check(dfs_key(bucket.name, request.key), body.size, part=key)
+        elif body.size > _SHORT_BYTES:
+            await self._quotas.check(key, body.size)
         if 0 <= body.size <= _SHORT_BYTES:  # read a short body first, so that the upload is a single message
             data = b"".join([block async for block in blocks()])
             with conditions():

@@ -24,6 +24,7 @@ from dfs_core.client import (
     OutcomeUnknown,
     PeerError,
     PeerUnreachable,
+    QuotaExceeded,
     Refused,
     StoreFull,
 )
@@ -404,6 +405,9 @@ def s3_error(error: DfsError) -> S3Error:
         return S3Error("InvalidArgument", str(error))
     if isinstance(error, Refused) and error.reason == "locked":
         return S3Error("AccessDenied", "Access Denied because object protected by object lock.")
+    if isinstance(error, QuotaExceeded):
+        problem = error.explanation.public.problem
+        return S3Error("QuotaExceeded", f"{problem[:1].upper()}{problem[1:]}. Delete files, or ask for a larger quota.")
     if isinstance(error, StoreFull):
         return S3Error("InsufficientStorage", str(error))
     if isinstance(error, NotEnoughCopies) and error.lacks_room:

@@ -204,3 +204,17 @@ async def test_the_page_works_behind_the_proxies_of_the_guide(world, page, key, 
         await page.write("renamed")
         await page.click("Rename")
         await page.lists("renamed.bin")
+
+
+@pytest.mark.parametrize("size", [12 * MIB, FILM_BYTES], ids=["whole", "in parts"])
+async def test_the_page_names_a_quota_and_goes_on_once_it_is_raised(world, page, key, tmp_path, size):
+    await world.client.set_quota(world.folder, 500)
+    await page.load(login_link(page.url, key))
+    await page.shows(f"free · {world.folder}: 0")
+    await page.choose(file := local_file(tmp_path / "film.bin", bytes(size)))
+    await page.shows("uses 0 B of its quota of 500 B")
+    assert not await stored_parts(world.client, world.folder)
+    await world.client.set_quota(world.folder, size)
+    await page.click("Retry")
+    await page.shows("1 file uploaded")
+    assert await is_stored(world, file)

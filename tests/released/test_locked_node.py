@@ -9,7 +9,7 @@ from contextlib import closing
 import aiohttp
 import pytest
 
-from dfs_core.client import Client
+from dfs_core.client import Client, QuotaExceeded
 from dfs_core.disk.mounts import mounts_of
 from tests.support.cli import Cli
 from tests.support.drive import Visitor, opened, serving
@@ -64,6 +64,14 @@ async def test_the_link_opens_and_the_chunks_stay_in_placement_groups(client, fa
     async with serving(client) as url, aiohttp.ClientSession() as http:
         guest = await opened(facts, Visitor(http, url))
         assert {name: (await guest("GET", name)).body for name in FILES} == FILES
+
+
+async def test_a_quota_counts_the_files_of_catalog_format_13(client):
+    used = sum([entry.size async for entry in client.keys(BACKUP)])
+    await client.set_quota(BACKUP, used + 1)
+    await client.store(f"{BACKUP}/fits", b"x")
+    with pytest.raises(QuotaExceeded):
+        await client.store(f"{BACKUP}/too much", b"x")
 
 
 @pytest.fixture

@@ -1,15 +1,18 @@
 """Let an upload of many files go on after the cluster has refused some of them for lack of room.
 
 A refusal takes seconds, because the leader first waits for space that is being freed. A full cluster would thus keep a
-backup busy for hours, so a file is no longer tried once several others of at most its size were refused.
+backup busy for hours, so a file is no longer tried once several others of at most its size were refused. After a
+refusal by a quota, new files that exceed the rest of that quota are not tried either.
 """
 
 from __future__ import annotations
 
 import bisect
 
-from dfs_core.errors import NotEnoughCopies
+from dfs_core.errors import NotEnoughCopies, QuotaExceeded
+from dfs_core.model.quotas import Quota, enclosing
 from dfs_core.problems.advice import explained
+from dfs_core.quota_growth import quota_error
 from dfs_core.util.format import format_size
 
 REFUSALS_MAX = 10  # more than one, since a file of the same size fits if the cluster has its content already
@@ -21,22 +24,36 @@ class RoomRefusals:
     def __init__(self) -> None:
         self.first: NotEnoughCopies | None = None
         self._smallest: dict[bool, list[int]] = {True: [], False: []}
+        self._of_cluster: NotEnoughCopies | None = None
+        self.quotas: dict[str, Quota] = {}  # those that have refused a file, by folder
 
-    def add(self, error: NotEnoughCopies, size: int, *, is_new: bool) -> None:
+    def add(self, error: NotEnoughCopies, size: int, *, is_new: bool) -> NotEnoughCopies:
+        """Note a refusal, and return the error to report for its file."""
         self.first = self.first or error
+        if isinstance(error, QuotaExceeded):
+            self.quotas[error.folder] = Quota(error.quota_bytes, error.used_bytes)
+            return error
+        self._of_cluster = error
         bisect.insort(self._smallest[is_new], size)
         del self._smallest[is_new][REFUSALS_MAX:]
+        return _error_of_file(error, size)
 
-    def is_hopeless(self, size: int, *, is_new: bool) -> bool:
+    def foreseen(self, key: str, size: int, *, is_new: bool) -> NotEnoughCopies | None:
+        """Return the error for a file that is not worth trying, or None."""
+        for folder in enclosing(self.quotas, key) if is_new else ():
+            if size > self.quotas[folder].room_bytes:
+                return quota_error(folder, self.quotas[folder], size)
         sizes = self._smallest[is_new]
-        return len(sizes) == REFUSALS_MAX and size >= sizes[-1]
-
-    def error_of_file(self, size: int) -> NotEnoughCopies:
-        """Return the short error for one of possibly many files. `first` has the details."""
-        assert self.first is not None
-        error = NotEnoughCopies(self.first.needed, self.first.reached, self.first.failures)
-        return error.reword(explained(f"the cluster has no room for its {format_size(size)}", "see 'dfs-core free'"))
+        if self._of_cluster and len(sizes) == REFUSALS_MAX and size >= sizes[-1]:
+            return _error_of_file(self._of_cluster, size)
+        return None
 
     def raise_first(self) -> None:
         if self.first is not None:
             raise self.first
+
+
+def _error_of_file(refusal: NotEnoughCopies, size: int) -> NotEnoughCopies:
+    """Return the short error for one of possibly many files."""
+    error = NotEnoughCopies(refusal.needed, refusal.reached, refusal.failures)
+    return error.reword(explained(f"the cluster has no room for its {format_size(size)}", "see 'dfs-core free'"))

@@ -69,6 +69,7 @@ from dfs_core.errors import (
     NoMajority,
     NotEnoughCopies,
     PeerUnreachable,
+    QuotaExceeded,
 )
 from dfs_core.limits import BATCH_BYTES_MAX
 from dfs_core.model.ids import as_list
@@ -603,7 +604,7 @@ class FolderUploader:
         return (
             opener is None
             and attributes is None
-            and not self._is_hopeless(candidate)
+            and not self._foreseen_refusal(candidate)
             and _content_size(candidate) <= self._batched_file_bytes_max
             and (same is ContentMatch.NO or (entry is not None and bool(entry.hash)))
         )
@@ -626,8 +627,8 @@ class FolderUploader:
                     await self._store_folder(candidate)
                 elif same is ContentMatch.LIKELY and entry is not None and await self._has_stored_content(found, entry):
                     self._skip_unchanged(found, entry)
-                elif self._is_hopeless(candidate):
-                    self._report_no_room(candidate)
+                elif refusal := self._foreseen_refusal(candidate):
+                    self._watcher.failed(Problem(found.path, refusal, found.key))
                 else:
                     await self._store_file(
                         found, self._expected(entry), mode, opener or open_whole_blocking, attributes
@@ -635,8 +636,8 @@ class FolderUploader:
         except NotEnoughCopies as error:
             if self._refusals is None or not error.lacks_room:
                 raise
-            self._refusals.add(error, _content_size(candidate), is_new=entry is None)
-            self._report_no_room(candidate)
+            refusal = self._refusals.add(error, _content_size(candidate), is_new=entry is None)
+            self._watcher.failed(Problem(found.path, refusal, found.key))
         except PER_FILE_ERRORS as error:
             ignores = self._policy.vanished is VanishedPolicy.IGNORE and isinstance(error, FileUnusable)
             if ignores and await asyncio.to_thread(_was_deleted, found):
@@ -645,14 +646,10 @@ class FolderUploader:
             else:
                 self._watcher.failed(Problem(found.path, error, found.key))
 
-    def _is_hopeless(self, candidate: UploadCandidate) -> bool:
-        is_new = candidate.entry is None
-        return self._refusals is not None and self._refusals.is_hopeless(_content_size(candidate), is_new=is_new)
-
-    def _report_no_room(self, candidate: UploadCandidate) -> None:
-        assert self._refusals is not None
-        error = self._refusals.error_of_file(_content_size(candidate))
-        self._watcher.failed(Problem(candidate.found.path, error, candidate.found.key))
+    def _foreseen_refusal(self, candidate: UploadCandidate) -> NotEnoughCopies | None:
+        if self._refusals is None:
+            return None
+        return self._refusals.foreseen(candidate.found.key, _content_size(candidate), is_new=candidate.entry is None)
 
     async def _store_each(self, batch: Sequence[UploadCandidate]) -> None:
         """Upload small files concurrently, one request each, because a batch request cannot specify `min_copies`.
@@ -803,8 +800,8 @@ class FolderUploader:
                 if len(lost) == CONNECTION_RETRIES_MAX:
                     raise
                 lost.append(error)
-            except (NotEnoughCopies, NoMajority):
-                if waits:
+            except (NotEnoughCopies, NoMajority) as error:
+                if waits or isinstance(error, QuotaExceeded):
                     raise
                 waits = True
                 await asyncio.sleep(PEER_WAIT_S)

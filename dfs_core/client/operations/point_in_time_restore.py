@@ -5,7 +5,7 @@ Invariant: a renamed folder that returns to its old name takes its number of cop
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from itertools import pairwise
@@ -95,15 +95,15 @@ def is_same(one: KeyEntry, other: KeyEntry) -> bool:
     return bool(one.hash) and (one.hash, one.mode, one.mtime_ns) == (other.hash, other.mode, other.mtime_ns)
 
 
-async def folders_moving_back(client: Client, plan: FolderRestore, numbers: Mapping[str, int]) -> list[tuple[str, str]]:
-    """Return the current and the old name of each folder in `numbers` whose number of copies moves back.
+async def folders_moving_back(client: Client, plan: FolderRestore, folders: Container[str]) -> list[tuple[str, str]]:
+    """Return the current and the old name of each of `folders` whose number of copies or quota moves back.
 
     Such a folder had no files at the time of the plan, and its old name has none now.
     """
     pairs = set()
     for old_key, now in plan.moves.items():
         for folder in () if is_folder_key(old_key) else folders_above(now.key):
-            if folder in numbers and old_key.endswith(name := now.key.removeprefix(folder)):
+            if folder in folders and old_key.endswith(name := now.key.removeprefix(folder)):
                 pairs.add((folder, old_key.removesuffix(name)))
     return [
         (folder, old)
@@ -124,6 +124,7 @@ async def _has_files(client: Client, folder: str, at: datetime | None) -> bool:
 def numbers_after(plan: FolderRestore, numbers: Mapping[str, int], folders: list[tuple[str, str]]) -> dict[str, int]:
     """Return the numbers of copies that `plan` will leave. `folders` is the result of `folders_moving_back`."""
     after = dict(numbers)
-    for path, old in (*folders, *((now.key, key) for key, now in plan.moves.items() if now.key in numbers)):
-        after[old] = max(numbers[path], after.get(old, 0))
+    for path, old in (*folders, *((now.key, key) for key, now in plan.moves.items())):
+        if path in numbers:
+            after[old] = max(numbers[path], after.get(old, 0))
     return after

@@ -21,6 +21,7 @@ from dfs_core.client.operations.point_in_time_restore import (
     is_same,
     numbers_after,
 )
+from dfs_core.client.operations.quota_lookup import quotas_by_folder
 from dfs_core.client.operations.removal import RemovalPlan
 from dfs_core.client.operations.repository_files import repository_folders
 from dfs_core.client.operations.restore import removed_below, select_deleted
@@ -67,8 +68,8 @@ class RestorePlan:
     """A restore of `keys`. `entries` has their old versions or their tombstones, if a folder is restored.
 
     `moves` has the files that first return to their old names, by those names, and `folders` the present and the old
-    name of each folder whose number of copies goes along. `newer` has the keys that did not exist at the time to which
-    a folder returns, with their versions; they are removed if `delete` is set.
+    name of each folder whose number of copies or quota goes along. `newer` has the keys that did not exist at the time
+    to which a folder returns, with their versions; they are removed if `delete` is set.
     """
 
     keys: dict[str, KeyRestore] = field(default_factory=dict)
@@ -171,7 +172,9 @@ class RestorePlan:
         """Return the changes from `numbers` to `after`, for the keys `restored`, or with None for all planned keys."""
         planned, before = restored is None, self.numbers
         renamed = {key: old for key, old in self.renamed.items() if restored is None or old in restored}
-        moving = [(folder, old) for folder, old in self.folders if after.get(old) != before.get(old)]
+        moving = [
+            (folder, old) for folder, old in self.folders if folder in before and after.get(old) != before.get(old)
+        ]
         return [
             *(CopiesMoveBack(folder, old, before[folder], planned) for folder, old in moving),
             *copies_changes(before, after, renamed, move=True, planned=planned),
@@ -251,7 +254,8 @@ async def plan_return_to(client: Client, folder: str, at: datetime, *, delete: b
             if now := found.moves.get(entry.key):
                 plan.moves[entry.key] = MoveBack(now.key, now.version, is_same(entry, now))
         plan.numbers = await numbers_of_copies(client) if found.renamed else {}
-        plan.folders = await folders_moving_back(client, found, plan.numbers)
+        quotas = await quotas_by_folder(client) if found.moves else {}
+        plan.folders = await folders_moving_back(client, found, {*plan.numbers, *quotas})
         plan.warnings += [] if delete else await _newer_file_warnings(client, found)
     plan.warnings += plan.copies_warnings(numbers_after(found, plan.numbers, plan.folders), None)
     for moved, inward in ((found.moved_in, True), (found.moved_out, False)):

@@ -43,6 +43,7 @@ from dfs_core.errors import (
     PeerError,
     PeerTimeout,
     PeerUnreachable,
+    QuotaExceeded,
     RemoteProtocolError,
     from_wire,
 )
@@ -84,6 +85,7 @@ class RequestBatchers:
         store: Callable[[Sequence[SmallFile]], Awaitable[Sequence[FileStored | DfsError]]],
         remove: Callable[[Sequence[str]], Awaitable[Sequence[bool]]],
     ) -> None:
+        self._store = store
         self.finds: Batcher[str, FilesFound] = Batcher(find, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX)
         self.reads: Batcher[str, FilesFound] = Batcher(
             partial(find, small=True), concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
@@ -101,9 +103,14 @@ class RequestBatchers:
         that must be replicated, and for them one large batch is faster than several small ones. They therefore use a
         separate batcher that sends one request at a time.
         """
-        return await (self._inline_uploads if len(file.content) <= INLINE_BYTES_MAX else self._chunked_uploads).submit(
-            file
-        )
+        batcher = self._inline_uploads if len(file.content) <= INLINE_BYTES_MAX else self._chunked_uploads
+        try:
+            return await batcher.submit(file)
+        except QuotaExceeded:  # it may concern the file of another caller
+            (stored,) = await self._store([file])
+        if isinstance(stored, DfsError):
+            raise stored
+        return stored
 
 
 async def find_files(link: Link, keys: Sequence[str], *, small: bool) -> FilesFound:

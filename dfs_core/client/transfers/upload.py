@@ -168,6 +168,7 @@ class _Transfer:
                         refusal = asyncio.create_task(_read_reply(exchange, timeout_s=_WHOLE_UPLOAD_TIMEOUT_S))
                     elif refusal.done():  # the node rejected the upload early, for example because a disk is full
                         return refusal.result()
+                    await asyncio.sleep(0)  # after a refusal, `send` no longer waits, and the source may not either
                 held_back = block
             try:
                 await self._describe()

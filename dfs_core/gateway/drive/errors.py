@@ -40,6 +40,8 @@ def drive_error(error: DriveError | S3Error | DfsError) -> DriveError:
     known = error if isinstance(error, S3Error) else s3_error(error)
     if isinstance(error, Refused) and known.status == 500:
         return DriveError(409, known.text)
+    if known.code == "QuotaExceeded":  # with the header, the page shows this text and not that of a full cluster
+        return DriveError(507, known.text, {"x-dfs-quota": "exceeded"})
     if known.code in ("IncompleteBody", "RequestTimeout"):
         return DriveError(400, _INTERRUPTED, {"retry-after": "1"})
     if known.code in ("NoSuchUpload", "InvalidPart"):

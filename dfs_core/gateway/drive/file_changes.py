@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 
-from dfs_core.client import DfsError, KeyEntry, NotEnoughCopies, StoreFull, VersionChanged
+from dfs_core.client import DfsError, KeyEntry, NotEnoughCopies, QuotaExceeded, StoreFull, VersionChanged
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.operations.folder_transfer import target_keys, transfer_folder, unfinished_move
+from dfs_core.client.operations.quota_lookup import quotas_by_folder
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal
 from dfs_core.client.operations.transfer import KeyTransfer, Pair, Transfer, TransferPlan, plan_transfer
 from dfs_core.gateway.drive.editor_saves import merge_backup
@@ -21,9 +22,12 @@ from dfs_core.gateway.drive.files import Files, Item
 from dfs_core.gateway.drive.paths import parent_of
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import page_of
+from dfs_core.model.quotas import at_or_below
+from dfs_core.quota_growth import Growth
 
 _FOLDER_MODE = 0o755
 _SAVE_FOLDER_KEYS_MAX = 8  # a larger folder is not an editor's temporary one
+_HAS_QUOTA = "This folder or one inside it has a quota, so only the person who runs dfs can rename or move it."
 
 
 class FileChanges:
@@ -68,7 +72,12 @@ class FileChanges:
                 pass
         if move and replaced and not item.entry and await unfinished_move(self._client, item.path, target):
             replaced = None
-        await self._make_way(replaced, overwrite=overwrite, is_atomic=bool(item.entry and replaced and replaced.entry))
+        if move and not item.entry and at_or_below(await quotas_by_folder(self._client), item.path):
+            raise DriveError(403, _HAS_QUOTA)  # the node would allow it, since it sees only the gateway
+        is_atomic = bool(item.entry and replaced and replaced.entry)
+        if replaced and overwrite and not is_atomic:
+            await self._check_quotas(item, target, replaced, move=move)
+        await self._make_way(replaced, overwrite=overwrite, is_atomic=is_atomic)
         async with self._keeping_parent(item, is_needed=move and parent_of(item.path) != parent_of(target)):
             if item.entry:
                 pairs, version, may_replace = [Pair(item.path, target)], item.entry.version, [target] * overwrite
@@ -86,6 +95,28 @@ class FileChanges:
         """Copy a folder without its contents."""
         await self._make_way(replaced, overwrite=overwrite, is_atomic=False)
         await self._files.write(folder_key(target), {})
+
+    async def _check_quotas(self, item: Item, target: str, replaced: Item, *, move: bool) -> None:
+        """Raise QuotaExceeded now if the node would refuse the transfer once `replaced` has been deleted for it."""
+        if not (quotas := await quotas_by_folder(self._client)):
+            return
+        freed = Growth(quotas)
+        async for entry in self._files_of(replaced):
+            freed.add(entry.key, -entry.size)
+        added = Growth(quotas)
+        async for entry in self._files_of(item):
+            key = target if item.entry else target_keys(item.path, target, [entry.key])[entry.key]
+            added.add(key, entry.size, entry.key if move else "")
+        if refusal := added.refusal(freed.by_folder):
+            raise refusal
+
+    async def _files_of(self, item: Item) -> AsyncIterator[KeyEntry]:
+        if item.entry:
+            yield item.entry
+            return
+        async for entries in self._entries(item.path):
+            for entry in entries:
+                yield entry
 
     async def _make_way(self, replaced: Item | None, *, overwrite: bool, is_atomic: bool) -> None:
         if replaced and not overwrite:
@@ -151,4 +182,6 @@ def _in_steps(done: str) -> Iterator[None]:
     except (DriveError, S3Error, DfsError) as error:
         known = drive_error(error)
         why = "The cluster has no room for the rest." if known.status == 507 else "Try again."
+        if isinstance(error, QuotaExceeded):
+            why = "A quota has no room for the rest."
         raise DriveError(known.status, f"Not all files of the folder were {done}. {why}", known.headers) from error

@@ -151,14 +151,6 @@ class Files:
             entries |= {key: each[0] for key, each in found if not isinstance(each, DfsError)}
         return entries
 
-    async def space(self, folder: str) -> tuple[int, int]:
-        """Return the free bytes of the cluster, and the bytes of the files in `folder` that the key may list."""
-        used = 0
-        for prefix in await self.listable_prefixes(folder):
-            if prefix.endswith("/") and await self.permissions.may_list(prefix, ""):
-                used += sum(each.bytes for each in (await self.client.folder_totals(prefix)).totals)
-        return max(0, (await self.client.status()).room.free_bytes), used
-
     # -- contents
 
     async def read(self, method: str, item: Item, headers: Mapping[str, str]) -> S3Response:

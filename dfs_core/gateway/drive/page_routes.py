@@ -26,6 +26,7 @@ from dfs_core.gateway.drive.permissions import Permissions
 from dfs_core.gateway.drive.picture_route import picture
 from dfs_core.gateway.drive.responses import CSP, JSON, PROTECTION, json_reply, reply, send_file, send_texts, send_zip
 from dfs_core.gateway.drive.selections import Selections, read_selection, selected_paths
+from dfs_core.gateway.drive.space import space_for_page
 from dfs_core.gateway.drive.undeletion import Undeletion
 from dfs_core.gateway.metadata import etag_of, matches
 from dfs_core.gateway.spool import Spool
@@ -155,8 +156,7 @@ async def _search(request: DriveRequest) -> web.StreamResponse:
 
 
 async def _space(request: DriveRequest) -> web.StreamResponse:
-    free, used = await request.files.space(request.path)
-    return json_reply({"used": used, "free": free})
+    return json_reply(await space_for_page(request.files, request.path))
 
 
 async def _keep_selection(request: DriveRequest, selections: Selections) -> web.StreamResponse:

@@ -6,6 +6,7 @@ All of them are POSTs: an older drive ignores their parameters, and would apply 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 
 from aiohttp import web
@@ -20,9 +21,14 @@ from dfs_core.gateway.request import S3Request
 
 
 async def begin(request: DriveRequest) -> web.StreamResponse:
-    """Answer with the id of a new upload, and with the spelling of the path that its other requests must use."""
+    """Answer with the id of a new upload, and with the spelling of the path that its other requests must use.
+
+    With the parameter `size`, a file for which a quota has no room is refused now.
+    """
     target = await upload_target(request)
     allowed = await request.permissions.require("POST", target.path, target.headers, query={"uploads": ""})
+    if re.fullmatch(r"[0-9]{1,18}", size := request.http.query.get("size", "")):
+        await request.files.client.check_quota(target.path, int(size))
     result = await request.files.uploads.create(allowed)
     upload_id = s3_xml.read(result.body, "InitiateMultipartUploadResult").get("UploadId")
     return reply(200, json.dumps({"id": upload_id, "path": target.path}), JSON)

@@ -71,6 +71,10 @@ class Permissions:
         query = {"prefix": names, "delimiter": delimiter} if delimiter else {"prefix": names}
         return await is_allowed(self._authorize(self._request("GET", bucket, "", query)))
 
+    async def may_list_folder(self, folder: str) -> bool:
+        """Return whether the key may list `folder` with all its subfolders, and thus know its size."""
+        return await self.may_list(f"{folder}/", "")
+
     async def may_list_name(self, key: str, prefix: str) -> bool:
         """Return whether the listing of its folder shows `key`, which begins with the listable `prefix`."""
         return await self.may_list(max(prefix, f"{parent_of(key)}/", key=len))

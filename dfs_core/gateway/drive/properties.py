@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import AsyncIterator
 from email.utils import parsedate_to_datetime
 
@@ -12,32 +11,16 @@ from dfs_core.gateway.drive import dav_xml
 from dfs_core.gateway.drive.dav_xml import DAV
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
-from dfs_core.gateway.drive.files import PROPERTIES, Files, Item
+from dfs_core.gateway.drive.files import PROPERTIES, Item
 from dfs_core.gateway.drive.permissions import is_allowed
 from dfs_core.gateway.drive.responses import XML, http_date, reply, send_texts
+from dfs_core.gateway.drive.space import SpaceCache
 from dfs_core.gateway.metadata import META
 
-SPACE_TTL_S = 30.0
 _SPACE = ("quota-available-bytes", "quota-used-bytes")
 _WINDOWS = "{urn:schemas-microsoft-com:}Win32"
 _WINDOWS_DATE = f"{_WINDOWS}LastModifiedTime"
 _SECONDS_MAX = 2**33
-
-
-class SpaceCache:
-    """Keeps the figures of `Files.space` for a while. File managers request them often, and a sum reads every key."""
-
-    def __init__(self) -> None:
-        self._known: dict[tuple[str, str], tuple[int, int]] = {}
-        self._ends = 0.0
-
-    async def of(self, files: Files, folder: str) -> tuple[int, int]:
-        if (now := time.monotonic()) >= self._ends:
-            self._known, self._ends = {}, now + SPACE_TTL_S
-        known, key = self._known, (files.permissions.access.name, folder)
-        if key not in known:
-            known[key] = await files.space(folder)
-        return known[key]
 
 
 async def propfind(request: DriveRequest, space: SpaceCache) -> web.StreamResponse:

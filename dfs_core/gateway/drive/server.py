@@ -13,7 +13,7 @@ from functools import partial
 
 from aiohttp import web
 
-from dfs_core.client import Client, DfsError, confirmed_reads
+from dfs_core.client import Client, DfsError, QuotaExceeded, confirmed_reads
 from dfs_core.gateway import server as s3_server
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.drive import link_routes, link_visits, login, page_routes, properties, webdav
@@ -24,8 +24,10 @@ from dfs_core.gateway.drive.files import Files
 from dfs_core.gateway.drive.locks import Locks
 from dfs_core.gateway.drive.permissions import Permissions
 from dfs_core.gateway.drive.responses import ALLOW, reply
+from dfs_core.gateway.drive.space import SpaceCache
 from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.quotas import disclose
 from dfs_core.gateway.request import Peer
 from dfs_core.model.shared_links import check_drive_url
 
@@ -78,7 +80,7 @@ class Drive:
             "MKCOL": webdav.mkcol,
             "COPY": partial(webdav.transfer, move=False),
             "MOVE": partial(webdav.transfer, move=True),
-            "PROPFIND": partial(properties.propfind, space=properties.SpaceCache()),
+            "PROPFIND": partial(properties.propfind, space=SpaceCache()),
             "PROPPATCH": properties.proppatch,
             "LOCK": webdav.lock,
             "UNLOCK": webdav.unlock,
@@ -140,6 +142,10 @@ class Drive:
         if (handler := next(filter(None, routes), self._methods.get(method))) is None:
             raise DriveError(405, "The drive does not support this method.", ALLOW)
         files = Files(self._client, self._dispatcher, permissions)
-        answer = await handler(DriveRequest(request, files, self._locks, self._thumbnails))
+        try:
+            answer = await handler(DriveRequest(request, files, self._locks, self._thumbnails))
+        except QuotaExceeded as error:
+            await disclose(error, permissions.may_list_folder)
+            raise
         login.renew_cookie(request, answer, key)
         return answer

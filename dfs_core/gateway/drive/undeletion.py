@@ -17,6 +17,7 @@ from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import drive_error
 from dfs_core.gateway.drive.history import History
 from dfs_core.gateway.drive.paths import parent_of
+from dfs_core.gateway.quotas import disclose
 
 _NOT_DELETED = "Something else has the name now, or it is no longer among the deleted files."
 
@@ -58,6 +59,8 @@ class Undeletion:
         folders = sum(is_folder_key(effect.key) for effect in outcome.effects)
         left_out = sum(isinstance(one, LeftOut) and one.reason != "renamed" for one in plan.warnings)
         failed = named.count(None) + len(plan.keys) - len(outcome.effects)
+        if outcome.errors:
+            await disclose(outcome.errors[0], self._permissions.may_list_folder)
         reason = drive_error(outcome.errors[0]).text if outcome.errors else _NOT_DELETED
         return RestoreCounts(len(outcome.effects) - folders, folders, left_out, failed, reason if failed else "")
 

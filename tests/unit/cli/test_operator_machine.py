@@ -148,3 +148,12 @@ async def test_the_doctor_checks_the_certificate_and_the_connection(own_world):
     assert (await findings()).items() >= {"operator": "ok", "connection": "wrong"}.items()
     (operator_dir() / IDENTITY_PATH).chmod(0o644)
     assert (await findings())["operator"] == "wrong"
+
+
+async def test_an_operator_who_can_only_store_neither_changes_nor_moves_a_quota(own_world):
+    await own_world.client.store("home/one/a", b"x")
+    await own_world.client.set_quota("home/one", 10)
+    await become_operator(own_world)
+    for words in (("quota", "home/one", "--remove"), ("mv", "-r", "home", "new")):
+        assert "manage" in (await dfs(*words, "--connect", address(own_world.node))).err
+    assert [(each.path, each.used_bytes) for each in await own_world.client.quotas()] == [("home/one", 1)]

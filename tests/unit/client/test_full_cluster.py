@@ -87,3 +87,49 @@ async def test_a_synced_folder_goes_on_and_catches_up_when_there_is_room(world, 
         await set_capacity(world, GIB)
         await advance_until(machine.state, lambda state: state.state == "same")
     assert await in_store(world) == on_disk(folder)
+
+
+async def test_deletions_in_a_full_folder_wait_until_they_make_room_for_all(world, folder):
+    write(folder / "a", b"a" * 10)
+    write(folder / "b", b"b" * 10)
+    await synchronise(world, folder, BOTH)
+    await world.client.set_quota(world.key("k"), 20)
+    (folder / "a").unlink()
+    write(folder / "edited", b"a" * 11)
+    assert await refused_names(world, folder, BOTH) == ["edited"]
+    assert (await in_store(world)).keys() == {"a", "b"}
+    (folder / "b").unlink()
+    await Synchroniser(world.client, folder, world.key("k"), sync_options(BOTH, delete=True), Watcher()).run()
+    assert await in_store(world) == on_disk(folder)
+
+
+async def test_a_sync_renames_in_a_folder_above_its_quota_and_takes_a_quota_along(world, folder):
+    fill(folder, "a", "old/b", "old/c")
+    await synchronise(world, folder, BOTH)
+    for name in ("k", "k/old"):
+        await world.client.set_quota(world.key(name), 1)
+    (folder / "a").rename(folder / "z")
+    (folder / "old").rename(folder / "new")
+    await Synchroniser(world.client, folder, world.key("k"), sync_options(BOTH, delete=True), Watcher()).run()
+    assert await in_store(world) == on_disk(folder)
+    assert [each.path for each in await world.client.quotas()] == [world.key("k"), world.key("k/new")]
+
+
+@pytest.mark.parametrize("size", [KIB, 2 * MIB], ids=["in the pass", "in the background"])
+async def test_a_synced_folder_reports_its_quota_passes_deletions_on_and_catches_up(world, folder, tmp_path, size):
+    machine = Machine(world, tmp_path / "list")
+    machine.add(folder)
+    for name in ("draft", "photo"):
+        write(folder / name, os.urandom(size))
+    async with machine.running(lambda state: state.state == "same"):
+        await world.client.set_quota(world.key("k"), 2 * size)
+        (folder / "draft").unlink()
+        write(folder / "film", os.urandom(2 * size + 1))
+        state = await advance_until(machine.state, lambda state: state.state == "trouble")
+        assert "of its quota of" in state.problems[0]
+        (folder / "photo").unlink()
+        await advance(40)
+        assert (await in_store(world)).keys() == {"draft"}
+        await world.client.set_quota(world.key("k"), 2 * size + 1)
+        await advance_until(machine.state, lambda state: state.state == "same")
+    assert await in_store(world) == on_disk(folder)

@@ -1,17 +1,16 @@
 """Carry out the steps of a plan, in an order that loses nothing if the pass is interrupted at any point.
 
 The order is: prerequisites, conflict copies, renames, local deletions, downloads, uploads, and removals in the cluster.
-Only ignore files are removed before the uploads. A step whose precondition fails is left to the next pass. Steps
-of a later `Wave` follow in the same order.
+Only ignore files are removed before the uploads, and files whose room in a quota these need. A step whose precondition
+fails is left to the next pass. Steps of a later `Wave` follow in the same order.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import AbstractContextManager
-from functools import partial
 from itertools import filterfalse
 from pathlib import Path
 from typing import Protocol
@@ -30,6 +29,7 @@ from dfs_core.client.folders.execute.delete_propagation import (
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.execute.ignore_files import IgnoreFiles
 from dfs_core.client.folders.execute.leftover_files import LeftoverFiles, remove_abandoned_downloads
+from dfs_core.client.folders.execute.quota_room import make_room
 from dfs_core.client.folders.execute.readonly_dirs import ReadOnlyDirs
 from dfs_core.client.folders.execute.real_names import restore_real_names
 from dfs_core.client.folders.execute.rename import change_cases, rename_keys
@@ -52,6 +52,8 @@ from dfs_core.client.folders.plan.steps import (
 )
 from dfs_core.errors import InvalidInput
 
+_REMOVALS_WAIT = "deleted files stay in the cluster until all new files fit; 'dfs-core rm' removes them now"
+
 
 class Schedule(Protocol):
     """Divides the transfers of a continuous sync (see `scheduler`)."""
@@ -61,6 +63,7 @@ class Schedule(Protocol):
     ) -> tuple[list[Step], list[Step]]: ...
     def uploading(self, keys: Collection[str]) -> AbstractContextManager[dict[str, int]]: ...
     def wait_for_room(self, refused: Iterable[Step], removals: Iterable[Step]) -> None: ...
+    def is_later_deletion(self, refused: Iterable[Step]) -> Callable[[Step], bool]: ...
 
 
 class Executor:
@@ -110,6 +113,7 @@ class Executor:
         steps, renamed = await rename_keys(run, steps, copies)
         downloads = Downloads(run, watcher.moved, await asyncio.to_thread(change_cases, run, steps))
         steps = await resolve_name_clashes(run, await delete_files(run, steps), planned)
+        steps = await make_room(run, steps)
         if schedule is not None:
             steps, later = schedule.split(run.seen, steps, self._readonly_keys)
             self._later += later
@@ -133,10 +137,16 @@ class Executor:
         """Return the removals that need not wait for room. A deleted file may live on in one that did not fit."""
         if not self._refused:
             return removals
-        is_needed = partial(is_tidied_up, self._run.seen)  # git's new state is valid only without these files
+        run = self._run
+        # Git's new state is valid only without the files that it has tidied up.
+        waiting = [step for step in removals if not is_tidied_up(run.seen, step)]
         if self._schedule is not None:
-            self._schedule.wait_for_room(self._refused, filterfalse(is_needed, removals))
-        return list(filter(is_needed, removals))
+            waiting = list(filterfalse(self._schedule.is_later_deletion(self._refused), waiting))
+            self._schedule.wait_for_room(self._refused, waiting)
+        elif waiting and run.refusals.quotas:
+            run.report.noted(str(run.seen.folder), _REMOVALS_WAIT)
+        keys = {step.pair.key for step in waiting}
+        return [step for step in removals if step.pair.key not in keys]
 
     def _record_decisions(self, steps: Sequence[Step]) -> None:
         """Record the steps that need no action, and the local renames that are about to happen."""

@@ -32,7 +32,7 @@ from dfs_core.client.local_files.found_files import mtime_of
 from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.client.operations.ending_settings import denials_left
 from dfs_core.client.tree import Problem
-from dfs_core.errors import InvalidInput, NotEnoughCopies
+from dfs_core.errors import InvalidInput, NotEnoughCopies, QuotaExceeded
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 _VERIFIED_AT_ONCE = 8  # files; more would keep the nodes' disks from reading a chunk before its request times out
@@ -65,6 +65,8 @@ async def rename_keys(run: Execution, steps: list[Step], copies: RenamedFolderCo
         except PER_FILE_ERRORS:  # fall back to an upload
             return
         except NotEnoughCopies as error:  # an upload would fail too, so the file must keep its old key for now
+            if isinstance(error, QuotaExceeded) and step.action is SyncAction.STORE:
+                return  # a copy: removals may still make room for its upload, or else must wait for it
             run.report.failed(Problem(step.pair.found.path, error))
             failed.add(step.pair.key)
 

@@ -1,9 +1,9 @@
-"""Let numbers of copies follow the directories that were renamed in a synced folder.
+"""Let numbers of copies and quotas follow the directories that were renamed in a synced folder.
 
 A sync sees a renamed directory only as files that vanished and files that appeared. A directory with its own number
 counts as renamed if it is gone, and most of its files appeared with the same relative names in one other directory.
-Equal names suffice for a number above that of the new place. A lower number also requires equal contents, so that it
-never lands on unrelated files.
+Equal names suffice for a number above that of the new place. A lower number or a quota also requires equal contents, so
+that it never lands on unrelated files.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.plan.steps import Step, SyncAction, basic_steps
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.operations.folder_transfer import copies_changes, numbers_of_copies
-from dfs_core.errors import InvalidInput, NotEnoughCopies, PeerTooOld, Refused
+from dfs_core.client.operations.quota_lookup import quotas_by_folder
+from dfs_core.errors import InvalidInput, NotAllowed, NotEnoughCopies, PeerTooOld, Refused
 from dfs_core.model.folder_move import copies_at
 
 _VANISHED = (SyncAction.REMOVE, SyncAction.KEEP)
@@ -49,21 +50,29 @@ class RenamedFolderCopies:
             if step.source is not None and step.pair.found is not None and step.size
         }
         self._before = await numbers_of_copies(run.client)
-        for folder, keys in sorted(self._by_folder(removed).items()):
+        folders = {*self._before, *await quotas_by_folder(run.client)}
+        for folder, keys in sorted(self._by_folder(removed, folders).items()):
             if not await asyncio.to_thread(self._is_gone, folder):
                 continue
             if target := self._new_name(folder, keys, added, moves):
-                # Each file checks the space again when it is moved, and reports the error.
-                with contextlib.suppress(PeerTooOld, InvalidInput, NotEnoughCopies):
-                    await run.client.prepare_folder_copy(folder, target, move=True)
-                    self._renamed[folder] = target
+                await self._begin_move(folder, target)
 
-    def _by_folder(self, keys: Iterable[str]) -> dict[str, list[str]]:
-        """Return the `keys` below each subfolder of the synced folder that has a number of copies of its own."""
+    async def _begin_move(self, folder: str, target: str) -> None:
+        try:
+            await self._run.client.prepare_folder_copy(folder, target, move=True)
+        except (PeerTooOld, InvalidInput, NotEnoughCopies):
+            return  # each file checks the space again when it is moved, and reports the error
+        except NotAllowed as error:
+            self._run.report.noted(str(self._run.seen.folder), f"{error.problem}; its settings stay at that name")
+        else:
+            self._renamed[folder] = target
+
+    def _by_folder(self, keys: Iterable[str], folders: Collection[str]) -> dict[str, list[str]]:
+        """Return the `keys` below each subfolder of the synced folder that is one of `folders`."""
         found = defaultdict(list)
         for key in keys:
             for folder in folders_above(key):
-                if folder in self._before and is_below(folder, self._run.seen.root.key):
+                if folder in folders and is_below(folder, self._run.seen.root.key):
                     found[folder].append(key)
         return found
 
@@ -87,7 +96,7 @@ class RenamedFolderCopies:
         relative = set(names.values())
         alike = Counter(above for key in added for above in folders_above(key) if key[len(above) :] in relative)
         for target, count in alike.most_common(1):
-            if 2 * count > len(keys) and self._before[folder] > copies_at(self._before, target):
+            if 2 * count > len(keys) and self._before.get(folder, 0) > copies_at(self._before, target):
                 return target
         return ""
 

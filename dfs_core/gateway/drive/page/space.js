@@ -4,6 +4,8 @@ import { byId } from "./elements.js";
 import * as server from "./server.js";
 import { sizeText } from "./wording.js";
 
+const QUOTAS_SHOWN = 3; // the drive sends the fullest first
+
 let loads = 0;
 
 export function clearSpace() {
@@ -15,5 +17,7 @@ export function clearSpace() {
 export async function showSpace() {
   const load = ++loads;
   const space = await server.space().catch(() => undefined); // the listing reports a lost connection
-  if (space && load === loads) byId("space").textContent = `${sizeText(space.used)} used in your folders · ${sizeText(space.free)} free`;
+  if (!space || load !== loads) return;
+  const quotas = (space.quotas ?? []).slice(0, QUOTAS_SHOWN).map((each) => `${each.path}: ${sizeText(each.used)} of ${sizeText(each.quota)}`);
+  byId("space").textContent = [`${sizeText(space.used)} used in your folders`, `${sizeText(space.free)} free`, ...quotas].join(" · ");
 }

@@ -1,7 +1,7 @@
 // The requests that store a file, whole or in parts. They use XMLHttpRequest, because fetch reports no progress.
 
 import { urlOf } from "./paths.js";
-import { expecting, PAGE_HEADER, RequestError, sentenceOf } from "./server.js";
+import { expecting, PAGE_HEADER, RequestError, sentenceOf, withQuota } from "./server.js";
 
 export const SOURCE_CHANGED = "This file has changed or gone since you chose it. Choose it again.";
 const SILENCE_MS = 120000; // a connection can die without notice
@@ -39,7 +39,8 @@ export const sendWhole = (job, signal, onProgress) =>
   send("PUT", urlOf(job.path), { headers: headersOf(job), body: job.file, signal, onProgress });
 
 /** Return {id, path} of a new multipart upload. */
-export const begin = async (job) => JSON.parse(await send("POST", urlOf(job.path, "begin"), { headers: headersOf(job) }));
+export const begin = async (job) =>
+  JSON.parse(await send("POST", urlOf(job.path, `begin&size=${job.file.size}`), { headers: headersOf(job) }));
 
 /** Return the ETag of the stored part. */
 export const sendPart = (upload, number, body, signal, onProgress) =>
@@ -77,7 +78,8 @@ async function send(method, url, { headers, body, signal, onProgress } = {}) {
   signal?.removeEventListener("abort", abort);
   removeEventListener("offline", abort);
   if (request.status >= 200 && request.status < 300) return request.responseText;
-  const error = new RequestError(request.status, sentenceOf(request.getResponseHeader("Content-Type"), request.responseText), REASONS);
+  const text = sentenceOf(request.getResponseHeader("Content-Type"), request.responseText);
+  const error = new RequestError(request.status, text, withQuota(REASONS, request.getResponseHeader("X-Dfs-Quota")));
   error.isTemporary ||= request.getResponseHeader("Retry-After") !== null;
   throw error;
 }

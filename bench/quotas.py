@@ -1,0 +1,120 @@
+"""Benchmark quotas: their CPU time per small upload, and how far simultaneous uploads exceed one.
+
+    python -m bench.quotas cpu [FILES [ROUNDS]]      defaults: 100000, 40
+    python -m bench.quotas overshoot [ROUNDS]        default: 10
+
+`cpu` fills 100 folders of one node. It then uploads files of 4 KiB in short turns, with a quota on each folder and with
+none, so that other load on the machine affects both sides alike.
+
+`overshoot` lets 24 writers store files of 1 MiB until each is refused, through one node and through three.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from itertools import count
+
+from bench.peers.idle import cpu_s
+from dfs_core.client import Client, QuotaExceeded
+from dfs_core.encoding.control_messages import FileStored, SmallFile
+from dfs_core.limits import GIB, KIB, MIB
+from dfs_core.local import LocalCluster
+
+FOLDERS = [f"home/{number}" for number in range(100)]
+BASE_PORT = 27_620  # away from those of a practice cluster
+WRITERS = 24
+QUOTA_MIB = 32
+_numbers = count()
+
+
+@asynccontextmanager
+async def running(nodes: int) -> AsyncIterator[tuple[LocalCluster, list[Client]]]:
+    async with AsyncExitStack() as stack:
+        cluster = LocalCluster(stack.enter_context(tempfile.TemporaryDirectory()), environment={"DFS_MDNS": "off"})
+        stack.push_async_callback(cluster.down)
+        await cluster.up(nodes, base_port=BASE_PORT)
+        yield cluster, [await stack.enter_async_context(Client.connect(node.control)) for node in cluster.nodes()]
+
+
+def new_key(folder: str) -> str:
+    return f"{folder}/photos/{next(_numbers):08}"
+
+
+async def store_batch(client: Client, folder: str, size: int) -> None:
+    files = [SmallFile(new_key(folder), os.urandom(16), 0, 0, os.urandom(size)) for _ in range(100)]
+    stored = await client.store_files(files)
+    assert all(isinstance(each, FileStored) for each in stored)
+
+
+async def one_by_one(client: Client) -> int:
+    for folder in FOLDERS * 2:
+        await client.store(new_key(folder), os.urandom(4 * KIB))
+    return 2 * len(FOLDERS)
+
+
+async def in_batches(client: Client) -> int:
+    for folder in FOLDERS[::20]:
+        await store_batch(client, folder, 4 * KIB)
+    return 500
+
+
+async def cpu(files: int = 100_000, rounds: int = 40) -> None:
+    async with running(1) as (cluster, (client,)):
+        pid = cluster.nodes()[0].pid
+        assert pid is not None
+        for number in range(files // 100):
+            await store_batch(client, FOLDERS[number % len(FOLDERS)], 16)
+        for load in (one_by_one, in_batches):
+            times: dict[bool, list[float]] = {False: [], True: []}
+            for number in range(rounds):
+                for has_quotas in (True, False) if number % 2 else (False, True):
+                    await asyncio.gather(*(client.set_quota(each, GIB if has_quotas else None) for each in FOLDERS))
+                    times[has_quotas].append(await cpu_us_per_file(client, pid, load))
+            ratios = [limited / plain for limited, plain in zip(times[True], times[False], strict=True)]
+            low, median, high = statistics.quantiles(ratios)
+            print(
+                f"{load.__name__}: {statistics.median(times[False]):.0f} µs without quotas,"
+                f" ratio {median:.3f} (quartiles {low:.3f} and {high:.3f})"
+            )
+
+
+async def cpu_us_per_file(client: Client, pid: int, load: Callable[[Client], Awaitable[int]]) -> float:
+    """Return the CPU time of the node and the client for each file of `load`."""
+    await load(client)  # setting the quotas has emptied the node's page cache
+    before = cpu_s(pid) + time.process_time()
+    files = await load(client)
+    return (cpu_s(pid) + time.process_time() - before) * 1e6 / files
+
+
+async def overshoot(rounds: int = 10) -> None:
+    async with running(3) as (_, clients):
+        for nodes in (1, 3):
+            excess = [await excess_mib(clients[:nodes]) for _ in range(rounds)]
+            print(f"through {nodes}: median {statistics.median(excess)} MiB, at most {max(excess)} MiB")
+
+
+async def excess_mib(clients: Sequence[Client]) -> int:
+    folder = f"folder {next(_numbers)}"
+    await clients[0].set_quota(folder, QUOTA_MIB * MIB)
+
+    async def write(client: Client) -> None:
+        with suppress(QuotaExceeded):
+            while True:
+                await client.store(new_key(folder), os.urandom(MIB))
+
+    await asyncio.gather(*(write(clients[number % len(clients)]) for number in range(WRITERS)))
+    return sum(each.bytes for each in (await clients[0].folder_totals(folder)).totals) // MIB - QUOTA_MIB
+
+
+if __name__ == "__main__":
+    if sys.argv[1:2] not in (["cpu"], ["overshoot"]):
+        sys.exit(__doc__)
+    numbers = map(int, sys.argv[2:])
+    asyncio.run(cpu(*numbers) if sys.argv[1] == "cpu" else overshoot(*numbers))
