@@ -1,10 +1,10 @@
 """Benchmark quotas: their CPU time per small upload, and how far simultaneous uploads exceed one.
 
     python -m bench.quotas cpu [FILES [ROUNDS]]      defaults: 100000, 40
-    python -m bench.quotas overshoot [ROUNDS]        default: 10
+    python -m bench.quotas overshoot [ROUNDS]        default: 5
 
-`cpu` fills 100 folders of one node. It then uploads files of 4 KiB in short turns, with a quota on each folder and with
-none, so that other load on the machine affects both sides alike.
+`cpu` fills 100 folders in each of two single nodes, of which one has a quota on every folder. It then uploads files of
+4 KiB to them in short turns, so that other load on the machine affects both sides alike.
 
 `overshoot` lets 24 writers store files of 1 MiB until each is refused, through one node and through three.
 """
@@ -16,10 +16,9 @@ import os
 import statistics
 import sys
 import tempfile
-import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from itertools import count
+from itertools import count, cycle, islice
 
 from bench.peers.idle import cpu_s
 from dfs_core.client import Client, QuotaExceeded
@@ -53,47 +52,48 @@ async def store_batch(client: Client, folder: str, size: int) -> None:
     assert all(isinstance(each, FileStored) for each in stored)
 
 
-async def one_by_one(client: Client) -> int:
-    for folder in FOLDERS * 2:
+async def one_by_one(client: Client) -> None:
+    for folder in FOLDERS:
         await client.store(new_key(folder), os.urandom(4 * KIB))
-    return 2 * len(FOLDERS)
 
 
-async def in_batches(client: Client) -> int:
-    for folder in FOLDERS[::20]:
+async def in_batches(client: Client) -> None:
+    for folder in FOLDERS[::50]:
         await store_batch(client, folder, 4 * KIB)
-    return 500
 
 
 async def cpu(files: int = 100_000, rounds: int = 40) -> None:
-    async with running(1) as (cluster, (client,)):
-        pid = cluster.nodes()[0].pid
-        assert pid is not None
-        for number in range(files // 100):
-            await store_batch(client, FOLDERS[number % len(FOLDERS)], 16)
+    async with running(1) as (plain, (of_plain,)), running(1) as (limited, (of_limited,)):
+        for folder in FOLDERS:
+            await of_limited.set_quota(folder, GIB)
+        for folder in islice(cycle(FOLDERS), files // 100):
+            await asyncio.gather(store_batch(of_plain, folder, 16), store_batch(of_limited, folder, 16))
         for load in (one_by_one, in_batches):
-            times: dict[bool, list[float]] = {False: [], True: []}
-            for number in range(rounds):
-                for has_quotas in (True, False) if number % 2 else (False, True):
-                    await asyncio.gather(*(client.set_quota(each, GIB if has_quotas else None) for each in FOLDERS))
-                    times[has_quotas].append(await cpu_us_per_file(client, pid, load))
-            ratios = [limited / plain for limited, plain in zip(times[True], times[False], strict=True)]
-            low, median, high = statistics.quantiles(ratios)
+            without: list[float] = []
+            with_quotas: list[float] = []
+            sides = [(plain, of_plain, without), (limited, of_limited, with_quotas)]
+            for _ in range(rounds):
+                sides.reverse()
+                for cluster, client, times in sides:
+                    times.append(await node_cpu_s(cluster, load(client)))
+            low, median, high = statistics.quantiles(
+                one / other for one, other in zip(with_quotas, without, strict=True)
+            )
             print(
-                f"{load.__name__}: {statistics.median(times[False]):.0f} µs without quotas,"
-                f" ratio {median:.3f} (quartiles {low:.3f} and {high:.3f})"
+                f"{load.__name__}: {sum(with_quotas):.2f} s with quotas and {sum(without):.2f} s without;"
+                f" median ratio {median:.3f} (quartiles {low:.3f} and {high:.3f})"
             )
 
 
-async def cpu_us_per_file(client: Client, pid: int, load: Callable[[Client], Awaitable[int]]) -> float:
-    """Return the CPU time of the node and the client for each file of `load`."""
-    await load(client)  # setting the quotas has emptied the node's page cache
-    before = cpu_s(pid) + time.process_time()
-    files = await load(client)
-    return (cpu_s(pid) + time.process_time() - before) * 1e6 / files
+async def node_cpu_s(cluster: LocalCluster, work: Awaitable[None]) -> float:
+    pid = cluster.nodes()[0].pid
+    assert pid is not None
+    before = cpu_s(pid)
+    await work
+    return cpu_s(pid) - before
 
 
-async def overshoot(rounds: int = 10) -> None:
+async def overshoot(rounds: int = 5) -> None:
     async with running(3) as (_, clients):
         for nodes in (1, 3):
             excess = [await excess_mib(clients[:nodes]) for _ in range(rounds)]

@@ -40,7 +40,6 @@ from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
 from dfs_core.gateway.transfer_buffers import TransferBuffers
 from dfs_core.gateway.upload_retry_buffer import ReplayBuffer
-from dfs_core.model.ids import is_hidden
 from dfs_core.model.object_acl import ACL, ACL_PERMISSION, inherited_acl
 from dfs_core.model.s3_versioning import original_number
 
@@ -394,7 +393,7 @@ class Objects:
             attributes.update(metadata.digest_attributes(body))
 
         expects = await self.expected_version(request, bucket)
-        if is_hidden(key):  # a part, for which the node knows no folder
+        if "uploadId" in request.query:  # a part, for which the node knows no folder
             await self._quotas.check(dfs_key(bucket.name, request.key), body.size, part=key)
         elif body.size > _SHORT_BYTES:
             await self._quotas.check(key, body.size)

@@ -55,7 +55,6 @@ def test_a_phone_at_its_quota_disturbs_nobody_and_continues(make_cluster, tmp_pa
 
             cli.ok("quota", "home/one", "21M")
             errors = errors_of_copy("phone", "one")
-            print(errors)
             assert "The folder 'home/one' uses 20.0 MiB of its quota of 21.0 MiB" in errors
             assert client.retrieve("home/one/film") == b"old"
 

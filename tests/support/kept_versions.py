@@ -49,6 +49,9 @@ class KeptVersions:
             self.locks[entry.version] = LockFound(lock.mode.strip("-"), lock.until_ms, lock.hold)
         return entry
 
+    async def check_quota(self, key, size_bytes, *, part=""):
+        return False
+
     async def store(self, key: str, data: bytes, *, attributes: Any = None, expects: int = -1, **more: Any) -> KeyEntry:
         await asyncio.sleep(0)
         return self._with_lock(self._add(key, dict(attributes or {}), expects, size=len(data)), more.get("lock"))
