@@ -1,7 +1,7 @@
 """Carry out the steps of a plan, in an order that loses nothing if the pass is interrupted at any point.
 
 The order is: prerequisites, conflict copies, renames, local deletions, downloads, uploads, and removals in the cluster.
-Only ignore files are removed before the uploads, and files whose room in a quota these need. A step whose precondition
+Removals precede the uploads only for ignore files, and to make room in a quota. A step whose precondition
 fails is left to the next pass. Steps of a later `Wave` follow in the same order.
 """
 
