@@ -28,6 +28,7 @@ class Setup(NamedTuple):
     data_dir: Path
     options: Mapping[str, str]  # of `init` or `join`, without the dashes
     invitation: Invitation | None
+    is_cut_short: bool = False  # the command has failed or was interrupted, but the node exists
 
     @property
     def is_operator(self) -> bool:

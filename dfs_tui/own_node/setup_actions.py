@@ -104,7 +104,7 @@ class SetupActions(Controller):
                 await asyncio.to_thread(record_own_node, setup.data_dir)
         except (DfsError, OSError) as error:
             return fmt.printable(str(error))
-        return setup
+        return setup._replace(is_cut_short=outcome.code != 0)
 
     async def _finish(self, setup: Setup, practice: NodeStatus | None) -> None:
         """Start the new node, show its cluster, and lead to the next step."""
@@ -114,7 +114,10 @@ class SetupActions(Controller):
         if setup.is_operator:
             await self._show(joined_cluster(self.app.clusters.operator_folder), practice)
         else:
-            problem = await self.app.own_node.start(setup.data_dir)
+            if setup.is_cut_short:  # after Ctrl+C, no further command may start unasked
+                problem = "the command has not finished"
+            else:
+                problem = await self.app.own_node.start(setup.data_dir)
             await self._show(own_cluster(setup.data_dir), practice)
             if problem:
                 self.bridge.note(Level.ERROR, f"The node was created, but is not ready: {problem}. S tries again.")

@@ -65,7 +65,7 @@ def test_a_disk_is_added_the_sheet_saved_and_an_interrupted_autolock_repeated(cl
         terminal.sees(f"{'Interrupted' if is_interrupted else 'Done'}. {RETURN}")
         go_back(terminal)
     terminal.sees("Done: dfs-core autolock on")
-    before, echoed, _ = bytes(terminal.raw).partition(b"DFSR1")
+    before, echoed, _ = bytes(terminal.raw).partition(b"dfsr1")
     assert echoed
     assert before.rfind(b"\x1b[?1049h") > before.rfind(b"\x1b[?1049l"), "the sheet would stay in the scrollback"
     terminal.press("q")

@@ -121,7 +121,7 @@ def save_and_confirm_sheet(first: Dashboard) -> None:
     first.at("It is kept safe", "y")
     first.sudo()
     first.at("Hide it")
-    first.at("DFSR1", "s")
+    first.at("dfsr1", "s")
     first.at("recovery-sheet.txt", ENTER)
     first.at("Run it", ENTER)
     first.sudo()

@@ -13,6 +13,7 @@ import os
 import sys
 import tempfile
 import time
+from contextlib import nullcontext
 from pathlib import Path
 from random import Random
 from unittest import mock
@@ -25,6 +26,7 @@ from dfs_tui.keymap import BASE_VIEW, CLUSTERS, MACHINE, VIEW_NAMES
 from dfs_tui.startup.run import import_deferred
 from dfs_tui.widgets.cells import ASCII, UNICODE
 from dfs_tui.widgets.dialog import Dialog
+from dfs_tui.widgets.lent_terminal import LentTerminal
 from tests.support.virtual_time import VirtualTimeLoop, advance, settle, virtual_time
 from tests.tui import quick_textual
 from tests.tui.app_driver import NEVER_S
@@ -93,6 +95,8 @@ def main():
         mock.patch.object(VirtualTimeLoop, "subprocess_exec", side_effect=PermissionError(13, "Permission denied")),
         mock.patch("dfs_tui.widgets.dialog.painted_lines", lambda _: []),  # the backdrop only takes time
         mock.patch.object(dashboard, "PUMP_S", NEVER_S),  # the timer skips frames by CPU time, which varies
+        mock.patch.object(dashboard.DfsApp, "suspend", nullcontext),  # there is no terminal to lend
+        mock.patch.object(LentTerminal, "wait_for_enter", mock.AsyncMock()),
         mock.patch.object(sync_state, "daemon_pid", lambda _: 1),
     ):
         asyncio.run(settle())  # virtual time opens its own connection

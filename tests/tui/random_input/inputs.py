@@ -62,6 +62,7 @@ ROUTES = {
     "RetrieveDialog": "4 G r",
     "RoleDialog": "2 A",
     "S3Dialog": "7 B",
+    "SetupDialog": "ctrl+p =init enter",
     "ShareDialog": "4 G L",
     "SheetDialog": "E",
     "StoreDialog": "=~/pics",
