@@ -80,6 +80,10 @@ class PointerRegistry:
         """The number of the newest known snapshot, or 0 if there is none."""
         return self._newest_of(self._pointers)
 
+    def newest_size(self) -> int:
+        """Return the size of the catalog in the newest known snapshot, or 0 if there is none."""
+        return self._pointers[-1].size if self._pointers else 0
+
     def _newest_of(self, pointers: Sequence[SnapshotPointer]) -> int:
         """Return the highest snapshot number among `pointers`, or 0 if there is none.
 

@@ -250,6 +250,7 @@ def build_full_parts(
         levels=levels,
         has_all=lambda vault: later_audit.get().has_all(vault),
         lost_chunks=lambda: later_audit.get().audit.lost(),  # noqa: PLW0108 - the audit is built later
+        on_snapshot_dropped=gc.snapshot_dropped,
         introduces=is_real,
     )
     replica.observe(apply_listener)

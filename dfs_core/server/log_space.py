@@ -53,6 +53,7 @@ class LogSpace:
         self._data_dir, self._applier, self._compactor = data_dir, applier, compactor
         self._databases = {applier.unused_space: CATALOG_SPARE_BYTES, log.unused_space: LOG_SPARE_BYTES}
         self._log, self.is_short = log, False
+        self.catalog_bytes = 0  # in use at the last `adjust`
         self._log_sizes: deque[int] = deque(maxlen=QUIET_CHECKS)
         self._wanted, self._released = asyncio.Event(), asyncio.Event()
         self.task = TaskRecord("shrink", "shrink the log and the catalog", retry=self._wanted.set)
@@ -110,6 +111,7 @@ class LogSpace:
         if UNCOPIED_BYTES_MAX < pages.uncopied_bytes < free_bytes:
             self._applier.checkpoint()
             pages = self._applier.page_usage()
+        self.catalog_bytes = pages.used_bytes
         return log_room(self._disk()[0] - pages.uncopied_bytes, reserve, pages.used_bytes, pages.unused_bytes)
 
     def _log_bytes_max(self, free_bytes: int, catalog_bytes: int) -> int:

@@ -154,6 +154,7 @@ async def build_node_parts(
     pointers = PointerRegistry(
         local.state, info.cluster, members, on_authority_changed=mesh.set_authority, on_saved=info.record_saved
     )
+    info.snapshot_bytes = pointers.newest_size
 
     reserve = local.state.file.reserve = environment.reserve(data_dir)
     opened = _open_replica(context, local, environment, reserve.release if reserve else lambda: None)

@@ -108,7 +108,7 @@ async def test_an_emptied_cluster_gets_nearly_all_its_space_back(mount):
         node = await run(running, disk / "node")
         client = await running.enter_async_context(Client.connect(str(node.ready_line["control"])))
         await client.set_worker("snapshot", "pause")  # a snapshot would keep a copy of the small files
-        first = await eventually(client.status, lambda status: 0 < status.free < 65 * MIB)
+        first = await eventually(client.status, lambda status: 0 < status.free < 65 * MIB * 9 // 10)
         await store_small_files(client, "mail", 1000, 4000)
         await client.remove("mail", prefix=True, purge=True)
         await client.free("deleted")

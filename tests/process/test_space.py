@@ -116,7 +116,7 @@ FAILING_UPLOADS: tuple[Callable[[Client, int, Path], Awaitable[None]], ...] = (
 @also_with_encrypted_nodes
 async def test_reported_free_space_is_accurate_even_after_failed_uploads(mount, tmp_path):
     """Uses three disks of different sizes. One belongs to a vault, which has a deletion hold."""
-    folders = [mount(size) / "node" for size in (115, 130, 145)]
+    folders = [mount(size) / "node" for size in (121, 139, 156)]
     async with AsyncExitStack() as running:
         await asyncio.to_thread(init, folders[0], listen="127.0.0.1:0", chunk_bytes=2 * MIB)  # not in packs
         first = await run(running, folders[0])

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
@@ -358,23 +358,26 @@ class SnapshotWorker:
         changes: LogChanges,
         has_all: Callable[[NodeId], bool],
         has_lost_chunks: Callable[[], bool],
+        on_dropped: Callable[[Mapping[bytes, int]], Awaitable[None]],
     ) -> None:
         """`known(node)` returns the number of the newest snapshot that `node` has a durable pointer to, or 0 if
         unknown. `has_all(vault)` returns whether the audit has found all of a vault's chunks on it, and
-        `has_lost_chunks()` whether a chunk of a snapshot is lost.
+        `has_lost_chunks()` whether a chunk of a snapshot is lost. `on_dropped(sizes)` gets the chunks of each snapshot
+        that was dropped.
         """
         self._consensus, self._catalog, self._members = context.consensus, context.catalog, context.members
         self._cluster, self._clock, self._token = context.cluster, context.clock, context.token
         self._identity, self.maker, self._pointers, self._known = identity, maker, pointers, known
         self._receipts, self._has_all = receipts, has_all
         self._changes, self._has_lost_chunks = changes, has_lost_chunks
+        self._on_dropped = on_dropped
         self._first_seen_at: float | None = None  # when a file was first seen while there was no snapshot
         self._requested_index = 0
         self._watch = context.watch(STEP_S)
         self.stats = WorkerStats()
 
     async def step(self) -> bool:
-        """Sign missing pointers, then create a snapshot if one is due, or else drop an old one.
+        """Sign missing pointers, drop an old snapshot, and create a new one if it is due.
 
         Returns whether a snapshot was created or dropped.
         """
@@ -389,17 +392,27 @@ class SnapshotWorker:
         is_requested = requested > (kept[-1].taken_at if kept else 0)
         if not is_requested and not self._consensus.leads:
             return False
+        has_dropped = await self._drop_one(kept)  # first: the next one may need its space
         if is_requested or await self._due(kept, cluster):
             taken = await self.maker.take(self._highest_known())
             await self._sign([taken])
             self.stats.done += 1
             self.stats.done_bytes += taken.size
             return True
-        old = await self.droppable(kept)
+        return has_dropped
+
+    async def _drop_one(self, kept: Sequence[KeptSnapshot]) -> bool:
+        """Drop the oldest snapshot that is no longer needed, if this node leads. Return whether it did."""
+        old = await self.droppable(kept) if self._consensus.leads else None
         if old is None:
             return False
+        snapshot_id = next(each.snapshot_id for each in kept if each.number == old)
+        sizes = await asyncio.to_thread(dict, self._catalog.chunks_of(snapshot_id))
         outcome = await self._consensus.propose(DropSnapshot(self._token(16), old))
-        return not outcome.reason
+        if outcome.reason:
+            return False
+        await self._on_dropped(sizes)
+        return True
 
     async def wait(self) -> None:
         """Sleep until the cluster has changed, or a snapshot is requested.
@@ -415,6 +428,7 @@ class SnapshotWorker:
 
     async def take(self) -> None:
         """Create a snapshot now and sign its pointer. This works on any full node, not only on the leader."""
+        await self._drop_one(await asyncio.to_thread(self._catalog.snapshots))  # the worker may be resting
         taken = await self.maker.take(self._highest_known())
         await self._sign([taken])
 

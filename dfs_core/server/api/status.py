@@ -44,7 +44,7 @@ from dfs_core.errors import InvalidInput, NotFound, Refused
 from dfs_core.limits import BAN_S_MAX
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DISKS_MAX, DiskReport, are_all_lost
-from dfs_core.model.fullness import is_full
+from dfs_core.model.fullness import is_full, snapshot_room
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.liveness import BrokenLink
@@ -120,6 +120,8 @@ class NodeInfo:
     moving: list[str] = field(default_factory=list)  # as in NodeReport
     load: Load = field(default_factory=Load)
     log_room: int = -1  # as in NodeReport
+    catalog_bytes: int = 0  # 0 on a vault
+    snapshot_bytes: Callable[[], int] = int  # returns the size of the catalog in the newest snapshot
     crowded: bool = False  # as in NodeReport
     storage: StorageWatch = field(default_factory=StorageWatch)
     disks: NodeDisks | None = None  # None if the chunks are in object storage
@@ -150,6 +152,14 @@ class NodeInfo:
     def added_disks(self) -> list[DiskReport]:
         """Describe the disks of this node. The list is empty if it uses only its data directory."""
         return self.disks.reports() if self.disks and self.has_added_disks else []
+
+    def usage_for_files(self, usage: Usage) -> Usage:
+        """Return the `usage` of this node's chunk store, without the free space that is kept for catalog snapshots."""
+        offered = usage.stored_bytes + usage.held_bytes + usage.dead_bytes + usage.free_bytes
+        room = snapshot_room(self.catalog_bytes or self.snapshot_bytes(), offered)
+        return replace(
+            usage, free_bytes=max(0, usage.free_bytes - room), disk_free_bytes=max(0, usage.disk_free_bytes - room)
+        )
 
     def all_reports(self) -> dict[NodeId, NodeReport]:
         """Return the newest report of each node, including this node and unreachable ones."""
@@ -261,7 +271,7 @@ class StatusSource:
         usage = await self._store.usage()
         if self._info.storage.out_of_space:
             usage = replace(usage, free_bytes=0, disk_free_bytes=0)
-        return usage, await self._data_dir_meter.metadata_bytes(usage)
+        return self._info.usage_for_files(usage), await self._data_dir_meter.metadata_bytes(usage)
 
     async def close(self) -> None:
         await self._space.close()

@@ -82,8 +82,10 @@ class DiskSpaceMonitor:
         usage = await self._store.usage()
         if self._log_space is not None:
             self._info.log_room = await self._log_space.adjust(usage.capacity_bytes)
+            self._info.catalog_bytes = self._log_space.catalog_bytes
             if not self._info.crowded:  # the other program would take the space
                 self._log_space.release_if_short()
+        usage = self._info.usage_for_files(usage)
         has_disk = not are_all_lost(self._info.added_disks())
         # Hysteresis: deleting a single chunk, which repair replaces at once, is not worth two events and an audit.
         full = self._is_full(usage.free_bytes * 2 // 3 if self._recorded_full else usage.free_bytes, usage)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 
 from dfs_core.catalog.apply import Applier
@@ -96,6 +96,16 @@ class GcService:
         """
         self._start_freeing(unreferenced=True)
         await self._next_pass(REQUEST_WAIT_S)
+
+    async def snapshot_dropped(self, sizes: Mapping[bytes, int]) -> None:
+        """Delete the unused chunks of a dropped catalog snapshot now, if at least half of the nodes are full.
+
+        The room that nodes keep for snapshots would not last for a grace period.
+        """
+        storing = {each.node for each in self._context.members.layout.without_intermittent.storing()}
+        if 2 * len(storing & self._chunks.space.full_nodes()) >= len(storing):
+            await self.worker.release(sizes, is_hurried=True)
+            await self._next_pass(REQUEST_WAIT_S)
 
     def _start_freeing(self, *, unreferenced: bool) -> None:
         self.worker.hurry(FREE_S, unreferenced=unreferenced)

@@ -41,7 +41,7 @@ class NodeSpaceMeter:
             for disk in info.disks.store.disks if info.disks else ():
                 if disk.entry.id:
                     walk.used.update(await _used_on(disk))
-        usage = await self._store.usage()
+        usage = info.usage_for_files(await self._store.usage())
         other = usage.header_bytes + usage.slack_bytes
         walk.used.update({UNLISTED: usage.stored_bytes, HELD: usage.held_bytes, DEAD: usage.dead_bytes, OTHER: other})
         unused = await asyncio.to_thread(self._log_space.unused) if self._log_space else UnusedBytes(0, 0)

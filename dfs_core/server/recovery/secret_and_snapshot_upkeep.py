@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -260,6 +260,7 @@ class RecoveryService:
         levels: FeatureLevels,
         has_all: Callable[[NodeId], bool],
         lost_chunks: Callable[[], frozenset[bytes]],
+        on_snapshot_dropped: Callable[[Mapping[bytes, int]], Awaitable[None]],
         introduces: bool,
     ) -> None:
         """Build the components and load the secret epochs from the catalog. Does blocking I/O.
@@ -285,6 +286,7 @@ class RecoveryService:
             receipts=receipts,
             changes=changes,
             has_all=has_all,
+            on_dropped=on_snapshot_dropped,
             has_lost_chunks=lambda: not lost_chunks().isdisjoint(self.backup.latest.chunks),
         )
         self._receipts, self.backup = receipts, VaultBackup(context, receipts, self.newest_snapshot_on)

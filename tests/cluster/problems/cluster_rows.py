@@ -75,7 +75,7 @@ async def full_node(world, monkeypatch):
 
 @row("nearly_full")
 async def nearly_full_node(world, monkeypatch):
-    yield Caused(about=await node_filled_with_a_purged_file(world, "4400K"))
+    yield Caused(about=await node_filled_with_a_purged_file(world, "4900K"))
 
 
 @row("files_abandoned")

@@ -10,6 +10,7 @@ from dfs_core.client import MemberChange
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import InvalidInput, Refused, StaleLayout
 from dfs_core.limits import GIB, SEAL_OVERHEAD_BYTES
+from dfs_core.model.fullness import snapshot_room
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.settings import SETTINGS
 from dfs_core.server.api.settings import SharedSettings
@@ -22,11 +23,12 @@ async def test_a_change_that_was_previewed_on_another_layout_is_refused(node, cl
     before, me = await client.layout(), str(node.node_id)
     (only,) = before.nodes
     assert (only.node, only.role, only.capacity, only.state, only.up) == (me, "full", GIB, "joined", True)
-    assert (before.copies, before.usable_bytes, before.stale) == (1, GIB, False)
+    room = snapshot_room(0, GIB)
+    assert (before.copies, before.usable_bytes, before.stale) == (1, GIB - room, False)
     assert before.stored_bytes == only.placed_bytes >= 100_000
     change = MemberChange(me, zone="attic", capacity=GIB // 2)
     found = await client.preview_layout([change], copies=2)
-    assert (found.usable_before, found.usable_after, found.exact, found.refused) == (GIB, GIB // 2, True, "")
+    assert (found.usable_before, found.usable_after, found.exact, found.refused) == (GIB - room, GIB // 2, True, "")
     assert (await client.layout()).revision == before.revision == found.revision, "a preview changes nothing"
     await client.change_layout(change, found.revision)
     with pytest.raises(StaleLayout):

@@ -27,13 +27,14 @@ from dfs_core.transport.mesh import Mesh
 from tests.support.virtual_time import advance, advance_until
 from tests.world import CHUNK
 
-CAPACITY = 20 * MIB
+CAPACITY = 20 * MIB  # for files
+WITH_SNAPSHOT_ROOM = CAPACITY * 10 // 9
 
 
 async def fill(world):
     """Give the node a capacity that a few chunks fill, and wait until its status shows that."""
     await world.client.change_setting("chunk_bytes", MIB)
-    await world.client.change_layout(MemberChange(str(world.node.node_id), capacity=CAPACITY))
+    await world.client.change_layout(MemberChange(str(world.node.node_id), capacity=WITH_SNAPSHOT_ROOM))
     await advance_until(world.client.status, lambda status: status.room.free_bytes <= CAPACITY)
 
 
@@ -155,7 +156,7 @@ async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(o
     await fill(own_world)
     client, vault = own_world.client, await own_world.join("vault")
     await client.change_setting("copies", 1)
-    await client.change_layout(MemberChange(str(vault.node_id), capacity=CAPACITY))
+    await client.change_layout(MemberChange(str(vault.node_id), capacity=WITH_SNAPSHOT_ROOM))
     slow = asyncio.create_task(client.store_stream(parts(0), "secret", size=CAPACITY * 3 // 2))
     await advance_until(client.status, lambda status: [each.key for each in status.reservations] == ["secret"])
     assert "30.0 MiB for the upload of secret on" in (await own_world.run("status"))[1]
@@ -177,7 +178,7 @@ async def with_a_small_third_node(world):
     """Add two vaults, and return the one that has only `CAPACITY`. Every chunk's third copy then belongs on it."""
     _, small_node = await world.join("vault"), await world.join("vault")
     await world.client.change_setting("chunk_bytes", MIB)
-    await world.client.change_layout(MemberChange(str(small_node.node_id), capacity=CAPACITY))
+    await world.client.change_layout(MemberChange(str(small_node.node_id), capacity=WITH_SNAPSHOT_ROOM))
     await advance_until(
         world.client.status, lambda status: sum(0 < peer.free <= CAPACITY for peer in status.peers) == 1
     )
@@ -276,7 +277,7 @@ async def test_a_node_without_room_is_sent_no_chunks_until_it_has_some(own_world
     await advance_until(client.status, lambda status: status.under_chunks == 4 and "no room" in str(status.reasons))
     await advance(5)  # repair tries meanwhile
     assert peer(await client.status()).sent_bytes - before < MIB
-    await client.change_layout(MemberChange(str(small_node.node_id), capacity=CAPACITY))
+    await client.change_layout(MemberChange(str(small_node.node_id), capacity=WITH_SNAPSHOT_ROOM))
     await advance_until(client.status, lambda status: peer(status).chunks >= 6)
 
 
@@ -343,7 +344,7 @@ async def test_a_stream_of_the_reported_size_gets_all_copies_although_a_cancelle
     for _ in range(2):
         await own_world.join("vault")
     await client.change_setting("chunk_bytes", MIB)
-    await client.change_layout(MemberChange(str(own_world.node.node_id), capacity=CAPACITY))
+    await client.change_layout(MemberChange(str(own_world.node.node_id), capacity=WITH_SNAPSHOT_ROOM))
     empty = await advance_until(
         client.status, lambda status: status.copies == 3 and 0 < status.room.free_bytes < CAPACITY
     )
@@ -452,7 +453,7 @@ async def test_an_upload_waits_for_the_space_that_deleted_chunks_still_occupy_in
 async def test_next_to_an_older_leader_free_names_it_and_a_cancelled_upload_frees_its_space(own_world, monkeypatch):
     follower = await own_world.join("full")
     client = await own_world.client_of(follower)
-    await client.change_layout(MemberChange(str(follower.node_id), capacity=CAPACITY))
+    await client.change_layout(MemberChange(str(follower.node_id), capacity=WITH_SNAPSHOT_ROOM))
     await fill(own_world)
     await advance_until(client.status, lambda status: 0 < status.room.free_bytes <= CAPACITY)
     leader = follower.full.context.peers.link(own_world.node.node_id)

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from random import Random
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import apsw
 import msgspec
@@ -180,6 +180,7 @@ class Bench:
             changes=self,
             has_lost_chunks=lambda: self.has_lost_chunks,
             has_all=lambda vault: self.has_all,
+            on_dropped=AsyncMock(),
         )
 
     def cluster(self):
@@ -202,6 +203,9 @@ class Bench:
 
     def snapshots(self):
         return self.kept
+
+    def chunks_of(self, snapshot_id):
+        return []
 
     def exist_after(self, index):
         return bool(self.stored_since(index))
