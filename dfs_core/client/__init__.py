@@ -133,6 +133,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         CopiesListed as CopiesListed,
         FolderCopies as FolderCopies,
         Freeable as Freeable,
+        FreeableFolder as FreeableFolder,
         FreeableFound as FreeableFound,
     )
     from dfs_core.client.texts.problem_list import problems_of as problems_of
@@ -221,7 +222,7 @@ _EXPORTS = {  # module → the public names that it defines
         "RunningDrive StoreSettled Transfer TransferReported UnfinishedMove VersionLock VersionPage WatchedFolder"
     ),
     "dfs_core.encoding.message_base": "Message",
-    "dfs_core.encoding.space_messages": "CopiesListed FolderCopies Freeable FreeableFound",
+    "dfs_core.encoding.space_messages": "CopiesListed FolderCopies Freeable FreeableFolder FreeableFound",
     "dfs_core.model.health_finding": "HealthFinding findings_of",
     "dfs_core.client.texts.problem_list": "problems_of",
     "dfs_core.model.space_account": "SpaceAccount",

@@ -192,6 +192,13 @@ class Freeable(msgspec.Struct, frozen=True):
     unerased: bool = False  # freeing it also erases what purged files have left in the nodes' databases
 
 
+class FreeableFolder(msgspec.Struct, frozen=True):
+    """The bytes that freeing only `folder`, with its subfolders, gains for one copy. `sizes` has them by kind."""
+
+    folder: str
+    sizes: dict[str, int]
+
+
 class HeldOn(msgspec.Struct, frozen=True):
     """How many bytes of deleted chunks the vault `node` still keeps under its deletion hold.
 
@@ -212,6 +219,9 @@ class FreeableFound(Message, frozen=True, tag="freeable_found"):
     as_of: int = -1  # the newest version number when the count began; -1 from an older node
     paused: str = ""  # why garbage collection is paused, so that nothing can be freed
     unerased: list[str] = msgspec.field(default_factory=list)  # after freeing: where purged files are left, and why
+    folder: str = ""  # if set, `kinds` and `folders` cover only this folder
+    folders: list[FreeableFolder] = msgspec.field(default_factory=list)  # the largest first; empty before 0.14.0
+    moved_in: int = 0  # files in `folder` that keep the versions from their time in another folder
     protocol = 9
 
 
@@ -225,14 +235,16 @@ class WorkProgressed(Message, frozen=True, tag="work_progressed"):
 class MeasureSpace(Message, frozen=True, tag="measure_space"):
     """A request for the space account of each node, and for the data that could be deleted.
 
-    A full node forwards it to the leader if it can, and then sets `forwarded`.
+    A full node forwards it to the leader if it can, and then sets `forwarded`. `folder` is as in FreeSpace.
     """
 
     forwarded: bool = False
+    folder: str = ""
     reply = FreeableFound
     senders = CLIENTS | FULL
     right = "read"
     protocol = 12
+    field_protocols = {"folder": 17}
 
 
 class NodeSpaceKnown(Message, frozen=True, tag="node_space_known"):
@@ -276,14 +288,17 @@ class FreeSpace(Message, frozen=True, tag="free_space"):
 
     Full nodes forward it to the leader. It spares each file that has changed since the version number `as_of`, unless
     that is -1. Without `report`, the response is empty. A leader older than release 0.10.0 ignores both fields.
+    With `folder`, it covers only the removed files and old versions in that folder.
     """
 
     kinds: list[str] = msgspec.field(default_factory=list)
     as_of: int = -1
     report: bool = True
+    folder: str = ""
     reply = FreeableFound
     senders = CLIENTS | FULL
     protocol = 9
+    field_protocols = {"folder": 17}  # an older node would free all folders
 
 
 class FolderCopies(msgspec.Struct, frozen=True):

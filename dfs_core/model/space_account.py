@@ -13,6 +13,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from dfs_core.errors import InvalidInput
+from dfs_core.model.folder_history import FolderSums, common_folder
 from dfs_core.model.ids import NodeId
 
 CURRENT, VERSIONS, REMOVED, UNFINISHED, SNAPSHOTS = "current", "versions", "removed", "unfinished", "snapshots"
@@ -40,6 +42,14 @@ CATEGORIES: Mapping[str, str] = {
 # The kinds of data that `dfs-core free` deletes, the least valuable first. Three are named like their category.
 DELETED, COPIES = "deleted", "copies"
 KINDS = (DELETED, UNFINISHED, COPIES, REMOVED, VERSIONS)
+HISTORY_KINDS = (REMOVED, VERSIONS)  # only these belong to a folder
+
+
+def check_kinds_of_folder(kinds: Collection[str]) -> None:
+    """Raise InvalidInput unless all `kinds` can be freed in one folder alone."""
+    for kind in kinds:
+        if kind not in HISTORY_KINDS:
+            raise InvalidInput(f"{kind!r} cannot be freed in one folder alone; only 'removed' and 'versions' can")
 
 
 class SpaceAccount(msgspec.Struct, frozen=True):
@@ -77,11 +87,14 @@ class ChunkUse(NamedTuple):
 
     category: str
     kind: str = ""
+    folder: str = ""  # the narrowest one in which that deletion frees it (`folder_history.py`)
 
     def shared_with(self, other: ChunkUse) -> ChunkUse:
         """Return the use of a chunk that has both this use and `other`."""
         if other == self:
             return self
+        if (other.category, other.kind) == (self.category, self.kind):
+            return self._replace(folder=common_folder(self.folder, other.folder))
         return ChunkUse(min(self.category, other.category, key=[*CATEGORIES].index))
 
 
@@ -96,6 +109,7 @@ class ChunkTally:
         self.used: defaultdict[NodeId, Counter[str]] = defaultdict(Counter)  # bytes by category
         self.freeable: defaultdict[str, Counter[NodeId]] = defaultdict(Counter)  # bytes by kind and node
         self.one_copy_bytes: Counter[str] = Counter()  # by kind, counting each chunk once
+        self.folders = FolderSums()  # the same by folder
         self.orphans = self.surplus_copies = 0
 
     def add_group(self, chunks: int, size: int, use: ChunkUse, holders: Collection[NodeId]) -> None:
@@ -106,12 +120,13 @@ class ChunkTally:
     def add(self, size: int, use: ChunkUse, holders: Collection[NodeId], surplus: Collection[NodeId] = ()) -> None:
         """Add a chunk that has a copy on each of `holders`. The copies of those in `surplus` may be deleted."""
         for node in holders:
-            category, kind = (SURPLUS, COPIES) if node in surplus else use
+            category, kind = (SURPLUS, COPIES) if node in surplus else (use.category, use.kind)
             self.used[node][category] += size
             if kind:
                 self.freeable[kind][node] += size
         if use.kind:
             self.one_copy_bytes[use.kind] += size
+            self.folders.add(use.folder, use.kind, size)
         if surplus:
             self.one_copy_bytes[COPIES] += size
         self.orphans += use == ORPHAN

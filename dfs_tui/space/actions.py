@@ -8,15 +8,22 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client import Freeable, FreeableFound
 from dfs_core.client.texts.change_preview_text import HARMLESS
-from dfs_core.client.texts.space_text import available, freed_lines, freed_warnings, paused_note
+from dfs_core.client.texts.space_text import (
+    available,
+    folders_to_free,
+    free_command,
+    freed_lines,
+    freed_warnings,
+    paused_note,
+)
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import SpaceMeasured
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.space.render import loss_lines, purge_question
+from dfs_tui.space.render import folder_text, loss_lines, purge_lines, purge_question
 from dfs_tui.space.state import GROUPS, fingerprint
 from dfs_tui.widgets.answers import Answer
-from dfs_tui.widgets.confirm_dialogs import ask_word
-from dfs_tui.widgets.format import sentence
+from dfs_tui.widgets.confirm_dialogs import Choice, ask_text, ask_word
+from dfs_tui.widgets.format import printable, sentence
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
@@ -102,10 +109,14 @@ class SpaceActions(Controller):
         else:
             self.run(self._offer([kind]), "free")
 
-    async def _offer(self, kinds: Sequence[str]) -> None:
+    async def _offer(self, kinds: Sequence[str], folder: str | None = None) -> None:
         """Measure again, so that the question names current sizes, and delete `kinds` if the user confirms."""
         self.show_message("Measuring what can be freed ...")
-        found = await self._measure()
+        if folder is None:
+            found = await self._measure()
+        else:  # the box keeps the figures of the whole cluster
+            measuring = self.bridge.source.call(lambda client: client.space(folder=folder), wait_s=WAIT_S)
+            found = await self.bridge.result_or_error(measuring)
         self.app.status.notices.end_information()
         if isinstance(found, str):
             self.show_message(found, Level.WARNING)
@@ -115,39 +126,64 @@ class SpaceActions(Controller):
             return
         offered = [each for each in available(found) if each.kind in kinds]
         if not offered:
-            self.show_message("Nothing can be deleted to free up space." if len(kinds) > 1 else "Nothing to free here.")
+            is_everything = len(kinds) > 1 and folder is None
+            self.show_message("Nothing can be deleted to free up space." if is_everything else "Nothing to free here.")
             return
+        self._ask_how(offered, found)
+
+    def _ask_how(self, offered: Sequence[Freeable], found: FreeableFound) -> None:
+        """Offer the ways to free `offered`, beginning with the one that loses the least."""
         harmless = [each for each in offered if each.kind in HARMLESS]
-        if not harmless:
+        history = [each.kind for each in offered if each.kind not in HARMLESS]
+        answers = []
+        if harmless:
+            answers.append(Answer("Free without losing files", partial(self._delete, harmless, found)))
+        if not found.folder and folders_to_free(found, history):
+            answers.append(Answer("One folder ...", partial(self._choose_folder, history, found), harmless=True))
+        if not answers:
             self._ask_purge(offered, found)
             return
-        answers = [Answer("Free without losing files", partial(self._delete, harmless, found.as_of))]
-        if len(harmless) < len(offered):
+        if history:
             answers.append(Answer("Purge all ...", partial(self._ask_purge, offered, found), harmless=True))
         self.confirm("Free up space?", loss_lines(offered, found), *answers, danger=True)
 
+    def _choose_folder(self, kinds: Sequence[str], found: FreeableFound) -> None:
+        def offer(folder: str) -> None:
+            self.run(self._offer(kinds, folder), "free")
+
+        def ask_path() -> None:
+            self.ask(ask_text("Free which folder?", "The whole path of the folder.", self.glyphs), offer)
+
+        choices = [
+            Choice(printable(each.folder), partial(offer, each.folder), folder_text(each, kinds))
+            for each in folders_to_free(found, kinds)
+        ]
+        self.choose_from("Free which folder?", [*choices, Choice("Another folder ...", ask_path)])
+
     def _ask_purge(self, chosen: Sequence[Freeable], found: FreeableFound) -> None:
         """Ask for a typed confirmation, because `chosen` includes old versions or deleted files."""
-        text = [*loss_lines(chosen, found), "", "This is final. z cannot undo earlier changes that need this data."]
+        text = purge_lines(chosen, found)
         dialog = ask_word(purge_question(chosen), "purge", text, self.glyphs, label="confirm", answer="Purge them")
-        self.ask(dialog, lambda _: self._delete(chosen, found.as_of))
+        self.ask(dialog, lambda _: self._delete(chosen, found))
 
-    def _delete(self, chosen: Sequence[Freeable], as_of: int) -> None:
-        self.run(self._free(self.bridge, chosen, as_of), "free")
+    def _delete(self, chosen: Sequence[Freeable], found: FreeableFound) -> None:
+        self.run(self._free(self.bridge, chosen, found), "free")
 
-    async def _free(self, bridge: Bridge, chosen: Sequence[Freeable], as_of: int) -> None:
-        await free(bridge, chosen, as_of)
+    async def _free(self, bridge: Bridge, chosen: Sequence[Freeable], found: FreeableFound) -> None:
+        await free(bridge, chosen, found.as_of, found.folder)
         self.measure_soon()
 
 
-async def free(bridge: Bridge, chosen: Sequence[Freeable], as_of: int = -1) -> None:
+async def free(bridge: Bridge, chosen: Sequence[Freeable], as_of: int = -1, folder: str = "") -> None:
     """Delete the data of `chosen`.
 
-    `as_of` is that of the measurement that the user has confirmed, so that nothing else is deleted.
+    `as_of` and `folder` are those of the measurement that the user has confirmed, so that nothing else is deleted.
     """
     kinds = [each.kind for each in chosen]
-    with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
-        freed = await bridge.source.call(lambda client: client.free(kinds, as_of=as_of, report=False), wait_s=WAIT_S)
+    with bridge.track_action(free_command(kinds, folder), "no space was freed", ":free") as action:
+        freed = await bridge.source.call(
+            lambda client: client.free(kinds, folder=folder or None, as_of=as_of, report=False), wait_s=WAIT_S
+        )
         result = "; ".join(freed_lines(chosen, freed))
         action.error_prefix = f"{result}, but the vaults were not checked"
         warnings = await bridge.source.call(lambda client: freed_warnings(client, chosen, freed))

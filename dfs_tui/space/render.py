@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dfs_core.client import Freeable, FreeableFound, NodeStatus, SpaceAccount
+from dfs_core.client import Freeable, FreeableFolder, FreeableFound, NodeStatus, SpaceAccount
 from dfs_core.client.texts.change_preview_text import FREEABLE
 from dfs_core.client.texts.space_text import (
     categories_in,
     count_text,
+    folder_bytes,
+    folders_to_free,
     freed_text,
     is_known,
     notes,
     saving_text,
+    scope_text,
     total_text,
 )
 from dfs_tui.cluster.events import SpaceMeasured
@@ -23,6 +26,7 @@ from dfs_tui.widgets.charts import bar
 
 _ON_EVERY_NODE = [group for group in GROUPS if group.is_always_shown]
 _PURGED = {"removed": "deleted file", "versions": "old version"}
+_FOLDERS_NAMED = 3
 GROUP_COLUMNS = (
     Column("name", "WHAT", 16),
     Column("size", "ON DISK", 9, align="right"),
@@ -77,7 +81,30 @@ def loss_lines(kinds: Sequence[Freeable], found: FreeableFound) -> list[str | Ce
         f"What you lose: {FREEABLE[each.kind][1]}."
         for each in kinds
     ]
-    return [*losses, *(cell(fmt.printable(note), "warn") for note in notes(found))]
+    folders = folder_lines(found, [each.kind for each in kinds])
+    return [*losses, *folders, *(cell(fmt.printable(note), "warn") for note in notes(found))]
+
+
+def folder_lines(found: FreeableFound, kinds: Sequence[str]) -> list[str]:
+    """Return a sentence about the folders that hold the most data of `kinds`, or nothing if none is known."""
+    folders = folders_to_free(found, kinds)[:_FOLDERS_NAMED]
+    sizes = [f"{fmt.printable(each.folder)} {fmt.size(folder_bytes(each, kinds))}" for each in folders]
+    return [f"By folder, for one copy: {', '.join(sizes)}."] if sizes else []
+
+
+def folder_text(folder: FreeableFolder, kinds: Sequence[str]) -> str:
+    """Return the sizes of `kinds` in a folder, such as "2.00 GiB deleted files"."""
+    return ", ".join(f"{fmt.size(folder.sizes[kind])} {_PURGED[kind]}s" for kind in kinds if kind in folder.sizes)
+
+
+def purge_lines(kinds: Sequence[Freeable], found: FreeableFound) -> list[str | Cell]:
+    """Return the text below `purge_question`."""
+    return [
+        cell(f"This purges history {fmt.printable(scope_text(found))}.", "strong"),
+        *loss_lines(kinds, found),
+        "",
+        "This is final. z cannot undo earlier changes that need this data.",
+    ]
 
 
 def purge_question(kinds: Sequence[Freeable]) -> str:
@@ -162,7 +189,7 @@ def _size_cell(account: SpaceAccount, group: Group, glyphs: Glyphs) -> Cell:
 
 def detail_lines(found: FreeableFound, group: Group, width: int) -> list[Cell]:
     """Return the explanation of a group, followed by the reasons why figures are missing or old."""
-    texts = [group.means]
+    texts = [*folder_lines(found, [group.kind]), group.means]
     if len(group.categories) > 1 and found.accounts:
         sizes = [
             f"{name} {fmt.size(sum(each.used.get(category, 0) for each in found.accounts))}"

@@ -279,6 +279,12 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "accounts": "how each node uses its space (see below); empty if the responding node is older than 0.10.0",
         "paused": "if garbage collection is paused and nothing can be freed, the reason; otherwise empty",
         "unerased": "with `--yes`, texts that say on which nodes purged files are not erased yet, and why",
+        "folder": "with `--folder`, the folder to which `kinds` and `folders` are limited; otherwise empty",
+        "folders": (
+            "the folders with the most removed files and old versions, each with its path (`folder`) and the bytes of"
+            " one copy by kind (`sizes`); empty if the leader is older than 0.14.0"
+        ),
+        "moved_in": "with `--folder`, the number of files that keep the versions from their time in another folder",
         "as_of": "the newest version number when the figures were counted; -1 from a node older than 0.10.0",
         "stale": "true if the figures may be out of date, because no majority of the voters has confirmed them",
     },

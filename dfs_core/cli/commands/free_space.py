@@ -17,15 +17,19 @@ from dfs_core.client.texts.space_text import (
     available,
     categories_in,
     count_text,
+    folders_to_free,
+    free_command,
     freed_lines,
     freed_text,
     freed_warnings,
     notes,
+    scope_text,
     size_text,
     total_text,
 )
 from dfs_core.errors import Refused
-from dfs_core.util.format import format_size
+from dfs_core.model.space_account import HISTORY_KINDS, check_kinds_of_folder
+from dfs_core.util.format import escaped, format_size
 from dfs_core.util.sudo import with_sudo
 
 if TYPE_CHECKING:
@@ -36,10 +40,11 @@ NODES_PER_TABLE = 5
 
 @click.command()
 @click.argument("kinds", nargs=-1, metavar="[WHAT]...", type=click.Choice([*FREEABLE, "all"]))
+@click.option("--folder", metavar="FOLDER", help="Only the removed files and old versions in this folder.")
 @yes_option
 @json_option
 @with_node
-async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool) -> int:
+async def free(client: Client, kinds: tuple[str, ...], folder: str | None, yes: bool, as_json: bool) -> int:
     """Show what uses the disk space, and reclaim some now.
 
     Shows how each node uses its space. Then shows what can be deleted, how much space that frees and what you lose by
@@ -50,8 +55,13 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     pages), 'unfinished' (abandoned uploads), 'copies' (surplus copies), 'removed' (removed files), 'versions' (older
     versions) or 'all'. The default is deleted, unfinished and copies, which loses no file and no version. All of this
     is also freed automatically when it expires (see 'dfs-core settings').
+
+    It also lists the folders that hold the most removed files and old versions. 'dfs-core free removed --folder FOLDER'
+    frees one of them, and all others keep their history. Without WHAT, --folder only shows that folder.
     """
-    found = await with_wait_notice(client, client.space(progress=say))
+    if folder is not None:
+        check_kinds_of_folder([kind for kind in kinds if kind != "all"])
+    found = await with_wait_notice(client, client.space(folder=folder, progress=say))
     chosen = HARMLESS if not kinds else tuple(FREEABLE) if "all" in kinds else kinds
     to_free = [each for each in available(found) if each.kind in chosen]
     if found.paused and yes:
@@ -63,14 +73,18 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
         _show(found, chosen)
     if not to_free:
         if not available(found) and not found.paused:
-            out("nothing can be deleted now")
+            out(f"nothing can be deleted now {scope_text(found)}" if folder else "nothing can be deleted now")
         return 0
     size = freed_text(to_free)
     names = " and ".join(f"'{each.kind}'" for each in to_free)
-    described = [f"about to free {size} in the {'category' if len(to_free) == 1 else 'categories'} {names}"]
-    if not confirm_with_yes(described, yes=yes, otherwise="nothing was deleted"):
+    described = f"about to free {size} in the {'category' if len(to_free) == 1 else 'categories'} {names}"
+    if any(each.kind in HISTORY_KINDS for each in to_free):
+        described += f", {scope_text(found)}"
+    if not confirm_with_yes([described], yes=yes, otherwise="nothing was deleted"):
         return 1
-    freed = await client.free([each.kind for each in to_free], as_of=found.as_of, report=False, progress=say)
+    freed = await client.free(
+        [each.kind for each in to_free], folder=folder, as_of=found.as_of, report=False, progress=say
+    )
     if as_json:
         out_json(replace(found, unerased=freed.unerased))
     else:
@@ -108,8 +122,27 @@ def _show(found: FreeableFound, chosen: tuple[str, ...]) -> None:
         (each.kind, count_text(each), format_size(each.bytes), _size(each.disk_bytes), FREEABLE[each.kind][1])
         for each in available(found)
     ]
+    if rows and found.folder:
+        out(f"{scope_text(found)}:")
     if rows:
         out_table(("WHAT", "NUMBER", "SIZE", "ON DISK", "WHAT YOU LOSE"), rows, right=frozenset((1, 2, 3)))
+    _show_folders(found, [kind for kind in HISTORY_KINDS if kind in chosen] or HISTORY_KINDS)
     if others := [each.kind for each in available(found) if each.kind not in chosen]:
-        advice = with_sudo(f"to delete these, run 'dfs-core free {' '.join(others)}'")
+        advice = with_sudo(f"to delete these {scope_text(found)}, run: {escaped(free_command(others, found.folder))}")
         out(f"not selected: {' and '.join(others)}; {advice}")
+
+
+def _show_folders(found: FreeableFound, kinds: Sequence[str]) -> None:
+    """Print the folders that hold data of `kinds`, and the narrowest command that frees much of it."""
+    folders = folders_to_free(found, kinds)
+    if not folders:
+        return
+    rows = [
+        (each.folder, *(format_size(each.sizes[kind]) if kind in each.sizes else "-" for kind in HISTORY_KINDS))
+        for each in folders
+    ]
+    out("")
+    out_table(("FOLDER", "REMOVED", "VERSIONS"), rows, right=frozenset((1, 2)))
+    first = folders[0]
+    largest = max(kinds, key=lambda kind: first.sizes.get(kind, 0))
+    out(with_sudo(f"to free one folder and spare the others, run: {escaped(free_command([largest], first.folder))}"))

@@ -51,7 +51,7 @@ from dfs_core.limits import BAN_S_DEFAULT, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEO
 from dfs_core.model.access_key_names import key_to_revoke
 from dfs_core.model.access_rules import BucketScope, KeyPolicy, KeyStatement, parse_bucket
 from dfs_core.model.expected_backups import check_expectation
-from dfs_core.model.ids import as_list
+from dfs_core.model.ids import as_list, check_key
 from dfs_core.model.quotas import QUOTA_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -185,18 +185,21 @@ class AdministrationCalls(Calls):
         request = disk_messages.RemoveDisk(os.path.abspath(path))  # noqa: PTH100, ASYNC240 - no I/O
         return await self._call(request, disk_messages.DiskChanged, timeout_s=_DISK_TIMEOUT_S)
 
-    async def space(self, *, progress: Callable[[str], None] | None = None) -> FreeableFound:
+    async def space(self, *, folder: str | None = None, progress: Callable[[str], None] | None = None) -> FreeableFound:
         """Return how each node uses its space, and what `free` could delete.
 
         This is slow for millions of old versions; `progress` then gets a line of text every few seconds. If the node is
-        older than release 0.10.0, the result's field `accounts` is empty.
+        older than release 0.10.0, the result's field `accounts` is empty. `folder` is as for `free`.
         """
         try:
             return await self._call(
-                MeasureSpace(), FreeableFound, timeout_s=FREE_TIMEOUT_S, progress=progress or _ignore
+                MeasureSpace(folder=_folder_to_free(folder)),
+                FreeableFound,
+                timeout_s=FREE_TIMEOUT_S,
+                progress=progress or _ignore,
             )
         except PeerTooOld:
-            return await self.free()
+            return await self.free(folder=folder)
 
     async def physical_sizes(self, folder: str = "", *, at: datetime | None = None) -> dict[str, int]:
         """Return the size of one copy of `folder` and of each direct subfolder, after compression and deduplication.
@@ -216,6 +219,7 @@ class AdministrationCalls(Calls):
         self,
         kinds: str | Iterable[str] = (),
         *,
+        folder: str | None = None,
         as_of: int = -1,
         report: bool = True,
         progress: Callable[[str], None] | None = None,
@@ -228,8 +232,11 @@ class AdministrationCalls(Calls):
         InvalidInput if a kind is unknown, and Refused if a lock prevents the deletion or a member runs an older
         release. `progress` is as for `space`. Deleting any kind also erases purged files from the nodes, and the
         result's `unerased` says where that is delayed.
+
+        With `folder`, only the kinds `removed` and `versions` exist, and all other folders keep theirs. The connected
+        node and the leader must then run release 0.14.0 or later.
         """
-        request = FreeSpace(as_list(kinds, str), as_of, report)
+        request = FreeSpace(as_list(kinds, str), as_of, report, _folder_to_free(folder))
         return await self._call(request, FreeableFound, timeout_s=FREE_TIMEOUT_S, progress=progress or _ignore)
 
     async def copies(self, path: str = "", *, sizes: bool = True) -> CopiesListed:
@@ -737,6 +744,15 @@ class AdministrationCalls(Calls):
         Raises the same errors as an upload if too few nodes are available.
         """
         return await self._call(messages.TakeSnapshot(), messages.SnapshotsListed, timeout_s=SNAPSHOT_TIMEOUT_S)
+
+
+def _folder_to_free(folder: str | None) -> str:
+    """Return `folder` as a request names it. An empty name, as from an unset variable, must not select all folders."""
+    if folder is None:
+        return ""
+    if not folder.strip("/"):
+        raise InvalidInput("the name of the folder is empty; to free all folders, name none")
+    return check_key(folder.strip("/"))
 
 
 def _ignore(text: str) -> None:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
 from dfs_core.client.texts.change_preview_text import FREEABLE, HARMLESS
+from dfs_core.model.folder_history import is_inside
 from dfs_core.model.space_account import (
     CATEGORIES,
     CURRENT,
@@ -20,10 +21,10 @@ from dfs_core.model.space_account import (
 )
 from dfs_core.problems.advice import Explanation
 from dfs_core.problems.name_lists import some_names
-from dfs_core.util.format import counted, format_size, short_id
+from dfs_core.util.format import counted, format_size, shell_line, short_id
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client, Freeable, FreeableFound, SpaceAccount
+    from dfs_core.client import Client, Freeable, FreeableFolder, FreeableFound, SpaceAccount
     from dfs_core.encoding.space_messages import DataSize
 
 _MEASURED_BY_NODE = (DEAD, METADATA, UNUSED_PAGES, RESERVE_FILE, OTHER)
@@ -55,6 +56,34 @@ def count_text(kind: Freeable) -> str:
 def freed_text(kinds: Sequence[Freeable]) -> str:
     """Return the space that deleting `kinds` frees on all nodes. Older nodes report the size of one copy instead."""
     return format_size(sum(each.disk_bytes if each.disk_bytes >= 0 else each.bytes for each in kinds))
+
+
+def folder_bytes(folder: FreeableFolder, kinds: Collection[str]) -> int:
+    """Return the size of one copy of the data that freeing `kinds` in `folder` deletes."""
+    return sum(folder.sizes.get(kind, 0) for kind in kinds)
+
+
+def folders_to_free(found: FreeableFound, kinds: Collection[str]) -> list[FreeableFolder]:
+    """Return the folders that hold data of `kinds`, in the order in which to advise them.
+
+    A folder is ranked without its listed subfolders, so that `home/one` comes before `home`.
+    """
+
+    def own_bytes(parent: FreeableFolder) -> int:
+        inside = (each for each in found.folders if is_inside(each.folder, parent.folder))
+        return folder_bytes(parent, kinds) - sum(folder_bytes(each, kinds) for each in inside)
+
+    return sorted((each for each in found.folders if folder_bytes(each, kinds)), key=own_bytes, reverse=True)
+
+
+def scope_text(found: FreeableFound) -> str:
+    """Return whose history is lost by freeing the data of `found`."""
+    return f"in the folder {found.folder!r}" if found.folder else "in all folders"
+
+
+def free_command(kinds: Sequence[str], folder: str) -> str:
+    """Return the command that frees `kinds` in `folder`, or everywhere if that is empty."""
+    return shell_line(["dfs-core", "free", *kinds, *(["--folder", folder] if folder else [])])
 
 
 def categories_in(accounts: Sequence[SpaceAccount]) -> list[tuple[str, str]]:
@@ -104,10 +133,14 @@ def notes(found: FreeableFound) -> list[str]:
     if not accounts:
         lines.append("this node's release does not report the space of each node; that needs dfs 0.10.0")
     unfinished_bytes = sum(each.used.get(UNFINISHED, 0) for each in accounts)
-    if unfinished_bytes and not found.paused and not any(each.kind == UNFINISHED for each in available(found)):
+    counts_uploads = not found.paused and not found.folder
+    if unfinished_bytes and counts_uploads and not any(each.kind == UNFINISHED for each in available(found)):
         lines.append("unfinished uploads may still be running; S3 parts can be freed an hour after their upload stops")
     if any(each.unerased for each in found.kinds):
         lines.append("purged files have left traces on the nodes; freeing 'deleted' erases them")
+    if found.moved_in:
+        moved = counted(found.moved_in, "file")
+        lines.append(f"{moved} came from other folders; the versions from before the move stay, and keep their space")
     if found.paused:
         lines.append(paused_note(found))
     if found.stale:

@@ -66,6 +66,10 @@ class Forwarding:
             return False
         if isinstance(request, PlanRemoval) and not peers.supports(leader, PlanRemoval):
             raise PeerTooOld("the leader")
+        # The link cannot check the fields of a packed request, and an older leader would free all folders.
+        is_for_folder = isinstance(request, FreeSpace | MeasureSpace) and request.folder
+        if is_for_folder and not peers.supports(leader, type(request), "folder"):
+            raise PeerTooOld("the leader")
         await exchange.respond(await peers.call(leader, AnswerForClient(_CODEC.encode(request)), timeout_s=TIMEOUT_S))
         return True
 

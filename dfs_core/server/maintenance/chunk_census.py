@@ -16,6 +16,7 @@ from itertools import groupby
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.errors import DfsError
 from dfs_core.model.expected_summary import NOTHING_EXPECTED
+from dfs_core.model.folder_history import FolderSums
 from dfs_core.model.health import NO_EXPECTED_COPIES, ExpectedCopies, expected_copies
 from dfs_core.model.ids import PARTITION_COUNT, NodeId, partition_bounds, partition_of, runs_of
 from dfs_core.model.layout import Layout
@@ -60,6 +61,16 @@ class ChunkCensus:
     def inline_bytes(self) -> Mapping[str, int]:
         """The size of the deletable versions whose content is in the catalog, by kind."""
         return self._noncurrent.inline_bytes
+
+    @property
+    def folders(self) -> FolderSums:
+        """The size of the deletable versions by folder, whether they are in chunks or in the catalog."""
+        return self.tally.folders + self._noncurrent.inline_folders
+
+    @property
+    def moved_in(self) -> int:
+        """As in `FreeableFound`."""
+        return self._noncurrent.moved_in
 
     async def run(self, nodes: Collection[NodeId], progress: Callable[[str], None]) -> None:
         """Count the chunks of `nodes`. A node that stops responding is left out of `listed`."""

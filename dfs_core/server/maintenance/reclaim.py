@@ -16,7 +16,7 @@ from dfs_core.encoding.space_messages import CompactPacks, ErasePurged, Freeable
 from dfs_core.errors import InvalidInput, PeerTooOld, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.layout import LEVEL_S3
-from dfs_core.model.space_account import COPIES, KINDS, REMOVED, UNFINISHED, VERSIONS
+from dfs_core.model.space_account import COPIES, KINDS, REMOVED, UNFINISHED, VERSIONS, check_kinds_of_folder
 from dfs_core.replication.chunks.condemnation import ID_BYTES
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.feature_level import FeatureLevels
@@ -58,6 +58,8 @@ class ReclaimApi:
     async def _free(self, exchange: Exchange, request: FreeSpace) -> None:
         if unknown := [kind for kind in request.kinds if kind not in KINDS]:
             raise InvalidInput(f"unknown kind of data to free: {unknown[0]!r} is not one of {', '.join(KINDS)}")
+        if request.folder:
+            check_kinds_of_folder(request.kinds)
         async with reporting_progress(exchange) as progress:
             found = await self._free_on_leader(request, progress)
         await exchange.respond(found)
@@ -85,14 +87,14 @@ class ReclaimApi:
             raise consensus.no_majority()  # a deposed leader may take a current version for old
         found = FreeableFound([], [])
         if request.report:
-            found = await self._survey.measure(progress, directories=not request.kinds)
+            found = await self._survey.measure(progress, request.folder, directories=not request.kinds)
         if request.kinds:
-            await self._delete(request.kinds, request.as_of, progress)
+            await self._delete(request.kinds, request.folder, request.as_of, progress)
             found = await self._erasures.erase(found, progress)
         return found
 
-    async def _delete(self, kinds: Collection[str], as_of: int, progress: WorkProgress) -> None:
-        reclaimable = Reclaimable(self._reader)
+    async def _delete(self, kinds: Collection[str], folder: str, as_of: int, progress: WorkProgress) -> None:
+        reclaimable = Reclaimable(self._reader, folder=folder)
         if UNFINISHED in kinds:
             wall_ms = int(self._context.clock.wall() * 1000)
             parts = await asyncio.to_thread(reclaimable.abandoned_parts)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from dfs_core.model.file_history import moved_copies
-from dfs_core.model.ids import PARTITION_COUNT, is_hidden, partition_of, split_addresses
+from dfs_core.model.file_history import FileHistory, moved_copies
+from dfs_core.model.folder_history import FolderSums, common_folder, is_inside, listed_folder
+from dfs_core.model.ids import PARTITION_COUNT, is_hidden, partition_of, split_addresses, to_nfc
 from dfs_core.model.space_account import ORPHAN, REMOVED, SNAPSHOTS, UNFINISHED, VERSIONS, ChunkUse
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
@@ -25,7 +27,8 @@ class OldVersions(NamedTuple):
     kind: str
     keys: Mapping[int, str]  # of the versions that may be deleted, by version number
     versions: int  # how many these are without the rows that only record a rename
-    kept: Mapping[int, str]  # the same for those that a lock or an S3 bucket keeps
+    kept: Mapping[int, str]  # the same for those that a lock, an S3 bucket or another folder keeps
+    key: str  # the file's last name
 
 
 @dataclass
@@ -36,17 +39,29 @@ class NoncurrentChunks:
     uses: dict[bytes, ChunkUse] = field(default_factory=dict)
     counts: Counter[str] = field(default_factory=Counter)  # deletable parts, files and versions of the whole catalog
     inline_bytes: Counter[str] = field(default_factory=Counter)  # their content that is in the catalog, by kind
+    inline_folders: FolderSums = field(default_factory=FolderSums)  # the same by folder
+    moved_in: int = 0  # as in `FreeableFound`
 
 
 class Reclaimable:
     """Finds the data that can be deleted to free space. All methods do blocking I/O."""
 
     def __init__(
-        self, reader: FileReader, interrupted: Collection[bytes] = (), progress: Callable[[str], object] = str
+        self,
+        reader: FileReader,
+        interrupted: Collection[bytes] = (),
+        progress: Callable[[str], object] = str,
+        *,
+        folder: str = "",
     ) -> None:
-        """`interrupted` has the version ids of the uploads that have manifest pages, but that no node is running."""
+        """`interrupted` has the version ids of the uploads that have manifest pages, but that no node is running.
+
+        With `folder`, a version may be deleted only if both its own key and its file's last name are in that folder.
+        Any other version is a part of another folder's past, or of the history of a file there.
+        """
         self._catalog, self._reader, self._interrupted = reader.catalog, reader, frozenset(interrupted)
         self._progress = progress
+        self.folder = to_nfc(folder)
 
     def abandoned_parts(self) -> list[str]:
         """Return the keys of the parts of abandoned multipart uploads."""
@@ -68,15 +83,28 @@ class Reclaimable:
                 if is_hidden(file[0].key) or 0 <= as_of < newest.number:
                     continue
                 old = {row.number: each.key for each in file for row in each.rows if row != newest or newest.removed}
-                keys = buckets.without_kept(file, old, locked)
+                keys = self._deletable(file, old, locked, buckets)
                 renames = {*moved_copies(file), *(each.move.number for each in file if each.move)}
                 kept = {number: key for number, key in old.items() if number not in keys}
-                page.append(
-                    OldVersions(REMOVED if newest.removed else VERSIONS, keys, len(keys.keys() - renames), kept)
-                )
+                kind = REMOVED if newest.removed else VERSIONS
+                page.append(OldVersions(kind, keys, len(keys.keys() - renames), kept, file[0].key))
             yield page
             if not after:
                 return
+
+    def _deletable(
+        self, file: FileHistory, old: Mapping[int, str], locked: Collection[int], buckets: BucketVersions
+    ) -> Mapping[int, str]:
+        """Return those of the `old` rows of `file` that may be deleted."""
+        if not is_inside(file[0].key, self.folder):
+            return {}
+        spared = {
+            row.number
+            for each in file
+            for row in each.rows
+            if row.number in locked or not is_inside(each.key, self.folder)
+        }
+        return buckets.without_kept(file, old, spared)
 
     def noncurrent_chunks(self, first: int) -> NoncurrentChunks:
         """Return the chunks that no current file uses, for as many partitions from `first` on as fit in memory.
@@ -85,7 +113,7 @@ class Reclaimable:
         references than were found here.
         """
         found, references = NoncurrentChunks(), Counter[bytes]()
-        for addresses, use in self._manifests(found.counts, found.inline_bytes):
+        for addresses, use in self._manifests(found):
             for address in addresses:
                 if first <= partition_of(address) < found.end:
                     found.uses[address] = found.uses.get(address, use).shared_with(use)
@@ -99,16 +127,13 @@ class Reclaimable:
                 del found.uses[address]
         return found
 
-    def _manifests(
-        self, counts: Counter[str], inline_bytes: Counter[str]
-    ) -> Iterator[tuple[Iterable[bytes], ChunkUse]]:
+    def _manifests(self, found: NoncurrentChunks) -> Iterator[tuple[Iterable[bytes], ChunkUse]]:
         """Yield the chunks and the use of each manifest that is not that of a current file.
 
-        Adds the number of deletable parts, removed files and old versions to `counts`, and the size of those that
-        are stored in the catalog to `inline_bytes`.
+        Fills in the totals of `found` on the way.
         """
         catalog, abandoned = self._catalog, set(self.abandoned_parts())
-        counts[UNFINISHED] = len(abandoned)
+        found.counts[UNFINISHED] = len(abandoned)
         uses = {each.snapshot_id: ChunkUse(SNAPSHOTS) for each in catalog.snapshots()}
         for upload in catalog.uploads():
             uses[upload.version_id] = ORPHAN if upload.version_id in self._interrupted else ChunkUse(UNFINISHED)
@@ -120,12 +145,24 @@ class Reclaimable:
         for page in self.old_versions():
             versions: dict[tuple[str, int], ChunkUse] = {}
             for old in page:
-                counts[old.kind] += bool(old.keys) if old.kind == REMOVED else old.versions
-                for keys, use in ((old.keys, ChunkUse(old.kind, old.kind)), (old.kept, ChunkUse(old.kind))):
-                    versions |= {(key, number): use for number, key in keys.items()}
+                found.counts[old.kind] += bool(old.keys) if old.kind == REMOVED else old.versions
+                if is_inside(old.key, self.folder):
+                    found.moved_in += not all(is_inside(key, self.folder) for key in old.kept.values())
+                versions |= self._uses(old)
             for version, inline, addresses in catalog.contents_of(versions):
-                if versions[version].kind:
-                    inline_bytes[versions[version].kind] += inline
-                yield split_addresses(addresses), versions[version]
+                use = versions[version]
+                if use.kind:
+                    found.inline_bytes[use.kind] += inline
+                    found.inline_folders.add(use.folder, use.kind, inline)
+                yield split_addresses(addresses), use
             files += len(page)
             self._progress(f"counted the old versions of {files:,} files")
+
+    def _uses(self, old: OldVersions) -> dict[tuple[str, int], ChunkUse]:
+        """Return the use of the chunks of each version in `old`, by its key and number."""
+        uses = {(key, number): ChunkUse(old.kind) for number, key in old.kept.items()}
+        last = listed_folder(old.key, self.folder)
+        for number, key in old.keys.items():
+            folder = last if key == old.key else common_folder(last, listed_folder(key, self.folder))
+            uses[key, number] = ChunkUse(old.kind, old.kind, sys.intern(folder))
+        return uses

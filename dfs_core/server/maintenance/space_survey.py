@@ -20,6 +20,7 @@ from dfs_core.encoding.space_messages import (
     AskRelied,
     ErasePurged,
     Freeable,
+    FreeableFolder,
     FreeableFound,
     HeldOn,
     MeasureSpace,
@@ -36,6 +37,7 @@ from dfs_core.model.space_account import (
     DEAD,
     DELETED,
     HELD,
+    HISTORY_KINDS,
     KINDS,
     REMOVED,
     UNFINISHED,
@@ -107,7 +109,7 @@ class SpaceSurvey:
         # Only the leader knows how long it keeps surplus copies. Any other full node can measure the rest.
         if leader is not None and leader != context.node and not request.forwarded:
             with suppress(DfsError):
-                forwarded = MeasureSpace(forwarded=True)
+                forwarded = replace(request, forwarded=True)
                 found = await context.peers.call_with_progress(
                     leader, forwarded, progress.set, timeout_s=SURVEY_TIMEOUT_S
                 )
@@ -116,16 +118,19 @@ class SpaceSurvey:
                     found if context.peers.supports(leader, ErasePurged) else await self._erasures.mark_pending(found)
                 )
         is_current = await context.consensus.catch_up()
-        return replace(await self.measure(progress, directories=True), stale=not is_current)
+        return replace(await self.measure(progress, request.folder, directories=True), stale=not is_current)
 
-    async def measure(self, progress: WorkProgress, *, directories: bool) -> FreeableFound:
-        """Return the accounts and the reclaimable data. Without `directories`, no data directory is walked."""
+    async def measure(self, progress: WorkProgress, folder: str, *, directories: bool) -> FreeableFound:
+        """Return the accounts and the reclaimable data, of `folder` alone unless that is empty.
+
+        Without `directories`, no data directory is walked.
+        """
         context, layout = self._context, self._context.members.layout
         members = [each for each in layout.members if each.is_node and each.listed]
         alive = context.peers.alive() | {context.node}
         async with self._counting:
             as_of = await asyncio.to_thread(context.catalog.last_version)
-            reclaimable = Reclaimable(self._reader, await self._interrupted_uploads(), progress.set)
+            reclaimable = Reclaimable(self._reader, await self._interrupted_uploads(), progress.set, folder=folder)
             census = ChunkCensus(
                 context.catalog, layout, self._summaries, reclaimable, self._inventories.empty_copy(), self._pinned
             )
@@ -143,9 +148,16 @@ class SpaceSurvey:
         if absent and folder_copies and not self._forbidden():
             # Every full node must then approve the deletion of a surplus copy (`SurplusCopies`).
             kinds[KINDS.index(COPIES)] = Freeable(COPIES, 0, 0, 0, "within 1 h, as a node is offline")
+        largest = await asyncio.to_thread(census.folders.largest, reclaimable.folder)
+        folders = [FreeableFolder(path, dict(sizes)) for path, sizes in largest.items()]
         if paused := self._forbidden():
             kinds = [Freeable(each.kind, 0, 0, 0, each.expiry) for each in kinds]
-        return await self._erasures.mark_pending(FreeableFound(kinds, held, accounts, as_of=as_of, paused=paused))
+            folders = []
+        found = FreeableFound(kinds, held, accounts, as_of=as_of, paused=paused, folders=folders)
+        if not folder:
+            return await self._erasures.mark_pending(found)
+        history = [each for each in kinds if each.kind in HISTORY_KINDS]
+        return replace(found, kinds=history, folder=folder, moved_in=census.moved_in)
 
     async def _node_space(self, node: NodeId, *, walk: bool) -> NodeSpaceKnown:
         if walk:

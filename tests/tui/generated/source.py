@@ -474,7 +474,7 @@ class GeneratedClient:
         ]
         return api.FreeableFound(kinds, [], accounts)
 
-    async def free(self, kinds=(), *, as_of=-1, report=True):
+    async def free(self, kinds=(), *, folder=None, as_of=-1, report=True):
         self._cluster.freed.update(kinds)
         return api.FreeableFound([], [])
 

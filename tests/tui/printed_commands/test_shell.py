@@ -208,6 +208,7 @@ async def _cluster(user):
     await user.repeat(dismiss_suggestion(user.bridge, "no_vault"))
     await user.repeat(repair.limit_repair(user.bridge, 1 << 20))
     await user.repeat(space.free(user.bridge, [Freeable("deleted", 0, 0)]))
+    await user.repeat(space.free(user.bridge, [Freeable("removed", 0, 0)], folder="-my photos"))
     await user.world.join()
     report = events.NodeReported("n1", await user.client.status())
     link = peer_links(view_of(events.LinkOpened("n1"), report))[0]
