@@ -1,6 +1,6 @@
 """Benchmark quotas: their CPU time per small upload, and how far simultaneous uploads exceed one.
 
-    python -m bench.quotas cpu [FILES [ROUNDS]]      defaults: 100000, 40
+    python -m bench.quotas cpu [FILES [ROUNDS]]      defaults: 100000, 120
     python -m bench.quotas overshoot [ROUNDS]        default: 5
 
 `cpu` fills 100 folders in each of two single nodes, of which one has a quota on every folder. It then uploads files of
@@ -62,7 +62,7 @@ async def in_batches(client: Client) -> None:
         await store_batch(client, folder, 4 * KIB)
 
 
-async def cpu(files: int = 100_000, rounds: int = 40) -> None:
+async def cpu(files: int = 100_000, rounds: int = 120) -> None:
     async with running(1) as (plain, (of_plain,)), running(1) as (limited, (of_limited,)):
         for folder in FOLDERS:
             await of_limited.set_quota(folder, GIB)
