@@ -39,7 +39,7 @@ SYNONYMS: Mapping[str, str] = {
     "settings": "configure configuration options preferences retention compression defaults",
     "alerts": "notifications notify mail email webhook ntfy slack discord receivers monitoring",
     "disks": "disk ssd storage capacity",
-    "autolock": "encrypt stolen theft",
+    "autolock": "encrypt stolen theft rotate",
     "save_sheet": "export print",
     "drill": "yearly disaster rehearse",
     "doctor": "diagnose troubleshoot",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 from asyncio.subprocess import PIPE
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -27,6 +28,7 @@ from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.format import printable
 from dfs_tui.widgets.lent_terminal import LentTerminal, lent_terminal
 
+INTERRUPTED = (128 + signal.SIGINT, -signal.SIGINT)  # sudo's own terminal keeps the signal from the dashboard
 NOT_STARTED = 127  # the exit code that shells use for it
 
 
@@ -158,7 +160,8 @@ class TerminalCommands(Controller):
             if outcome.code == 0:
                 action.outcome = "Done"
             else:
-                action.outcome = "Interrupted" if terminal.is_interrupted else f"Failed with exit code {outcome.code}"
+                is_interrupted = terminal.is_interrupted or outcome.code in INTERRUPTED
+                action.outcome = "Interrupted" if is_interrupted else f"Failed with exit code {outcome.code}"
                 action.failed = True
                 action.level = Level.WARNING
             action.message = f"{action.outcome}: {line}"

@@ -155,6 +155,8 @@ class RemovalActions(Controller):
             text.append(f"{row.name} leaves the cluster permanently; {found.aftermath}.")
             if found.old_disk_warning:
                 text.append(cell(fmt.sentence(found.old_disk_warning), "warn"))
+        if row.safe and not found.refusal:
+            text.append(cell("It is empty: safe to remove.", "good"))
         text += ["", *self._preview_lines(found.layout)]
         if rest:
             text += ["", f"Next, you will be asked about {names_of(rest)}."]

@@ -7,6 +7,7 @@ from functools import partial
 
 from dfs_core.client import DiskReport
 from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.nodes.state import NodeRow, node_rows
 from dfs_tui.widgets import format as fmt
@@ -26,7 +27,10 @@ class UpkeepActions(Controller):
 
     def _offer(self, row: NodeRow, title: str, text: str, *arguments: str, harmless: bool = True) -> None:
         command = self.app.terminal.on_node(row, *arguments, needs_root=True)
-        self.app.terminal.offer(title, [text], command, harmless=harmless)
+        lines = [text]
+        if command.machine:
+            lines.append(f"The dashboard on {row.name} can do it, too. A system service needs sudo.")
+        self.app.terminal.offer(title, lines, command, harmless=harmless)
 
     def _ask_path(self, row: NodeRow, title: str, about: str, then: Callable[[str], None]) -> None:
         """Ask for a path on the machine of `row`. If the command can only be shown, it gets a placeholder."""
@@ -69,6 +73,10 @@ class UpkeepActions(Controller):
     def do_autolock(self) -> None:
         self._with_node(self._open_autolock)
 
+    def _rotate(self) -> None:
+        text = "Remnants of the old secret then give away no new file. You need a new recovery sheet (E) afterwards."
+        self.app.terminal.offer("Rotate the cluster's secret", [text], CoreCommand(("rotate",)), harmless=False)
+
     def _open_autolock(self, row: NodeRow) -> None:
         if row.role == "vault":
             self.show_message(f"{row.name} needs no autolock: a {row.duty} cannot read the files.", Level.WARNING)
@@ -84,6 +92,7 @@ class UpkeepActions(Controller):
             choices = [
                 Choice("Set a passphrase", passphrase, "it replaces the previous one"),
                 Choice("Set a key file", key_file, "it replaces the previous one"),
+                Choice("Rotate the secret", self._rotate, "once all full nodes have autolock"),
                 Choice("Turn off", turn_off, "its disk then gives away the files"),
             ]
         else:

@@ -102,6 +102,8 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         text: list[str | Cell]
         if invitation is not None:
             text = [cell(f"This machine becomes {_ROLES[invitation.role]}.", "good")]
+            if invitation.asks_for_autolock:
+                text.append("Like the inviting node, it gets autolock.")
         elif self._joins:
             text = ["To get an invitation, press A in the dashboard of the cluster."]
         else:

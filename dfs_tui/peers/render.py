@@ -90,6 +90,8 @@ def peers_empty(view: ClusterView) -> list[Cell]:
     """Return the placeholder text for an empty list of connections."""
     if not view.reports:
         return [cell("No node has reported its connections yet.", "dim")]
+    if view.reference is not None and sum(peer.member_state != "removed" for peer in view.reference.peers) > 1:
+        return [cell("Only a dashboard that is connected to this node lists its connections.", "dim")]
     return [
         cell("This node has no peers.", ""),
         cell("A on Home adds one.", "dim"),

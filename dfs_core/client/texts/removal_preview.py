@@ -48,7 +48,9 @@ class RemovalPreview:
         layout = self.layout
         text = "its process exits automatically. Keep its disk until the cluster is HEALTHY"
         if layout.lost_chunks or layout.at_risk_chunks or layout.lost_files or layout.lost_unknown:
-            return f"{text}: some of its chunks have too few copies on other nodes"
+            text += ": some of its chunks have too few copies on other nodes"
+        if self.peer.drives or self.peer.gateways:
+            text += ". Its drive or S3 gateway ends too: logins and links then need one on another node"
         return text
 
     @property
