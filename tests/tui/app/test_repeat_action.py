@@ -16,6 +16,7 @@ from dfs_tui.nodes import actions as nodes
 from dfs_tui.peers import actions as links
 from dfs_tui.peers.state import peer_links
 from dfs_tui.repair import actions as repair
+from dfs_tui.repair.sheet_actions import confirm_recovery
 from dfs_tui.repair.state import WorkerAt, WorkerRequest
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_again, store_again
@@ -49,7 +50,7 @@ async def again(act):
         (lambda bridge: repair.repair_now(bridge), "repair", []),
         (lambda bridge: repair.limit_repair(bridge, 1 << 20), "repair", ["rate", "1048576"]),
         (lambda bridge: repair.collect(bridge), "collect", []),
-        (lambda bridge: repair.confirm_recovery(bridge), "recovery", []),
+        (confirm_recovery, "recovery", []),
         (lambda bridge: repair.scrub(bridge, [("n1", "n1")], everywhere=False), "scrub", ["n1"]),
         (lambda bridge: repair.set_workers(bridge, PAUSE, [WORKER]), "workers", ["pause", "scrub", "n1"]),
         (lambda bridge: nodes.run_node(bridge, "kill", "n2"), "node", ["kill", "n2"]),

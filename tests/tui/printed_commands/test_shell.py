@@ -27,6 +27,7 @@ from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import events
 from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.source import SystemClock
+from dfs_tui.files.quota_actions import set_quota
 from dfs_tui.files.state import PastListing
 from dfs_tui.gateways import actions as sharing
 from dfs_tui.gateways.own_gateways import OwnGateways
@@ -132,6 +133,8 @@ async def _files(user):
     await user.repeat(files.verify([KEY]))
     await user.repeat(files.set_copies(FOLDER, 1))
     await user.repeat(files.set_copies(FOLDER, 0))
+    await user.repeat(set_quota(user.bridge, FOLDER, 1 << 30))
+    await user.repeat(set_quota(user.bridge, FOLDER, None))
     for act in (
         lambda: files.remove([KEY, OTHER]),
         lambda: files.move_or_copy({"-new": (KEY, [KEY])}, moves=True),
