@@ -66,11 +66,8 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
             id="quota", compact=True, placeholder="optional: the most for the first folder, such as 50G"
         )
         self._port = Field(id="port", compact=True)
-        self._rows = (
-            self.field("name", self._key_name),
-            self.field("folders", self._folders),
-            self.field("quota", self._quota),
-        )
+        self._rows = self.field("name", self._key_name), self.field("folders", self._folders)
+        self._quota_row = self.field("quota", self._quota)
         self._port_row = self.field("port", self._port)
         self._address = Field(id="address", compact=True, placeholder=URL_HINT)
         self._address_row = self.field("URL", self._address)
@@ -88,7 +85,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         beside.styles.height = "auto"
         self._code.display, self._code.styles.margin = False, (0, _GAP, 0, 0)
         self._text.styles.width = "1fr"
-        self._frame = self.frame(self.heading, *self._rows, self._port_row, self._address_row, beside)
+        self._frame = self.frame(self.heading, *self._rows, self._port_row, self._address_row, self._quota_row, beside)
         yield self._frame
 
     def on_unmount(self) -> None:
@@ -99,7 +96,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         self.draw()
 
     def draw(self) -> None:
-        for row in (*self._rows, self._port_row, self._address_row):
+        for row in (*self._rows, self._port_row, self._address_row, self._quota_row):
             row.display = self.outcome is None
         if self.outcome is None:
             self._draw_form()

@@ -58,7 +58,8 @@ class MachineActions(Controller):
         report = bridge.view.reference
         if report is not None and report.role == "vault":
             command = command._replace(machine=full_node_besides(bridge.view, report.node))
-        if self.app.read_only or command.machine or (command.sudo and not terminal.can_hand_over):
+        # A full node gets the cluster's secrets, so its invitation goes to a browser no more than the sheet does.
+        if self.app.read_only or command.machine or (role == "full" and self.app.is_web):
             terminal.offer(
                 "Add a machine", ["The new machine needs an invitation, which this command prints."], command
             )

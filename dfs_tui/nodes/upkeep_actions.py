@@ -82,7 +82,10 @@ class UpkeepActions(Controller):
             self.show_message(f"{row.name} needs no autolock: a {row.duty} cannot read the files.", Level.WARNING)
             return
         title = f"Autolock of {row.name}"
-        effect = "A machine that is switched off and stolen then gives away no file. Have the recovery sheet ready."
+        effect = (
+            "A machine that is switched off and stolen then gives away no file. Have the recovery sheet ready, and keep"
+            " no copy of it on that machine."
+        )
         turn_on = partial(self._offer, row, title, effect, "autolock", "on")
         turn_off = partial(self._offer, row, title, "The node restarts, and decrypts its files.", "autolock", "off")
         about = "The key file, for example on a USB stick."

@@ -43,7 +43,7 @@ async def test_a_new_login_can_get_a_quota_on_its_first_folder(own_world):
         await drive.press("7")
         await drive.sees("https://nas:7443")
         await drive.press("L")
-        for typed in ("phone", "home/one, family"):
+        for typed in ("phone", "home/one, family", ""):
             await drive.type(typed)
             await drive.press("tab")
         await drive.enter("lots")
