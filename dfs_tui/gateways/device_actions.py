@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from dfs_core.client import AccessEntry, InvalidInput, RunningDrive
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.texts.link_issuers import is_issuer
+from dfs_core.client.texts.quota_text import quota_warnings
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.quota_actions import set_quota
@@ -23,6 +24,7 @@ from dfs_tui.gateways.state import (
     link_to_node,
 )
 from dfs_tui.gateways.view import GatewaysPane
+from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 
 if TYPE_CHECKING:
@@ -42,7 +44,7 @@ class DeviceActions(Controller):
         route_to, add = partial(self._route, bridge), partial(self._add, bridge)
         row = self.app.main_widget(GatewaysPane, "#gateways").selected()
         dialog = DeviceDialog(
-            route_to, partial(missing_folders, bridge), add, bridge.wall, self.glyphs, partial(_listed_key, bridge)
+            route_to, partial(doubts_about, bridge), add, bridge.wall, self.glyphs, partial(_listed_key, bridge)
         )
         name = row.name if isinstance(row, AccessEntry) and not (row.public or is_issuer(row)) else ""
         running = route_to(DriveAudience.NETWORK).running or RunningDrive()
@@ -76,12 +78,24 @@ def _listed_key(bridge: Bridge, name: str) -> AccessEntry | None:
     return next((key for key in keys if key.name == name), None)
 
 
-async def missing_folders(bridge: Bridge, new: NewAccessKey) -> list[str] | str:
-    """Return the folders of `new` that do not exist, or a message on failure."""
+async def doubts_about(bridge: Bridge, new: NewAccessKey) -> list[str] | str:
+    """Return a sentence for each effect of `new` that the user may not intend, or a message on failure."""
 
     async def find(client: Client) -> list[str]:
-        folders = dict.fromkeys(folder.rstrip("/") for folder in new.buckets)
-        return [each for each in folders if not await _is_folder(client, each)]
+        folders = list(dict.fromkeys(folder.rstrip("/") for folder in new.buckets))
+        missing = [each for each in folders if not await _is_folder(client, each)]
+        names = ", ".join(f'"{each}"' for each in missing)
+        doubts = [f"Not found: {names}."] if missing else []
+        if not new.quota_bytes:
+            return doubts
+        first = folders[0]
+        for each in await client.quotas():
+            if each.path == first and each.quota_bytes != new.quota_bytes:
+                doubts.append(f"This replaces the quota of {first}, {fmt.size(each.quota_bytes)}.")
+        if first not in missing:
+            doubts.append(f"The quota limits everybody who writes to {first}.")
+            doubts += [f"Note: {each}." for each in await quota_warnings(client, first, new.quota_bytes)]
+        return doubts
 
     return await bridge.result_or_error(bridge.source.call(find))
 

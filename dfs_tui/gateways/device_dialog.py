@@ -37,7 +37,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     """A dialog that asks for a device's name and folders, and who may connect to the drive.
 
     `key_named` returns an existing access key, which gets a new code. `route_to(audience)` returns the drive that would
-    be used, `missing` the folders that do not exist, and `add` does the work. The last two return a message on failure.
+    be used, `doubts` what needs a second enter, and `add` does the work. The last two return a message on failure.
     """
 
     heading = "Share folders with a device"
@@ -46,7 +46,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     def __init__(
         self,
         route_to: Callable[[DriveAudience], DriveRoute],
-        missing: Callable[[NewAccessKey], Coroutine[Any, Any, list[str] | str]],
+        doubts: Callable[[NewAccessKey], Coroutine[Any, Any, list[str] | str]],
         add: Callable[[NewAccessKey, DriveRoute], Coroutine[Any, Any, DeviceLogin | str]],
         now_s: Callable[[], float],
         glyphs: Glyphs,
@@ -55,9 +55,9 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         is_open = route_to(DriveAudience.NETWORK).running is not None  # the user has made that choice before
         choices = (DriveAudience.NETWORK,) if is_open else tuple(DriveAudience)
         super().__init__(choices, choices[0], glyphs)
-        self._route_to, self._missing, self._add, self._now_s = route_to, missing, add, now_s
+        self._route_to, self._doubts, self._add, self._now_s = route_to, doubts, add, now_s
         self._key_named = key_named
-        self._named_missing: list[str] = []
+        self._shown_doubts: list[str] = []
         self._shown_route = DriveRoute()
         self._read_only = False
         self._key_name = Field(id="name", compact=True, placeholder="of the device, such as annas-phone")
@@ -144,13 +144,12 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         return None
 
     async def _share(self, new: NewAccessKey, route: DriveRoute) -> DeviceLogin | str:
-        """Do the work, unless a folder is missing that the user has not been told about: it may be a typing error."""
-        if isinstance(missing := await self._missing(new), str):
-            return missing
-        if missing and missing != self._named_missing:
-            self._named_missing = missing
-            names = fmt.printable(", ".join(f'"{each}"' for each in missing))
-            return f"Not found: {names}. Correct the folders, or press enter again to create them."
+        """Do the work, unless the user has not yet seen a doubt about it, such as a folder that may be mistyped."""
+        if isinstance(doubts := await self._doubts(new), str):
+            return doubts
+        if doubts and doubts != self._shown_doubts:
+            self._shown_doubts = doubts
+            return fmt.printable(" ".join([*doubts, "Correct that, or press enter again to go on."]))
         return await self._add(new, route)
 
     def _draw_form(self) -> None:

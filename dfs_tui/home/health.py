@@ -9,11 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from dfs_core.client import NodeStatus
 from dfs_core.client.texts.problem_list import offline_as_expected
 from dfs_core.problems import health_kinds
 from dfs_core.problems.advice import START, it
-from dfs_core.problems.cluster_kinds import LINK_BROKEN, SHEET_UNCONFIRMED, UNREACHABLE
+from dfs_core.problems.cluster_kinds import LINK_BROKEN, NODE_FULL, SHEET_UNCONFIRMED, UNREACHABLE
 from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.empty_view_placeholders import brief, opening
@@ -102,7 +104,7 @@ def _statements(
     outage: list[Problem] = []
     reasons: list[Statement] = []
     others: list[Statement] = []
-    for problem in sorted(problems, key=lambda each: _RANKS.get(each.kind, 0)):
+    for problem in sorted(_with_full_nodes_joined(problems), key=lambda each: _RANKS.get(each.kind, 0)):
         if _is_said_already(problem, missing, view_model, report):
             continue
         is_of_outage = problem.kind == UNREACHABLE.name or problem.kind in _COUNTS
@@ -116,6 +118,15 @@ def _statements(
         text, advice = _outage(view_model, report, outage, weak, is_counting=health_kinds.COUNTING.name in kinds)
         reasons.insert(0, Statement(text, advice, tone))
     return reasons, others
+
+
+def _with_full_nodes_joined(problems: Sequence[Problem]) -> list[Problem]:
+    """Return `problems` with one for all full nodes, which usually fill up together and would take all lines."""
+    full = [each for each in problems if each.kind == NODE_FULL.name]
+    if len(full) < 2:
+        return list(problems)
+    joined = replace(full[0], summary=f"no room for more files on {len(full)} nodes")
+    return [joined if each is full[0] else each for each in problems if each not in full[1:]]
 
 
 def _is_said_already(problem: Problem, missing: set[str], view_model: ViewModel, report: NodeStatus) -> bool:

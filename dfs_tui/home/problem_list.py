@@ -15,7 +15,7 @@ from dfs_core.client import problems_of
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.problems import wordings
 from dfs_core.problems.advice import START, it
-from dfs_core.problems.cluster_kinds import SHEET_UNCONFIRMED, UNREACHABLE
+from dfs_core.problems.cluster_kinds import NODE_FULL, QUOTA_NEARLY_FULL, SHEET_UNCONFIRMED, UNREACHABLE
 from dfs_core.problems.dashboard_kinds import LOCAL_NODE_FAILED
 from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY, UNCLASSIFIED
 from dfs_core.problems.kinds import NODE_KINDS, gravest_first
@@ -28,7 +28,11 @@ from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, node_rows
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
-_KEY_HINTS = {LOCKED.name: "K unlocks it", SHEET_UNCONFIRMED.name: "E shows it"}
+_KEY_HINTS = {
+    LOCKED.name: "K unlocks it",
+    SHEET_UNCONFIRMED.name: "E shows it",
+    NODE_FULL.name: "u shows what can be freed",
+}
 _STOPPED_HERE = {NodeState.KILLED, NodeState.STOPPED, NodeState.FAILED, NodeState.STARTING}
 
 
@@ -37,7 +41,14 @@ def all_problems(view: ClusterView) -> list[Problem]:
     problems = problems_of(view.reference) if view.reference is not None else []
     for link in filter(view.is_up, sorted(view.reports)):
         problems = _with_own_report(problems, view, link)
-    return gravest_first([*problems, *_failed_processes(view)])
+    return gravest_first([*map(_with_subject, problems), *_failed_processes(view)])
+
+
+def _with_subject(problem: Problem) -> Problem:
+    """Name the folder in the summary, from which the node has left it out for the sake of vaults and alerts."""
+    if problem.kind == QUOTA_NEARLY_FULL.name and problem.details:
+        return replace(problem, summary=problem.details, details="")
+    return problem
 
 
 def _with_own_report(problems: list[Problem], view: ClusterView, link: str) -> list[Problem]:

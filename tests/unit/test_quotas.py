@@ -237,3 +237,13 @@ async def test_quotas_survive_a_restore_from_the_vaults(tmp_path):
             assert await client.quotas() == [FolderQuota("one", 10, 7)]
             with pytest.raises(QuotaExceeded):
                 await client.store("one/b", bytes(4))
+
+
+async def test_the_restore_of_a_folder_says_how_far_it_came(own_world):
+    for name in "abc":
+        await own_world.client.store(f"phone/{name}", b"x")
+        await own_world.client.remove(f"phone/{name}")
+    await own_world.client.set_quota("phone", 2)
+    code, output = await own_world.run("restore", "-r", "phone")
+    assert code == 6
+    assert "stopped after 2 of 3 keys" in output

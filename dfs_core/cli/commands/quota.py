@@ -9,7 +9,7 @@ import click
 from dfs_core.cli.options import KEY, SIZE, json_option, with_node
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
-from dfs_core.cli.terminal import say
+from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.texts.quota_text import WHAT_COUNTS, applying_to, quota_warnings, use_text
 from dfs_core.errors import InvalidInput
 
@@ -44,6 +44,8 @@ async def quota(client: Client, folder: str, size: int | None, remove: bool, as_
         out_json(*quotas)
     elif quotas:
         out_table(("FOLDER", "USED"), ((each.path, use_text(each)) for each in quotas))
+    elif remove:
+        out(f"{printable(folder)} now has no quota")
     elif folder:
         say(f"{folder} has no quota")
     else:

@@ -46,6 +46,8 @@ async def _execute(client: Client, plan: RestorePlan, *, as_json: bool) -> tuple
     outcome = Outcome(note, say_failure)
     await plan.execute(caller_of(client), outcome)
     if outcome.stopped_by is not None:
+        if done := _count_files(restored):
+            say(f"stopped after {done:,} of {counted(_count_files(plan.keys), 'key')}; repeat the command for the rest")
         raise outcome.stopped_by
     return outcome, restored
 

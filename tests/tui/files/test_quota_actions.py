@@ -50,6 +50,9 @@ async def test_a_new_login_can_get_a_quota_on_its_first_folder(own_world):
         await drive.sees("invalid size")
         assert await own_world.client.list_access() == []
         await drive.enter("50G", instead=True)
+        await drive.sees("limits everybody who writes to home/one")
+        assert await quotas(own_world) == {}
+        await drive.press("enter")
         await drive.sees("shown only now")
         assert await quotas(own_world) == {"home/one": 50 << 30}
     announcing.cancel()

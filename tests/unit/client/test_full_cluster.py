@@ -133,3 +133,25 @@ async def test_a_synced_folder_reports_its_quota_passes_deletions_on_and_catches
         await world.client.set_quota(world.key("k"), 2 * size + 1)
         await advance_until(machine.state, lambda state: state.state == "same")
     assert await in_store(world) == on_disk(folder)
+
+
+@pytest.mark.parametrize("then", ["stays", "is renamed", "is deleted"])
+async def test_the_old_name_of_a_refused_move_stays_until_the_move_has_ended(world, folder, tmp_path, then):
+    machine = Machine(world, tmp_path / "list")
+    machine.add(folder)
+    fill(folder, "full/a")
+    write(folder / "film", os.urandom(2 * MIB))
+    async with machine.running(lambda state: state.state == "same"):
+        await world.client.set_quota(world.key("k/full"), MIB)
+        moved = (folder / "film").rename(folder / "full/film")
+        await advance_until(machine.state, lambda state: state.state == "trouble")
+        if then == "is renamed":
+            moved.rename(folder / "full/other")
+        await advance(100)
+        assert "film" in await in_store(world)
+        if then == "is deleted":
+            moved.unlink()
+        else:
+            await world.client.set_quota(world.key("k/full"), None)
+        await advance_until(machine.state, lambda state: state.state == "same")
+        assert (await in_store(world)).keys() == on_disk(folder).keys()

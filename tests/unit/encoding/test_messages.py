@@ -21,7 +21,7 @@ from dfs_core.model.ids import PARTITION_COUNT, Address
 def test_message_tags_are_unique_and_independent_of_class_names():
     assert len({tag_of(kind) for kind in ALL_MESSAGES}) == len(ALL_MESSAGES)
     for kind in ALL_MESSAGES:
-        assert re.fullmatch("[a-z]+(_[a-z]+)*", tag_of(kind))
+        assert re.fullmatch("[a-z][a-z0-9]*(_[a-z0-9]+)*", tag_of(kind))
         assert BY_TAG[tag_of(kind)] is kind
 
 

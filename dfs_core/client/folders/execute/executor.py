@@ -110,7 +110,10 @@ class Executor:
         await touch_files(run, [step for step in steps if step.action is SyncAction.TOUCH])
         steps = await set_conflicts_aside(run, steps, self._plan.withheld_links)
         copies = RenamedFolderCopies(run)
-        steps, renamed = await rename_keys(run, steps, copies)
+        steps, renamed, refused = await rename_keys(run, steps, copies)
+        if schedule is not None:  # no event will make a later pass compare the old names
+            old_names = [step for step in basic_steps(refused) if step.action is SyncAction.REMOVE]
+            schedule.wait_for_room(refused, old_names)
         downloads = Downloads(run, watcher.moved, await asyncio.to_thread(change_cases, run, steps))
         steps = await resolve_name_clashes(run, await delete_files(run, steps), planned)
         steps = await make_room(run, steps)

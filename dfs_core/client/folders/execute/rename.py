@@ -38,17 +38,19 @@ from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 _VERIFIED_AT_ONCE = 8  # files; more would keep the nodes' disks from reading a chunk before its request times out
 
 
-async def rename_keys(run: Execution, steps: list[Step], copies: RenamedFolderCopies) -> tuple[list[Step], list[Step]]:
+async def rename_keys(
+    run: Execution, steps: list[Step], copies: RenamedFolderCopies
+) -> tuple[list[Step], list[Step], list[Step]]:
     """Move or copy the keys that are the sources of uploads. A step whose precondition fails is left to an upload.
 
-    Returns the steps that remain to be done, and those that are done.
+    Returns the steps that remain to be done, those that are done, and those for which there was no room.
     """
     planned = [step for step in steps if step.source and step.action in (SyncAction.RENAME_KEY, SyncAction.STORE)]
     await copies.prepare(steps)
     if not planned:
-        return steps, []
+        return steps, [], []
     done: list[Step] = []
-    failed: set[str] = set()
+    refused: list[Step] = []
     verifying = asyncio.Semaphore(_VERIFIED_AT_ONCE)
 
     async def rename(step: Step) -> None:
@@ -67,8 +69,8 @@ async def rename_keys(run: Execution, steps: list[Step], copies: RenamedFolderCo
         except NotEnoughCopies as error:  # an upload would fail too, so the file must keep its old key for now
             if isinstance(error, QuotaExceeded) and step.action is SyncAction.STORE:
                 return  # a copy: removals may still make room for its upload, or else must wait for it
-            run.report.failed(Problem(step.pair.found.path, error))
-            failed.add(step.pair.key)
+            run.report.failed(Problem(step.pair.found.path, error, step.pair.key))
+            refused.append(step)
 
     unchanged = await asyncio.to_thread(_with_unchanged_files, planned)
     await run_concurrently(as_async(step for step in unchanged if step.size), rename, METADATA_OPS_IN_FLIGHT)
@@ -82,12 +84,12 @@ async def rename_keys(run: Execution, steps: list[Step], copies: RenamedFolderCo
         one for one in unchanged if not one.size and one.source and is_at_or_below(one.source.step.pair.key, folders)
     )
     await run_concurrently(as_async(empty), rename, METADATA_OPS_IN_FLIGHT)
-    ended = failed.union(step.pair.key for step in done)
+    ended = {step.pair.key for step in (*done, *refused)}
     remaining: list[Step] = []
     for step in steps:
         if step.pair.key not in ended:
             remaining += basic_steps([step]) if step.action is SyncAction.RENAME_KEY else [step]
-    return remaining, done
+    return remaining, done, refused
 
 
 @disk.batch()
