@@ -121,7 +121,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         typed = (each.strip().strip("/") for each in self._folders.value.split(","))
         folders = ",".join(f"{each}/" for each in typed if each)  # without the slash, home/an would cover home/anna
         try:
-            quota_bytes = parse_quota(self._quota.value)
+            quota_bytes = None if self._key_named(name) else parse_quota(self._quota.value)
         except InvalidInput as error:
             self.error = fmt.printable(str(error))
             self.set_focus(self._quota)
@@ -131,8 +131,6 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         elif not folders and not self._key_named(name):
             self.error = "Type the folders that the device may use."
             self.set_focus(self._folders)
-        elif quota_bytes and not folders:
-            self.error = "This login exists. Set a quota in Files, with the menu (a) of its folder."
         elif (port := port_number(self._port.value, route.port)) is None:
             self.error = BAD_PORT
         elif (address := drive_address(self._address.value)) is None:
@@ -159,6 +157,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         self._port_row.display, self._port.placeholder = bool(route.host), str(route.port)
         keys = [("tab", "Next field"), *[("up down", "Who")] * (len(self._choices) > 1), ("esc", "Cancel")]
         existing = self._key_named(self._key_name.value.strip())
+        self._quota_row.display = existing is None
         effect = self.paragraphs(_effect(route, existing), self.line_width)
         buttons = self.buttons([("enter", "Share"), *keys])
         choices = self.choice_lines("who")

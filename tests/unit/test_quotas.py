@@ -239,11 +239,11 @@ async def test_quotas_survive_a_restore_from_the_vaults(tmp_path):
                 await client.store("one/b", bytes(4))
 
 
-async def test_the_restore_of_a_folder_says_how_far_it_came(own_world):
+async def test_the_restore_of_a_folder_says_how_far_it_came(world):
     for name in "abc":
-        await own_world.client.store(f"phone/{name}", b"x")
-        await own_world.client.remove(f"phone/{name}")
-    await own_world.client.set_quota("phone", 2)
-    code, output = await own_world.run("restore", "-r", "phone")
+        await world.put(name)
+        await world.client.remove(world.key(name))
+    await world.client.set_quota(world.folder, 2)
+    code, output = await world.run("restore", "-r", world.folder)
     assert code == 6
     assert "stopped after 2 of 3 keys" in output

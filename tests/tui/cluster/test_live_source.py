@@ -156,7 +156,7 @@ async def test_errors_of_the_cluster_end_an_upload_and_those_of_a_file_do_not(tm
     async with watched(world) as (source, _, _):
         for kind in (StoreFile, StoreFileWith, StoreFiles):
             world.refuse(kind, NoMajority(["ab" * 32]))
-        with pytest.raises(SourceError, match="no majority"):
+        with pytest.raises(SourceError, match="too few nodes respond"):
             await store(source, there, typed=world.key())
         world.calm()
         tally = await store(source, gone, there, typed=world.key())
