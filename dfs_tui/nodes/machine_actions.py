@@ -59,7 +59,7 @@ class MachineActions(Controller):
         if report is not None and report.role == "vault":
             command = command._replace(machine=full_node_besides(bridge.view, report.node))
         # A full node gets the cluster's secrets, so its invitation goes to a browser no more than the sheet does.
-        if self.app.read_only or command.machine or (role == "full" and self.app.is_web):
+        if self.app.read_only or command.machine or (role == "full" and not terminal.can_hand_over):
             terminal.offer(
                 "Add a machine", ["The new machine needs an invitation, which this command prints."], command
             )
