@@ -39,6 +39,7 @@ from dfs_core.limits import CHUNK_BYTES_MAX, SEAL_OVERHEAD_BYTES
 from dfs_core.model.chunking import padded_size
 from dfs_core.model.ids import Address, ClusterId, VersionId
 from dfs_core.model.manifest import FINGERPRINT_BYTES, SECRET_BYTES
+from dfs_core.util.buffers import recycled_buffer
 
 CHUNK_MARKER = b"dfsC1"
 PART_MARKER = b"dfsS1"
@@ -122,13 +123,14 @@ def open_chunk(
             f"cannot decrypt a chunk: it has {len(data)} bytes, but {length} bytes of content need"
             f" {size + SEAL_OVERHEAD_BYTES}"
         )
+    plain = recycled_buffer(size)
     try:
-        plain = AESGCM(secret).decrypt(_NONCE, data, _chunk_header(epoch, cluster_id))
+        AESGCM(secret).decrypt_into(_NONCE, data, _chunk_header(epoch, cluster_id), plain)
     except InvalidTag:
         raise SealBroken("a chunk cannot be decrypted: its secret is wrong or its data was altered") from None
-    if plain.count(0, length) != size - length:
+    if bytes(plain[length:]) != bytes(size - length):
         raise SealBroken("a decrypted chunk is invalid: its padding is not all zeros")
-    return memoryview(plain)[:length]
+    return plain[:length].toreadonly()
 
 
 def seal_manifest_part(

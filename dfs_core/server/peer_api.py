@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 
 import msgspec
 
@@ -58,7 +58,7 @@ from dfs_core.replication.chunks.chain_holder import KeptChunks, fetch_from_sour
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.local_copies import read_small, reread, which_intact
-from dfs_core.replication.chunks.transfer_limits import BufferPool, PeerShares, WindowSizes
+from dfs_core.replication.chunks.transfer_limits import PeerShares, WindowSizes
 from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.member_admission import Admission
@@ -69,6 +69,7 @@ from dfs_core.store.base import Buffer, ChunkStore
 from dfs_core.store.snapshot_copies import SnapshotCopies
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.sender_authorization import RECOVERY
+from dfs_core.util.buffers import recycled_buffer
 
 Handler = Callable[[Exchange], Awaitable[None]]
 StoreRequest = StoreChunk | StoreChunks | CopyChunks
@@ -105,7 +106,7 @@ class PeerApi:
         self._context = context
         self._snapshot_copies = snapshot_copies
         self._count_bytes, self._fence = count_bytes, fence
-        self.window, self._buffers = PeerShares(windows.peers, windows.peer), BufferPool()
+        self.window = PeerShares(windows.peers, windows.peer)
         self._failed_window = PeerShares(windows.peers, windows.peer)
         # Separate from `window`, or two holders that copy from each other could wait for each other's memory.
         self.copy_window = PeerShares(windows.peers, windows.peer)
@@ -167,16 +168,15 @@ class PeerApi:
     async def _receive(
         self, exchange: Exchange, addresses: Sequence[Address], request: StoreChunk | StoreChunks
     ) -> AsyncIterator[memoryview]:
-        """Yield the bytes that follow `request`. They stay valid after the block only with `request.keep`."""
+        """Yield the bytes that follow `request`. They count against `window` until the block ends."""
         size = request.size
         self._context.peers.expect_load(size)
         async with self._admit(exchange, addresses, request, self.window):
-            buffer = nullcontext(memoryview(bytearray(size))) if request.keep else self._buffers.borrow(size)
-            with buffer as data:
-                if await exchange.read_into(data) != size:
-                    what = "chunk has" if isinstance(request, StoreChunk) else "chunks have"
-                    raise RemoteProtocolError(f"malformed request: the {what} fewer bytes than announced")
-                yield data
+            data = recycled_buffer(size)
+            if await exchange.read_into(data) != size:
+                what = "chunk has" if isinstance(request, StoreChunk) else "chunks have"
+                raise RemoteProtocolError(f"malformed request: the {what} fewer bytes than announced")
+            yield data
 
     @answers(OfferChunks)
     async def _offer_chunks(self, exchange: Exchange, request: OfferChunks) -> None:

@@ -1,4 +1,4 @@
-"""Tune glibc's malloc for a process that transfers large files. With other C libraries, this has no effect."""
+"""Tune glibc's malloc, if it is in use, for a process that transfers large files, and return free memory when idle."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from dfs_core.limits import MIB
+from dfs_core.util.buffers import drop_free_buffers
 
 _ARENA_MAX, _TRIM_THRESHOLD, _MMAP_THRESHOLD = -8, -1, -3  # from <malloc.h>
 _KEPT_BYTES = 64 * MIB  # free memory at the top of the heap that is not returned to the system immediately
@@ -55,7 +56,8 @@ async def _return_memory() -> None:
 
 
 def _return_free_memory() -> None:
-    """Return all free heap memory to the system. This takes a few milliseconds, so call it in a thread when idle."""
+    """Return all free memory to the system. This takes a few milliseconds, so call it in a thread when idle."""
+    drop_free_buffers()
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
         trim(0)

@@ -354,13 +354,12 @@ class ChunkManager:
         *,
         copies: int = 0,
         contiguous: memoryview | None = None,
-        left_behind: Callable[[asyncio.Task[None]], None] = lambda _: None,
     ) -> None:
         """Send distinct chunks to their holders, and return when the sends have ended or were given up.
 
         Chunks for the same holder share a message. A holder that fails or falls behind is replaced by the next node in
         placement order. Holders that end up without a copy are reported to `on_missing`. The chunks' data must not
-        change until this returns, and until each send that it has passed to `left_behind` has ended.
+        change afterwards, since sends to lagging holders may go on.
 
         Each chunk's `durable` future resolves as soon as `needed` copies are durable. It fails with NotEnoughCopies if
         all sends have ended without that and no unreachable node reconnects in time.
@@ -372,7 +371,7 @@ class ChunkManager:
         """
         self.replications += 1
         try:
-            await _Replication(self, outgoing, known, needed, as_of, copies, contiguous).run(left_behind)
+            await _Replication(self, outgoing, known, needed, as_of, copies, contiguous).run()
         finally:
             self.replications -= 1
 
@@ -500,7 +499,7 @@ class _Replication:
             for node in lacking:
                 quorum.fail(node, StoreFull(f"{node.short} has reported no room for the chunk"))
 
-    async def run(self, left_behind: Callable[[asyncio.Task[None]], None]) -> None:
+    async def run(self) -> None:
         """Send until each chunk has its write quorum or no node is left to try, and only lagging holders are busy."""
         chunks = self._chunks
         reconnect = ReconnectWait(chunks.peers)
@@ -529,9 +528,6 @@ class _Replication:
                 task.cancel()
             await finish_future(asyncio.ensure_future(self._wait_for_prompt_sends()))
             raise
-        finally:
-            for task in self._sends:
-                left_behind(task)
         self._watch_remaining_sends()
         for each in self._transfers:
             self._finish(each)

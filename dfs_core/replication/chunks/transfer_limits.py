@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from mmap import MAP_ANONYMOUS, MAP_PRIVATE, mmap
 
 from dfs_core.clock import Clock
 from dfs_core.limits import (
     DOWNLOAD_WINDOW_BYTES,
     DOWNLOADS_WINDOW_BYTES,
-    MIB,
     PEER_WINDOW_BYTES,
     PEERS_WINDOW_BYTES,
     UPLOAD_WINDOW_BYTES,
@@ -156,49 +154,6 @@ class PeerShares:
             yield
         finally:
             share.release(count)
-
-
-POOL_FREE_MAX = 6  # buffers that are not in use
-POOL_IDLE_S = 2.0  # longer than the gap between two chunks from a peer that uploads continuously
-
-
-def lazy_buffer(size: int) -> memoryview:
-    """Return a zero-filled buffer of `size` bytes.
-
-    A buffer of 1 MiB or more is backed by physical memory only as it is written, so a stalled sender occupies no more
-    memory than it has sent.
-    """
-    return memoryview(mmap(-1, size, MAP_PRIVATE | MAP_ANONYMOUS) if size >= MIB else bytearray(size))
-
-
-class BufferPool:
-    """A pool of reusable buffers for chunk data.
-
-    Allocating and zeroing a new buffer would take a tenth of the time needed to receive a chunk. The pool keeps up to
-    POOL_FREE_MAX free buffers, until none has been returned for POOL_IDLE_S. Callers limit the borrowed ones with a
-    `Budget` or `PeerShares`.
-    """
-
-    def __init__(self) -> None:
-        self._free: list[memoryview] = []  # the most recently used first
-        self._timer: asyncio.TimerHandle | None = None
-
-    @contextmanager
-    def borrow(self, size: int) -> Iterator[memoryview]:
-        """Borrow a buffer of `size` bytes for the duration of the block. It may contain data from an earlier use.
-
-        If the block raises, the buffer is not reused, because a cancelled call may still be using it in a thread.
-        """
-        # Only data of a similar size reuses a buffer, since the caller's budget does not count the rest of it.
-        rounded = 1 << (size - 1).bit_length()
-        at = next((at for at, free in enumerate(self._free) if len(free) == rounded), None)
-        buffer = lazy_buffer(rounded) if at is None else self._free.pop(at)
-        yield buffer[:size]
-        self._free.insert(0, buffer)
-        del self._free[POOL_FREE_MAX:]
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = asyncio.get_running_loop().call_later(POOL_IDLE_S, self._free.clear)
 
 
 BURST_S = 1.0  # unused bandwidth accumulates for at most this long

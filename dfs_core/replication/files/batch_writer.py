@@ -293,8 +293,7 @@ class UploadBatcher:
         has_chunks = request.size > INLINE_BYTES_MAX or request.min_copies > self._writer.log_copies
         if not 0 < request.size <= BATCHED_FILE_BYTES_MAX or not has_chunks or request.confirm is not None:
             return await self._writer.store(request, source, progress)
-        # Not pooled, because the batch goes on if this call is cancelled.
-        with await self._writer.memory.receive(source, request.size + 1, request.prefetch, pooled=False) as section:
+        with await self._writer.memory.receive(source, request.size + 1, request.prefetch) as section:
             check_size(request, section.length)
             attributes = request.attributes()  # called now, because an error later would fail the whole batch
             try:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -17,8 +16,8 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.manifest import ChunkRef
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager, ChunkPlacement, OutgoingChunk
 from dfs_core.replication.chunks.counted_copies import CountedCopies
-from dfs_core.replication.chunks.transfer_limits import BufferPool
 from dfs_core.replication.files.chunk_encoding import PLAIN, Encoding, Sealer, encode_chunk, sealed_size
+from dfs_core.util.buffers import recycled_buffer
 
 # A progress callback. Each call reports what is new since the last one: the bytes that reached their write quorum, the
 # nodes that stored a chunk (once per chunk), and the bytes that reached their target number of copies.
@@ -29,7 +28,6 @@ class ChunkWriter(Sealer, Protocol):
     """The subset of `FileWriter` that a `ChunkBatch` uses."""
 
     chunks: ChunkManager
-    buffers: BufferPool
 
     def finish_in_background(self, task: asyncio.Task[None]) -> None: ...
 
@@ -84,7 +82,7 @@ class ChunkBatch:
         *,
         copies: int = 0,
     ) -> None:
-        """Create an empty batch and borrow its buffer.
+        """Create an empty batch with its buffer.
 
         - `size_bytes` is the size of the buffer: the sum of `sealed_size` over all chunks.
         - `needed` is the write quorum.
@@ -95,9 +93,8 @@ class ChunkBatch:
         """
         self._writer, self.needed, self._copies = writer, needed, copies
         self._in_flight = {} if in_flight is None else in_flight
-        self._memory = ExitStack()
         self._on_freed: Callable[[], None] | None = on_freed
-        self._buffer = self._memory.enter_context(writer.buffers.borrow(size_bytes))
+        self._buffer = recycled_buffer(size_bytes)  # only the first `_used` bytes may be sent
         self._used = 0
         self._reused: dict[Address, ChunkPlacement] = {}  # existing chunks that the batch depends on
         self._data: dict[Address, memoryview] = {}  # the distinct chunks, in their order in the buffer
@@ -105,7 +102,6 @@ class ChunkBatch:
         self._placements: dict[Address, asyncio.Future[ChunkPlacement]] = {}
         self._followers: list[ChunkBatch] = []  # other batches that wait for a chunk that this batch sends
         self._sending: set[asyncio.Task[None]] = set()
-        self._left_behind: set[asyncio.Task[None]] = set()  # the sends that nothing waits for any more
         self._is_released = False
         self.refs: list[ChunkRef] = []  # one for each call of `seal`, in order
         self.own_addresses: list[Address] = []  # the chunks that this batch sends itself; set by `send`
@@ -243,15 +239,7 @@ class ChunkBatch:
             as_of = chunks.fence.newest if newest else await chunks.fence.as_of(addresses)
             known = await chunks.held_by_targets(addresses, needed, as_of, size, copies=self._copies)
             whole = self._buffer[:size] if size == self._used else None
-            await chunks.replicate(
-                outgoing,
-                known,
-                needed,
-                as_of,
-                copies=self._copies,
-                contiguous=whole,
-                left_behind=self._keep_buffer_for,
-            )
+            await chunks.replicate(outgoing, known, needed, as_of, copies=self._copies, contiguous=whole)
         except DfsError as error:
             for chunk in outgoing:
                 if not chunk.durable.done():
@@ -267,21 +255,11 @@ class ChunkBatch:
             batch._report_progress()
         self._free_if_done()
 
-    def _keep_buffer_for(self, send: asyncio.Task[None]) -> None:
-        self._left_behind.add(send)
-        send.add_done_callback(self._on_late_send_ended)
-
-    def _on_late_send_ended(self, send: asyncio.Task[None]) -> None:
-        self._left_behind.discard(send)
-        self._free_if_done()
-
     def _free_if_done(self) -> None:
         if not self._is_released or self._sending:
             return
-        if not self._left_behind:
-            self._buffer = memoryview(b"")
-            self._data.clear()
-            self._memory.close()
+        self._buffer = memoryview(b"")
+        self._data.clear()
         on_freed, self._on_freed = self._on_freed, None
         if on_freed is not None:
             on_freed()

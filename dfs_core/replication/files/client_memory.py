@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Protocol
 
 from dfs_core.limits import SPOOL_PIECE_BYTES
-from dfs_core.replication.chunks.transfer_limits import Budget, BufferPool, lazy_buffer
+from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.files.spool import Spool, SpoolFile
+from dfs_core.util.buffers import recycled_buffer
 
 
 class ByteSource(Protocol):
@@ -33,7 +34,7 @@ Prefetch = Callable[[int], Awaitable[None]]
 
 
 class Section:
-    """The next `length` bytes of an upload, at the start of `buffer`. Use it in `with`, and keep no view beyond it."""
+    """The next `length` bytes of an upload, at the start of `buffer`. Its budget is released at the end of `with`."""
 
     def __init__(self, buffer: memoryview, length: int, lease: ExitStack) -> None:
         self.buffer, self.length = buffer, length
@@ -56,14 +57,11 @@ class ClientMemory:
     def __init__(self, held_bytes: int, working_bytes: int, spool_directory: Path | None) -> None:
         self.held, self.working = Budget(held_bytes), Budget(working_bytes)
         self.spool_file = SpoolFile(spool_directory)
-        self._pool = BufferPool()
 
-    async def receive(
-        self, source: ByteSource, size: int, prefetch: Prefetch | None, *, step: int = 0, pooled: bool = True
-    ) -> Section:
+    async def receive(self, source: ByteSource, size: int, prefetch: Prefetch | None, *, step: int = 0) -> Section:
         """Read up to `size` bytes from `source`, `step` at a time. Leave the result before you wait for a client again.
 
-        `prefetch` is None if `source` waits for no client. Clear `pooled` if the buffer may be used beyond its section.
+        `prefetch` is None if `source` waits for no client.
         """
         budget = self.held
         if not budget.try_acquire(size):
@@ -73,13 +71,14 @@ class ClientMemory:
             await budget.acquire(size)
         with ExitStack() as lease:
             lease.callback(budget.release, size)
-            buffer = lease.enter_context(self._pool.borrow(size)) if pooled else lazy_buffer(size)
+            buffer = recycled_buffer(size)
             length = 0
             while part := buffer[length:][: step or size]:
                 count = await source.read_into(part)
                 length += count
                 if count < len(part):
                     break
+            buffer[length:] = bytes(size - length)  # a short read must not leave earlier content
             return Section(buffer, length, lease.pop_all())
 
 

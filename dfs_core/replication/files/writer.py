@@ -73,7 +73,7 @@ from dfs_core.model.ids import Address, VersionId, split_addresses
 from dfs_core.model.manifest import Attributes, ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.counted_copies import CountedCopies
-from dfs_core.replication.chunks.transfer_limits import Budget, BudgetShare, BufferPool, WindowSizes
+from dfs_core.replication.chunks.transfer_limits import Budget, BudgetShare, WindowSizes
 from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats
 from dfs_core.replication.files.chunk_encoding import PLAIN, sealed_size
 from dfs_core.replication.files.client_memory import ByteSource, ClientMemory, Prefetch, Section
@@ -464,7 +464,6 @@ class FileWriter:
         self.consensus, self.chunks, self.chunk_bytes = context.consensus, chunks, chunk_bytes
         self.windows = windows or WindowSizes()
         self.window = Budget(self.windows.uploads)  # memory for the chunks of all uploads together
-        self.buffers = BufferPool()  # for encrypted chunks
         self.memory = ClientMemory(UPLOADS_HELD_BYTES, UPLOADS_WORKING_BYTES, spool_directory)  # for their content
         self.background: set[asyncio.Task[None]] = set()
 

@@ -1,25 +1,19 @@
 """Limits for memory and repair bandwidth."""
 
 import asyncio
-from contextlib import suppress
-from mmap import mmap
 from random import Random
 
 import pytest
 
-from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.chunks.transfer_limits import (
     BURST_S,
-    POOL_IDLE_S,
     Bandwidth,
     Budget,
-    BufferPool,
     PeerShares,
-    lazy_buffer,
 )
 from tests.support.clock import ManualClock
-from tests.support.virtual_time import advance, settle
+from tests.support.virtual_time import settle
 
 from .chunk_world import cancel
 
@@ -145,40 +139,6 @@ async def test_all_peers_together_get_at_most_the_budget():
     assert shares.used == 0
     await cancel(await holding(shares, QUICK, 40))
     assert shares.used == 0
-
-
-async def test_buffers_are_reused_during_a_transfer_and_released_after_it():
-    buffers = BufferPool()
-    with buffers.borrow(10) as one:
-        with buffers.borrow(10) as other:
-            one[:], other[:] = b"a" * 10, b"b" * 10
-            lent = other.obj
-        assert one == b"a" * 10
-        with buffers.borrow(9) as shorter:
-            assert (len(shorter), shorter.obj) == (9, lent)
-        with buffers.borrow(2) as tiny:
-            assert tiny.obj is not lent, "its budget would not count the rest"
-        with buffers.borrow(11) as longer:
-            assert len(longer) == 11
-    await advance(2 * POOL_IDLE_S)
-    with buffers.borrow(10) as one, buffers.borrow(10) as other:
-        assert one == other == bytes(10), "new ones"
-
-
-async def test_the_buffer_of_a_cancelled_call_is_not_reused_since_a_thread_may_still_fill_it():
-    buffers = BufferPool()
-    with suppress(asyncio.CancelledError), buffers.borrow(10) as abandoned:
-        raise asyncio.CancelledError
-    with buffers.borrow(10) as other:
-        assert other.obj is not abandoned.obj
-
-
-def test_no_buffer_is_allocated_before_data_arrives():
-    large, small = lazy_buffer(4 * MIB), lazy_buffer(3)
-    assert isinstance(large.obj, mmap)
-    assert (len(large), bytes(small)) == (4 * MIB, bytes(3))
-    large[-2:] = b"ab"
-    assert bytes(large[-3:]) == b"\0ab"
 
 
 class Bench:

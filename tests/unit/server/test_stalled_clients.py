@@ -241,7 +241,7 @@ async def test_a_further_stalled_client_costs_the_node_far_less_than_a_chunk(cli
         await settle()
         return tracemalloc.get_traced_memory()[0]
 
-    with patch("dfs_core.replication.chunks.transfer_limits.mmap", lambda _, size, flags: bytearray(size)):
+    with patch("dfs_core.util.buffers.LARGE_BYTES_MIN", 1 << 62):  # tracemalloc sees no mappings
         tracemalloc.start()
         try:
             before, after = await stall_more(), await stall_more()
