@@ -128,7 +128,8 @@ class DescribeStore(ClientRequest, frozen=True, tag="describe_store"):
 class FileMoved(Message, frozen=True, tag="file_moved"):
     """A progress message: the node has read or written `done` bytes of a passed file descriptor.
 
-    The last such message has the `hash` of the whole file.
+    The last such message of an upload has the `hash` of the whole file. In a download, `hash` is empty or that of the
+    first `done` bytes (`RetrieveFile.hashes`).
     """
 
     done: int
@@ -241,6 +242,9 @@ class RetrieveFile(ClientRequest, frozen=True, tag="retrieve_file"):
     the end of the file. `lends` is true if the client can pass a file descriptor for the node to write a large file to
     (`FileFollows.waits`). `at_once` allows short content to be included in the response.
 
+    With `hashes`, a node that writes a passed file from offset 0 reports the hash in each `FileMoved`, and the client
+    does not read that file meanwhile. Nodes before protocol 17 ignore the field.
+
     With `delta`, the bytes follow as a delta stream (`transport/delta_stream.py`). If `base_size` is not 0, the
     client first sends the signature of a local file of that size, and then one byte for each segment that it has read.
     """
@@ -254,6 +258,7 @@ class RetrieveFile(ClientRequest, frozen=True, tag="retrieve_file"):
     at_once: bool = False
     delta: bool = False
     base_size: int = 0
+    hashes: bool = False
     reply = FileFollows
     right = "read"
     field_protocols = {"lends": 2, "at_once": 6, "delta": 13, "base_size": 13}

@@ -68,6 +68,7 @@ class PartialFile:
         self.target, self.path = target, path
         self._descriptor = descriptor
         self._hasher = blake3()
+        self._hash_from_node = ""  # replaces `_hasher` if the node has written and hashed all data
         self._lock = threading.Lock()  # after a cancellation, a worker thread may still be writing
         self._aborted = False
         self._locked = True
@@ -115,6 +116,20 @@ class PartialFile:
         """The file descriptor, to pass to the node so that it appends the data itself."""
         return self._descriptor
 
+    def accept_written(self, size: int, content: str) -> None:
+        """Record that the node has written the first `size` bytes, and that they have the hexadecimal hash `content`.
+
+        Raises IntegrityError if the file is shorter than that.
+        """
+        with self._lock, translate_write_errors(self.target):
+            if self._descriptor < 0:
+                return
+            if os.fstat(self._descriptor).st_size < size:
+                raise self._too_short()
+            self.size = size
+            self._hash_from_node = content
+            self._start_writeback()
+
     def hash_appended(self, size: int) -> None:
         """Hash the data that the node has written directly to this file, up to offset `size`.
 
@@ -125,10 +140,13 @@ class PartialFile:
             while self.size < size and self._descriptor >= 0:
                 count = os.readv(self._descriptor, [block[: size - self.size]])
                 if not count:
-                    raise IntegrityError(f"{self.target}: download failed: the file is shorter than the node reported")
+                    raise self._too_short()
                 self._hasher.update(block[:count])
                 self.size += count
             self._start_writeback()
+
+    def _too_short(self) -> IntegrityError:
+        return IntegrityError(f"{self.target}: download failed: the file is shorter than the node reported")
 
     def _start_writeback(self) -> None:
         """Start writeback of the new data, so that the fsync in `finish` takes less time.
@@ -145,14 +163,13 @@ class PartialFile:
             return
         with self._lock, translate_write_errors(self.target):
             os.ftruncate(self._descriptor, 0)
-            os.lseek(self._descriptor, 0, os.SEEK_SET)
-            self._hasher, self.size, self._writeback_offset = blake3(), 0, 0
+            self._rewind()
 
     def check(self, content: str) -> None:
         """Raise IntegrityError unless the data has the hexadecimal hash `content`."""
         if not self._locked:  # without a lock, another process may have written to the file
             self._hash_existing_data()
-        found = self._hasher.hexdigest()
+        found = self._hash_from_node or self._hasher.hexdigest()
         if found != content:
             raise IntegrityError(
                 f"{self.target}: the received data has the hash {found[:16]}…, expected {content[:16]}…; nothing was "
@@ -210,9 +227,15 @@ class PartialFile:
             os.close(self._descriptor)
             self._descriptor = -1
 
-    def _hash_existing_data(self) -> None:
-        self._hasher, self.size = blake3(), 0
+    def _rewind(self) -> None:
         os.lseek(self._descriptor, 0, os.SEEK_SET)
+        self._hasher = blake3()
+        self._hash_from_node = ""
+        self.size = 0
+        self._writeback_offset = 0
+
+    def _hash_existing_data(self) -> None:
+        self._rewind()
         while block := os.read(self._descriptor, CLIENT_BLOCK_BYTES):
             self._hasher.update(block)
             self.size += len(block)

@@ -1,7 +1,8 @@
 """Download one file or symlink, either as a verified stream or to a local path.
 
 The node verifies the hash of every chunk. The client also verifies the BLAKE3 hash of the whole file against the hash
-recorded at upload. A byte range has no hash, so only its length is checked.
+recorded at upload; a local node that writes the whole file calculates it for the client.
+A byte range has no hash, so only its length is checked.
 
 Unless the user allows others, a stored symlink is recreated only if it stays inside the target directory, even when it
 leads through other symlinks. Otherwise a program could later write through it to some other location.
@@ -378,7 +379,10 @@ class Retrieval:
             end = partial.size + self.length
             await self._exchange.send(token + partial.size.to_bytes(OFFSET_BYTES), last=True)
             while isinstance(moved := await self._exchange.interim(), FileMoved):
-                await asyncio.to_thread(partial.hash_appended, min(moved.done, end))
+                if moved.hash:
+                    await asyncio.to_thread(partial.accept_written, moved.done, moved.hash)
+                else:
+                    await asyncio.to_thread(partial.hash_appended, min(moved.done, end))
                 if progress is not None:
                     progress(partial.size)
         if partial.size != end:
@@ -499,7 +503,7 @@ async def retrieve_to(
     follow = follow and place.if_exists is IfExists.REPLACE
     afterwards = afterwards or Afterwards()
     whole = request.start == 0 and request.end == -1
-    wanted = msgspec.structs.replace(request, lends=can_pass_file(link))
+    wanted = msgspec.structs.replace(request, lends=can_pass_file(link), hashes=True)
     base_path = (place.similar or place.path) if whole and uses_deltas(link) else None
     async with _local_base(base_path, follow) as base, Retrieval(link, wanted, base=base) as retrieval:
         is_link = request.key and stat.S_ISLNK(retrieval.entry.mode)  # a request by hash always returns the content

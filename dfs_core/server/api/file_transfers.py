@@ -13,6 +13,7 @@ from itertools import accumulate
 from pathlib import Path
 
 import msgspec
+from blake3 import blake3
 
 from dfs_core.clock import Clock
 from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles, FoundFile
@@ -304,28 +305,36 @@ class PassedFileSource:
 class PassedFileTarget:
     """A download target that writes to a file descriptor that the client has passed, bypassing the connection."""
 
-    def __init__(self, file: PassedFile, at: int, exchange: Exchange) -> None:
+    def __init__(self, file: PassedFile, at: int, exchange: Exchange, *, hashes: bool) -> None:
         self._file, self._exchange = file, exchange
+        self._hasher = blake3() if hashes and at == 0 else None  # only the client can hash a resumed file as a whole
         self._at = self._last_progress = at
 
     async def send(self, part: memoryview) -> None:
         """Append `part` to the file. Raises FileUnusable if the disk is full or fails."""
-        await asyncio.to_thread(self._file.write, part, self._at)
+        if self._hasher is None:
+            await asyncio.to_thread(self._file.write, part, self._at)
+        else:
+            writing = asyncio.to_thread(self._file.write, part, self._at)
+            await asyncio.gather(writing, asyncio.to_thread(self._hasher.update, part))
         self._at += len(part)
         if self._at - self._last_progress >= PROGRESS_INTERVAL_BYTES:
-            self._last_progress = self._at
-            await self._exchange.event(FileMoved(self._at))
+            await self._report_progress()
 
     async def finish(self) -> None:
         """Notify the client that all data has been written."""
-        await self._exchange.event(FileMoved(self._at))
+        await self._report_progress()
         await self._exchange.finish()
+
+    async def _report_progress(self) -> None:
+        self._last_progress = self._at
+        await self._exchange.event(FileMoved(self._at, "" if self._hasher is None else self._hasher.hexdigest()))
 
     def close(self) -> None:
         self._file.close()
 
 
-async def receive_target(exchange: Exchange, passed_files: PassedFiles) -> PassedFileTarget | None:
+async def receive_target(exchange: Exchange, passed_files: PassedFiles, *, hashes: bool) -> PassedFileTarget | None:
     """Read from the client where a download should go, and return a target for the file descriptor that it passed.
 
     Returns None if the client wants to receive the data over the connection instead.
@@ -336,7 +345,7 @@ async def receive_target(exchange: Exchange, passed_files: PassedFiles) -> Passe
     token, at = bytes(header[:TOKEN_BYTES]), int.from_bytes(header[TOKEN_BYTES:])
     if at > FILE_BYTES_MAX:
         raise InvalidInput(f"cannot write the download at offset {at}, which exceeds the maximum file size")
-    return PassedFileTarget(passed_files.take(token), at, exchange)
+    return PassedFileTarget(passed_files.take(token), at, exchange, hashes=hashes)
 
 
 class DownloadApi:
@@ -383,7 +392,9 @@ class DownloadApi:
                 self._count_bytes(0, end - start)
                 return
             await exchange.respond(follows)
-            passed = await receive_target(exchange, self._transfers.passed_files) if waits else None
+            passed = None
+            if waits:
+                passed = await receive_target(exchange, self._transfers.passed_files, hashes=request.hashes)
             stream = await DeltaTarget.open(exchange, request.base_size) if request.delta else exchange
             with closing(passed) if passed is not None else nullcontext(stream) as target:
                 async with aclosing(self._reader.stream(opened, start, end)) as parts:

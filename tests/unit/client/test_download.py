@@ -8,6 +8,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from blake3 import blake3
@@ -21,6 +22,7 @@ from dfs_core.client.transfers.download import CreatedSymlink, PlannedSymlink, e
 from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB
 from dfs_core.transport.exchange import Exchange
+from dfs_core.transport.fd_passing import PassedFile
 from tests.support.virtual_time import settle
 
 from .conftest import at_second, both_ways, damage
@@ -362,3 +364,21 @@ async def test_damaged_bytes_never_reach_the_target_or_the_next_run(client, worl
     world.calm()
     assert (await client.retrieve_path("k", tmp_path / "out")).resumed == 0
     assert (tmp_path / "out").read_bytes() == data
+
+
+@pytest.mark.parametrize("kept", [0, MIB + 3], ids=["new", "resumed"])
+async def test_only_a_resumed_download_is_read_back_from_a_local_node(client, put, tmp_path, kept):
+    data = os.urandom(3 * MIB)
+    entry = await put("k", data)
+    (tmp_path / partial_name("out", entry.hash)).write_bytes(data[:kept])
+    with patch.object(os, "readv", wraps=os.readv) as read_back:
+        done = await client.retrieve_path("k", tmp_path / "out")
+    assert (tmp_path / "out").read_bytes() == data
+    assert (done.resumed, read_back.called) == (kept, kept > 0)
+
+
+async def test_the_hash_of_a_local_node_does_not_vouch_for_a_shorter_file(client, put, tmp_path):
+    await put("k", os.urandom(2 * MIB))
+    with patch.object(PassedFile, "write"), pytest.raises(IntegrityError, match="shorter"):
+        await client.retrieve_path("k", tmp_path / "out")
+    assert not (tmp_path / "out").exists()
