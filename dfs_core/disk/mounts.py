@@ -85,28 +85,38 @@ def dfs_mounts() -> list[Mount]:
     return [mount for mount in mount_table() if mount.kind == DFS_KIND]
 
 
-class _MountPoints:
-    """The mount points of dfs. The table is too long to read for each directory, but poll(2) reports its changes."""
+class _WatchedTable:
+    """Facts from the mount table, which is too long to read for each file. poll(2) reports its changes."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._pid = 0
         self._changes = select.poll()
-        self._paths: frozenset[Path] = frozenset()
+        self._dfs_paths: frozenset[Path] = frozenset()
+        self._kinds: dict[int, str] = {}
 
-    def current(self) -> frozenset[Path]:
+    def dfs_mount_points(self) -> frozenset[Path]:
+        self._refresh()
+        return self._dfs_paths
+
+    def device_kind(self, device: int) -> str:
+        """Return the type of the file system whose files have this `st_dev`, or "" if it is unknown."""
+        self._refresh()
+        return self._kinds.get(device, "")
+
+    def _refresh(self) -> None:
         with self._lock:
             if self._pid != os.getpid():  # a forked process would take the reports of its parent
                 self._pid, self._changes = os.getpid(), select.poll()
                 with suppress(OSError):  # only Linux has the table, and mounts of dfs
                     self._changes.register(os.open(TABLE, os.O_RDONLY), select.POLLPRI)
             elif not self._changes.poll(0):
-                return self._paths
-            self._paths = frozenset(mount.path for mount in dfs_mounts())
-            return self._paths
+                return
+            self._dfs_paths = frozenset(mount.path for mount in dfs_mounts())
+            self._kinds = {mount.device: mount.kind for mount in mount_table()}
 
 
-dfs_mount_points = _MountPoints()
+watched_table = _WatchedTable()
 
 
 def is_in_lost_mount() -> bool:

@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.clock import awake_timeout
+from dfs_core.disk.direct_io import write_direct
 from dfs_core.encoding.control_messages import StoreFile
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.limits import HELLO_TIMEOUT_S, PASSED_FILES_MAX
@@ -138,16 +139,18 @@ class PassedFile:
                 count += more
         return count
 
-    def write(self, data: memoryview, at: int) -> None:
+    def write(self, data: memoryview, at: int, *, exclusive: bool = False) -> None:
         """Write `data` at offset `at`, which must be the end of the file. Blocks of zeros become holes.
 
+        `exclusive` means that the client does not read the file meanwhile, which allows direct I/O.
         Raises FileUnusable if writing fails, for example on a full disk.
         """
         with self._in_use() as descriptor:
             for part, zeros in split_zero_blocks(data, at):
+                if not (zeros and _extend(descriptor, at + len(part))):
+                    written = write_direct(descriptor, part, at) if exclusive else 0
+                    _write(descriptor, part[written:], at + written)
                 at += len(part)
-                if not (zeros and _extend(descriptor, at)):
-                    _write(descriptor, part, at - len(part))
 
     def close(self) -> None:
         """Close the file as soon as no thread is using it, then set `released`. Idempotent."""

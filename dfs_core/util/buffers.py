@@ -25,6 +25,11 @@ _HUGE_PAGE_BYTES = 2 * MIB
 _free: deque[mmap.mmap] = deque(maxlen=FREE_BUFFERS_MAX)
 
 
+def new_buffer(size: int) -> memoryview:
+    """Return a large buffer of zeros that is not recycled, for a caller that reuses it during a whole transfer."""
+    return memoryview(_new_mapping(size))[:size]
+
+
 def recycled_buffer(size: int) -> memoryview:
     """Return a buffer of `size` bytes. Any thread may call this.
 

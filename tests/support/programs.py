@@ -54,6 +54,7 @@ PROGRAMS = {  # what a test may need: how to get it
     "traefik": "micromamba create -c conda-forge traefik",
     "msmtp": "apt install msmtp",
     "setpriv": "apt install util-linux",
+    "O_DIRECT": "Linux; 6.6 or later if the tests run on tmpfs",
     "mkfs.ext4": "apt install e2fsprogs",
     "mount": "permission to mount file systems",
     "sqlite3mc": "use Python 3.11 to 3.14, for which dfs installs apsw-sqlite3mc",
@@ -75,6 +76,8 @@ def found(program: str) -> str:
         return program if os.access("/dev/shm", os.W_OK) else ""
     if program == "linux":
         return program if sys.platform == "linux" else ""
+    if program == "O_DIRECT":
+        return program if _has_direct_io() else ""
     if program == "root":
         return program if os.geteuid() == 0 else ""
     if program == "history":
@@ -117,6 +120,15 @@ def _can_mount() -> bool:
         if shutil.which("mount") is None or subprocess.run(mount, capture_output=True, check=False).returncode:
             return False
         subprocess.run(["umount", folder], check=True)
+    return True
+
+
+def _has_direct_io() -> bool:
+    with tempfile.NamedTemporaryFile() as file:
+        try:
+            os.close(os.open(file.name, os.O_RDONLY | os.O_DIRECT))
+        except (AttributeError, OSError):
+            return False
     return True
 
 

@@ -10,12 +10,12 @@ import os
 from pathlib import Path
 
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.disk.mounts import dfs_mount_points
+from dfs_core.disk.mounts import watched_table
 
 
 def is_own_mount(path: str) -> bool:
     """Return whether dfs is mounted on `path`. Does blocking I/O."""
-    mounts, name = dfs_mount_points.current(), path.rpartition("/")[2]
+    mounts, name = watched_table.dfs_mount_points(), path.rpartition("/")[2]
     if not any(mount.name == name for mount in mounts):
         return False
     root, names = disk.split(path)
@@ -25,4 +25,4 @@ def is_own_mount(path: str) -> bool:
 def own_mounts_below(folder: Path) -> set[Path]:
     """Return the mount points of dfs below `folder`, relative to it. Does blocking I/O."""
     real = Path(os.path.realpath(folder))
-    return {mount.relative_to(real) for mount in dfs_mount_points.current() if real in mount.parents}
+    return {mount.relative_to(real) for mount in watched_table.dfs_mount_points() if real in mount.parents}

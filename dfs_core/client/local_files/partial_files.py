@@ -24,6 +24,7 @@ from blake3 import blake3
 
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.file_metadata import set_metadata, where_supported
+from dfs_core.disk.direct_io import write_direct
 from dfs_core.disk.fsync import SYNCFS_FILES_MIN, drop_cached, fsync_file, fsync_files, fsync_path, split_path
 from dfs_core.errors import Cancelled, FileUnusable, IntegrityError
 from dfs_core.limits import CLIENT_BLOCK_BYTES, KIB, MIB
@@ -107,7 +108,9 @@ class PartialFile:
             self._hasher.update(data)
             for part, zeros in split_zero_blocks(data, self.size):
                 if not (zeros and leave_hole(self._descriptor, self.size + len(part))):
-                    write_all(self._descriptor, part)
+                    if written := write_direct(self._descriptor, part, self.size):
+                        os.lseek(self._descriptor, written, os.SEEK_CUR)
+                    write_all(self._descriptor, part[written:])
                 self.size += len(part)
             self._start_writeback()
 

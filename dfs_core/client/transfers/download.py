@@ -32,6 +32,7 @@ from dfs_core.client.local_files.partial_files import Afterwards, PartialFile, r
 from dfs_core.client.local_files.safe_renames import FinalName
 from dfs_core.client.local_files.sqlite_files import has_database_size, is_database
 from dfs_core.client.local_files.symlink_following import SYMLINK_DEPTH_MAX, mark_from_cluster
+from dfs_core.client.transfers.download_blocks import DownloadBlocks
 from dfs_core.client.transfers.download_target import Target, has_content, has_metadata, resolve_target
 from dfs_core.encoding.control_messages import FileFollows, FileMoved, KeyEntry, RetrieveFile
 from dfs_core.errors import (
@@ -718,18 +719,18 @@ async def _receive(retrieval: Retrieval, partial: PartialFile, progress: Progres
 
     If the node accepts the file descriptor, it writes the data itself.
     """
-    size_max = min(CLIENT_BLOCK_BYTES, max(retrieval.length, 1))
     writing: asyncio.Future[None] | None = None
     done = partial.size
     try:
         if await retrieval.append_to(partial, progress):
             return
-        arriving, written = memoryview(bytearray(size_max)), memoryview(bytearray(size_max))
+        blocks = DownloadBlocks(retrieval.length)
+        arriving = blocks.take()
         while size := await retrieval.read_into(arriving):
             if writing is not None:
                 await writing
             writing = asyncio.ensure_future(asyncio.to_thread(partial.append, arriving[:size]))
-            arriving, written = written, arriving
+            arriving = blocks.take()
             done += size
             if progress is not None:
                 progress(done)

@@ -315,7 +315,7 @@ class PassedFileTarget:
         if self._hasher is None:
             await asyncio.to_thread(self._file.write, part, self._at)
         else:
-            writing = asyncio.to_thread(self._file.write, part, self._at)
+            writing = asyncio.to_thread(self._file.write, part, self._at, exclusive=True)
             await asyncio.gather(writing, asyncio.to_thread(self._hasher.update, part))
         self._at += len(part)
         if self._at - self._last_progress >= PROGRESS_INTERVAL_BYTES:
