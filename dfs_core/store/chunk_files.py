@@ -36,6 +36,7 @@ from typing import NoReturn
 
 from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import open_file, read_range, restore_owner_access
+from dfs_core.disk.direct_io import FirstReads
 from dfs_core.disk.io_error_classification import (
     is_damage,
     is_unreadable_file,
@@ -63,6 +64,7 @@ from dfs_core.store.blocking_io import AddressLocks
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.linked_directories import beside
 from dfs_core.store.partition_summaries import STAT_BLOCK_BYTES, FileSize, PartitionSummaries
+from dfs_core.util.buffers import recycled_buffer
 
 _PARTITION = re.compile(r"[0-9a-f]{3}")
 _CHUNK = re.compile(r"[0-9a-f]{64}")
@@ -105,6 +107,7 @@ class ChunkFiles:
         self._rename_not_durable: set[Address] = set()  # renamed, but the directory is not fsynced yet
         self._partitions: set[str] = set()  # partition directories whose names are durable
         self._has_lost_partition = False  # one has vanished, and `take_loss` has not reported it yet
+        self._first_reads = FirstReads(recycled_buffer)
         self._device = 0  # of chunks/
         self._others = others
         self._disk_id, self._is_in_pool = "", False
@@ -305,7 +308,10 @@ class ChunkFiles:
             size_bytes = os.fstat(file).st_size
             if size_bytes > SEALED_BYTES_MAX:  # before reading it into memory
                 raise ChunkCorrupt(str(address), _HERE)
-            data = self._read(file, address, size_bytes)
+            # Only downloads leave the verification to the decryption. Other reads keep using the page cache.
+            data = None if verify else self._first_reads.read(file, size_bytes, address)
+            if data is None:
+                data = self._read(file, address, size_bytes)
         if verify:
             check_content(address, data, _HERE)
         return data

@@ -14,7 +14,7 @@ from dfs_core.disk.mounts import watched_table
 from dfs_core.errors import FileUnusable
 from dfs_core.limits import MIB
 from dfs_core.transport.fd_passing import PassedFile
-from dfs_core.util.buffers import new_buffer
+from dfs_core.util.buffers import new_buffer, recycled_buffer
 
 pytestmark = pytest.mark.needs("O_DIRECT")
 
@@ -98,3 +98,35 @@ def test_other_file_systems_use_the_page_cache(tmp_path, direct):
     with patch.object(direct_io, "KINDS", {"another"}):
         download(tmp_path, "client")
     assert direct.count == 0
+
+
+@pytest.fixture
+def uncached(tmp_path):
+    """An open file of 2 MiB and 16 bytes. It is a hole, because tmpfs cannot evict anything else."""
+    with (tmp_path / "chunk").open("w+b") as file:
+        file.truncate(2 * MIB + 16)
+        yield file.fileno(), 2 * MIB + 16
+
+
+def test_only_the_first_read_bypasses_the_cache(direct, uncached):
+    file, size = uncached
+    recycled_buffer(size)[:] = CONTENT[:size]
+    reads = direct_io.FirstReads(recycled_buffer)
+    assert reads.read(file, size, "a") == bytes(size)
+    assert reads.read(file, size, "a") is None
+
+
+def test_a_cached_file_is_not_read_from_the_disk(direct, uncached):
+    file, size = uncached
+    os.pwrite(file, b"tea", MIB)
+    assert direct_io.FirstReads(recycled_buffer).read(file, size, "a") is None
+    assert direct.count == 0
+
+
+@pytest.mark.parametrize("fault", [("error", errno.EIO), ("error", errno.EINVAL), ("bytes_max", MIB)], ids=str)
+def test_a_failed_or_short_read_returns_no_earlier_content(direct, uncached, fault):
+    file, size = uncached
+    setattr(direct, *fault)
+    assert direct_io.FirstReads(recycled_buffer).read(file, size, "a") is None
+    assert direct.count == 1
+    assert not is_direct(file)
