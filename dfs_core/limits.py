@@ -75,6 +75,7 @@ STALLED_AFTER_S = 10.0  # then a transfer may lose its place; released clients r
 
 # -- the wire
 FRAME_BYTES_MAX = 256 * KIB  # payload of one DATA frame: a heartbeat is delayed by at most one frame
+LOCAL_FRAME_BYTES_MAX = MIB  # the same on the control socket, where a frame takes no noticeable time
 MESSAGE_BYTES_MAX = 8 * MIB  # a log entry with its batch fits
 HELLO_BYTES_MAX = 16 * KIB
 STREAM_CREDIT_BYTES = 2 * MIB  # initial credit of each stream

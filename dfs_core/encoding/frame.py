@@ -17,7 +17,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from dfs_core.errors import RemoteProtocolError
-from dfs_core.limits import FRAME_BYTES_MAX, HELLO_BYTES_MAX, MESSAGE_BYTES_MAX
+from dfs_core.limits import HELLO_BYTES_MAX, LOCAL_FRAME_BYTES_MAX, MESSAGE_BYTES_MAX
 
 HEADER_BYTES = 10
 GOODBYE_BYTES_MAX = 1024
@@ -69,7 +69,7 @@ _MESSAGE_FLAGS = {
 _PAYLOAD_BYTES: dict[int, tuple[int, int]] = {
     Kind.HELLO: (1, HELLO_BYTES_MAX),
     Kind.MESSAGE: (1, MESSAGE_BYTES_MAX),
-    Kind.DATA: (0, FRAME_BYTES_MAX),
+    Kind.DATA: (0, LOCAL_FRAME_BYTES_MAX),
     Kind.CREDIT: (CREDIT_BYTES, CREDIT_BYTES),
     Kind.RESET: (0, RESET_BYTES_MAX),
     Kind.PING: (PING_BYTES, PING_BYTES),

@@ -152,6 +152,6 @@ def negotiate(dialler: Hello, listener: Hello, *, dialled: bool) -> LinkTerms:
         codec=codec,
         send_credit=theirs.stream_credit,
         send_message_bytes_max=min(theirs.message_bytes_max, MESSAGE_BYTES_MAX),
-        send_frame_bytes_max=min(theirs.frame_bytes_max, FRAME_BYTES_MAX),
+        send_frame_bytes_max=min(dialler.frame_bytes_max, listener.frame_bytes_max),
         send_requests_max=min(theirs.requests_max, REQUESTS_PER_LINK_MAX),
     )

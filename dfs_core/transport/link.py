@@ -30,7 +30,13 @@ from dfs_core.errors import (
     PeerUnreachable,
     from_wire,
 )
-from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, LOCAL_CREDIT_BYTES, PING_INTERVAL_S, SEND_QUEUE_BYTES_MAX
+from dfs_core.limits import (
+    CLIENT_REPLY_TIMEOUT_S,
+    LOCAL_CREDIT_BYTES,
+    LOCAL_FRAME_BYTES_MAX,
+    PING_INTERVAL_S,
+    SEND_QUEUE_BYTES_MAX,
+)
 from dfs_core.model.ids import NodeId
 from dfs_core.problems.released_texts import GOODBYE
 from dfs_core.transport.exchange import Exchange, Handler, Responder, Signal, failure
@@ -434,7 +440,7 @@ async def connect_local(
     """
     transport, wire = await open_local(path, timeout_s=timeout_s)
     hello = Hello.of(HelloFields(), purpose="control", codecs=codecs)
-    hello = msgspec.structs.replace(hello, stream_credit=LOCAL_CREDIT_BYTES)
+    hello = msgspec.structs.replace(hello, stream_credit=LOCAL_CREDIT_BYTES, frame_bytes_max=LOCAL_FRAME_BYTES_MAX)
     link = Link(
         wire,
         hello,

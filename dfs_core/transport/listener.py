@@ -31,6 +31,7 @@ from dfs_core.limits import (
     JOINER_MESSAGE_BYTES_MAX,
     JOINER_REQUESTS_MAX,
     LINKS_MAX,
+    LOCAL_FRAME_BYTES_MAX,
     SHORT_CREDIT_BYTES,
 )
 from dfs_core.model.ids import NodeId
@@ -407,6 +408,7 @@ class ControlListener:
         wire = Wire()
         transport, _ = await asyncio.get_running_loop().connect_accepted_socket(lambda: wire, accepted)
         hello = Hello.of(HelloFields(version=self._version), purpose="control")
+        hello = msgspec.structs.replace(hello, frame_bytes_max=LOCAL_FRAME_BYTES_MAX)
         link = Link(
             wire,
             msgspec.structs.replace(hello, stream_credit=SHORT_CREDIT_BYTES),  # more is granted without a delay here

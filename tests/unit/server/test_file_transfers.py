@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from blake3 import blake3
 
+from dfs_core.client import Client
 from dfs_core.client.transfers.batch import IN_REQUEST_BYTES_MAX
 from dfs_core.encoding.control_messages import (
     EventsDropped,
@@ -20,6 +21,7 @@ from dfs_core.encoding.control_messages import (
     StoreFile,
     StoreFiles,
 )
+from dfs_core.encoding.frame import parse_header
 from dfs_core.errors import Cancelled, FileChanged, FileUnusable, InvalidInput, KeyNotFound, PeerUnreachable
 from dfs_core.limits import BATCH_BYTES_MAX, COPIES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB
 from dfs_core.model.ids import NodeId
@@ -388,3 +390,22 @@ async def test_small_files_that_a_program_stores_at_the_same_time_are_batched(wo
         assert {key: await world.client.retrieve(key) for key in contents} == contents
     groups = [len(call.args[1]) for call in together.call_args_list]
     assert sum(groups) == 80 and len(groups) < 40
+
+
+@pytest.mark.parametrize("announced", [MIB, MIB // 4], ids=["current client", "0.13.0"])
+async def test_a_local_client_gets_frames_as_large_as_it_takes(own_world, monkeypatch, announced):
+    sizes = []
+
+    def parse_and_record(*place):
+        header = parse_header(*place)
+        sizes.append(header.size)
+        return header
+
+    data = os.urandom(2 * MIB)
+    await own_world.use_large_chunks()
+    await own_world.client.store("a", data)
+    monkeypatch.setattr("dfs_core.transport.link.LOCAL_FRAME_BYTES_MAX", announced)
+    monkeypatch.setattr("dfs_core.transport.streams.parse_header", parse_and_record)
+    async with await Client.connect(own_world.control) as client:
+        assert await client.retrieve("a") == data
+    assert max(sizes) == announced
