@@ -43,10 +43,18 @@ class Browser:
                 answer = await self._socket.receive_json()
                 if answer.get("method") == "Browser.downloadProgress":
                     self.download_states.add(answer["params"]["state"])
+                if answer.get("method") == "Page.javascriptDialogOpening":
+                    await self._leave_page(answer)
                 if answer.get("id") == self._serial:
                     assert "error" not in answer, answer
                     result: dict[str, Any] = answer["result"]
                     return result
+
+    async def _leave_page(self, dialog: dict[str, Any]) -> None:
+        """Agree to leave a page with unfinished uploads. The open question would block all later tests."""
+        request = {"id": 0, "method": "Page.handleJavaScriptDialog", "params": {"accept": True}}
+        await self._socket.send_json(request | {"sessionId": dialog["sessionId"]})
+        assert dialog["params"]["type"] == "beforeunload", dialog
 
     async def attach(self) -> None:
         """Open a blank page and direct all further calls to it."""

@@ -248,21 +248,6 @@ async def test_an_upload_replaces_a_file_whose_accents_are_stored_decomposed(wor
     assert await contents(world) == {"cafe\u0301.txt": b"new"}
 
 
-async def test_an_interrupted_upload_leaves_the_old_file_and_continues_with_the_connection(world, page, key, tmp_path):
-    await world.put("film.bin", data=b"old")
-    await page.load(login_link(page.url, key))
-    await page.network(upload_bytes_per_s=20_000)
-    await page.choose(local_file(tmp_path / "film.bin", data := bytes(3_000_000)))
-    await page.click("Replace")
-    await page.expect("document.querySelector('progress').value > 0")
-    await page.network(offline=True)
-    await page.shows("The drive does not answer.")
-    assert await contents(world) == {"film.bin": b"old"}
-    await page.network()
-    await page.shows("1 file uploaded")
-    assert await contents(world) == {"film.bin": data}
-
-
 async def test_rename_move_and_delete_touch_only_what_the_user_has_seen_and_can_be_undone(world, page, key):
     await world.put("a.txt", "b.txt", data=b"top")
     await world.put("box/a.txt", "box/deep/c.txt", "box/long gone.txt", data=b"box")

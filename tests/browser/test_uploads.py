@@ -125,6 +125,18 @@ async def test_uploads_outlast_an_absent_drive_and_lost_answers(world, page, lin
     assert await contents(world) == dict.fromkeys("abcde", b"")
 
 
+async def test_an_interrupted_upload_leaves_the_old_file_and_continues_with_the_connection(world, page, link, tmp_path):
+    await world.put("film.bin", data=b"old")
+    link.limit = MIB  # Chromium's emulated offline mode would let the upload finish
+    await page.choose(file := local_file(tmp_path / "film.bin", bytes(3 * MIB)))
+    await page.click("Replace")
+    await page.shows(WAITS)
+    assert await contents(world) == {"film.bin": b"old"}
+    link.mend()
+    await page.shows("1 file uploaded")
+    assert await is_stored(world, file)
+
+
 async def test_an_upload_waits_for_a_new_login(world, page, key, link, tmp_path):
     await world.put("a.txt")
     await page.choose(file := local_file(tmp_path / "a.txt", b"new"))
