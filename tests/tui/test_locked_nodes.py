@@ -54,7 +54,7 @@ async def test_a_waiting_node_takes_a_secret_that_appears_nowhere(own_world, wit
             first, second, *rest = sheet.splitlines()
             for line in (first, second):
                 await drive.enter(line)
-                await drive.until(lambda: "Unlocking" not in drive.text)
+                await drive.until(lambda: drive.app.focused.value.endswith(" "))  # ready for the next line
             await drive.paste("\n".join(rest))
         else:
             await drive.type(PASSPHRASE)
