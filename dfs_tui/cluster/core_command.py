@@ -21,6 +21,8 @@ class CoreCommand(NamedTuple):
     @property
     def has_secrets(self) -> bool:
         """Whether a sheet, passphrase or invitation may appear on the terminal while it runs."""
+        if self.arguments[:2] == ("recovery", "lift"):
+            return False
         return self.arguments[0] in ("autolock", "init", "invite", "join", "recovery", "unlock")
 
     def words(self, program: Sequence[str], node_options: Sequence[str]) -> list[str]:

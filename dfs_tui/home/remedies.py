@@ -6,10 +6,12 @@ node supplies only values, such as an id or a folder, and never the command.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dfs_core.errors import DfsError
 from dfs_core.problems import cluster_kinds as cluster
 from dfs_core.problems import health_kinds as health
 from dfs_core.problems import machine_kinds as machine
@@ -21,6 +23,7 @@ from dfs_core.problems.kinds import kind_of
 from dfs_core.problems.problem import Problem
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.core_command import CoreCommand
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.nodes.state import NodeRow, node_rows
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import Choice
@@ -144,15 +147,23 @@ def _request(label: str, send: Callable[[Client, str], Awaitable[object]], *fixe
 def _service(label: str, verb: str) -> Step:
     """Return the step that runs `dfs-core service VERB` for this machine's default node."""
 
-    def step(app: DfsApp, problem: Problem) -> Choice | None:
-        from dfs_core.local.service import has_service_manager
+    async def offer(app: DfsApp, problem: Problem) -> None:
+        from dfs_tui.own_node.commands import default_service_command
 
-        if app.bridge.source.node_options != () or app.bridge.view.can_run_nodes or not has_service_manager():
+        is_for_sync = problem.kind == machine.SYNC_SERVICE_FAILING.name
+        try:
+            command = await asyncio.to_thread(default_service_command, verb, for_sync=is_for_sync)
+        except DfsError as error:
+            app.to_do.show_message(str(error), Level.WARNING)
+        else:
+            app.terminal.offer(label, [problem.statement], command)
+
+    def step(app: DfsApp, problem: Problem) -> Choice | None:
+        if app.bridge.source.node_options != () or app.bridge.view.can_run_nodes:
             return None
-        is_system = app.terminal.system_node is not None and problem.kind != machine.SYNC_SERVICE_FAILING.name
-        arguments = ("service", verb, "--system") if is_system else ("service", verb)
-        command = CoreCommand(arguments, sudo=is_system and app.terminal.is_system_node, selects_node=False)
-        return Choice(label, partial(app.terminal.offer, label, [problem.statement], command))
+        if not problem.remedy.text:  # the check has found that no service is possible here
+            return None
+        return Choice(label, lambda: app.to_do.run(offer(app, problem), "remedy"))
 
     return step
 

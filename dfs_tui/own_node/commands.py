@@ -12,7 +12,7 @@ from dfs_core.local.service import installed_services
 from dfs_core.local.service_host import user_name
 from dfs_core.local.state import is_node_running
 from dfs_core.node_record import DEFAULT_SERVICE
-from dfs_core.paths import local_cluster_of
+from dfs_core.paths import default_node, local_cluster_of
 from dfs_core.system_node import may_use, system_node_in
 from dfs_tui.cluster.core_command import CoreCommand
 
@@ -92,6 +92,16 @@ def service_of(data_dir: Path) -> Service | None:
 def service_command(managed: Service, *arguments: str) -> CoreCommand:
     unit = () if managed.name == DEFAULT_SERVICE else ("--unit", managed.name)
     return _command("service", *arguments, *unit, system=managed.system)
+
+
+def default_service_command(verb: str, *, for_sync: bool) -> CoreCommand:
+    """Return `service VERB` for the default node, or for the sync service, which is always the user's own."""
+    data_dir = None if for_sync else default_node()
+    if data_dir is None:
+        return _command("service", verb)
+    if managed := service_of(data_dir):
+        return service_command(managed, verb)
+    return _command("service", verb, system=system_node_in(data_dir) is not None)
 
 
 def _command(*arguments: str, system: bool = False) -> CoreCommand:

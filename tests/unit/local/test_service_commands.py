@@ -31,6 +31,7 @@ from dfs_core.rejection_mark import rejection_message
 from dfs_core.server.cluster_init import init
 from dfs_core.server.recovery.restore import RestoreResult, SnapshotSummary
 from dfs_core.system_node import system_node
+from dfs_tui.own_node.commands import default_service_command
 
 
 @pytest.fixture
@@ -59,6 +60,12 @@ def installed(*words: str | Path) -> ServicePlan:
     plan = service("dfs", system=False).installed_plan()
     assert plan is not None
     return plan
+
+
+def test_the_dashboard_repairs_a_service_under_its_own_name(machine):
+    assert run("service", "install", "--unit", "attic").exception is None
+    assert default_service_command("install", for_sync=False).arguments == ("service", "install", "--unit", "attic")
+    assert default_service_command("install", for_sync=True).arguments == ("service", "install")
 
 
 def test_installing_again_keeps_each_option_until_it_is_replaced_or_dropped(machine):
