@@ -10,6 +10,7 @@ from dfs_core.autolock.disk_key import forget
 from dfs_core.autolock.slots import read_slots
 from dfs_core.local import LocalCluster
 from dfs_core.local.cluster import SHEET_NAME
+from tests.support import manual
 from tests.support.cli import Cli
 
 pytestmark = pytest.mark.needs("sqlite3mc", "tmpfs", "linux")
@@ -96,3 +97,23 @@ def test_a_passphrase_unlocks_the_nodes_that_have_it(make_cluster, tmp_path):
     assert encrypted(cluster) == directories(cluster)
     cli.ok("unlock", "--file", cluster.root / SHEET_NAME)
     assert cli.ok("unlock") == b"no node of the local cluster is locked\n"
+
+
+def test_the_backup_script_of_the_manual_waits_until_its_node_is_unlocked(make_cluster, tmp_path):
+    cluster, cli = make_cluster(1), Cli(tmp_path)
+    turn_on(cli, cluster)
+    cut_power(cluster)
+    assert cli.run("local", "up").returncode == 18
+    # The node is unlocked in the first pause, instead of the ten seconds passing.
+    script = f"""
+        set +e
+        export HOME="$PWD"
+        echo evening > letter.txt
+        sleep() {{ [ $1 != 10 ] || dfs-core unlock --file ../passphrase; }}
+        alias notify-send=echo
+        ({manual.blocks("home-backup.md", "dfs-backup.sh")}) && dfs-core cat backups/laptop/letter.txt
+    """
+    with manual.shell_environment(tmp_path) as shell:
+        done = manual.run(script, shell | {"DFS_HOME": str(cli.home)}, tmp_path / "user")
+    assert done.returncode == 0, done
+    assert done.stdout.endswith("is unlocked\nevening\n")
