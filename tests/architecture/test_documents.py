@@ -6,6 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from dfs_core import __version__
+from dfs_core.catalog.schema import NEWEST_VERSION
+from dfs_core.store.data_dir import FORMAT
+from dfs_core.transport.hello import PROTOCOL_MAX
 from tests import ablations
 from tools.manual import cli, json_page, permissions, problems, settings
 
@@ -108,6 +112,10 @@ def test_the_figures_of_the_readme_are_those_of_the_performance_page():
     assert headline
     assert headline <= table_cells(text_of("docs/performance.md"))
     assert not re.search(r"^[^|\n]*(?<!S)\d", speed, re.MULTILINE), "figures outside the tables would not be checked"
+
+
+def test_the_table_of_formats_has_those_of_this_release():
+    assert f"| {__version__} | {PROTOCOL_MAX} | {FORMAT} | {NEWEST_VERSION} |" in text_of("docs/reference/releases.md")
 
 
 def test_the_index_of_decisions_lists_every_decision():

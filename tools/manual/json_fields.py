@@ -86,8 +86,8 @@ COMMON: dict[str, str] = {  # fields that have the same meaning in several objec
     "reasons": "texts that explain the health state",
     "problems": "the [problems](problems.md) of the cluster, the gravest first; null or empty from an older node",
     "findings": (
-        "the `reasons` as objects with `problem`, `advice`, `kind` (`unreachable`, `storage_failed`, `copies`,"
-        " `counting`, `earlier`, `few_nodes`, `locked` or empty) and"
+        "the `reasons` as objects with `problem`, `advice`, `kind` (`unreachable`, `storage_failed`, `disk_lost`,"
+        " `locked`, `copies`, `counting`, `earlier`, `few_nodes`, `single_copies` or empty) and"
         " `nodes` (short ids); empty from a node older than 0.11.0"
     ),
     "capacity": "storage space that the node makes available to the cluster",
