@@ -32,7 +32,7 @@ from dfs_core.transport.control_socket import find_control_socket
 from dfs_core.transport.link import connect_local
 from dfs_core.transport.sockets import owner_of, user_name
 from dfs_core.util.format import shell_word
-from dfs_core.util.shield import shield
+from dfs_core.util.shield import finish_future
 
 Result = TypeVar("Result")
 
@@ -149,7 +149,8 @@ class NodeProcesses:
             return begun
 
         try:
-            return await _run_to_completion(begin)  # a running node must be recorded, or it could never be stopped
+            # A running node must be recorded, or it could never be stopped.
+            return await finish_future(asyncio.get_running_loop().run_in_executor(None, begin))
         except OSError as error:
             reason = f"{plan.folder} cannot be used: {error.strerror or error}. Check whether its disk is connected"
             raise NodeFailed(record.name, reason) from error
@@ -267,18 +268,6 @@ def _member_in(data_dir: Path, record: NodeRecord) -> str:
         return str(marker_of(data_dir).node)
     except DfsError:
         return record.node_id
-
-
-async def _run_to_completion(work: Callable[[], Result]) -> Result:
-    """Run `work` in a thread. If the call is cancelled, still wait for `work`, so that it never runs unlocked."""
-    running = asyncio.get_running_loop().run_in_executor(None, work)
-    try:
-        return await shield(running)
-    except asyncio.CancelledError:
-        while not running.done():
-            with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.wait([running])
-        raise
 
 
 def _to_dial(known: Sequence[NodeRecord], name: str) -> list[NodeRecord]:

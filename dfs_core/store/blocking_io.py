@@ -16,7 +16,7 @@ from functools import partial
 from typing import ParamSpec, TypeVar
 
 from dfs_core.model.ids import Address
-from dfs_core.util.shield import shield
+from dfs_core.util.shield import finish_future
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -70,21 +70,6 @@ async def finish_in_thread(call: Callable[P, T], /, *args: P.args, **kwargs: P.k
 async def finish_in(threads: Executor | None, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Run `call` like `finish_in_thread`, but in the executor `threads`. None selects the event loop's default."""
     return await finish_future(asyncio.get_running_loop().run_in_executor(threads, partial(call, *args, **kwargs)))
-
-
-async def finish_future(running: asyncio.Future[T]) -> T:
-    """Wait for a future. If cancelled, keep waiting until it is done, then raise CancelledError."""
-    try:
-        return await shield(running)
-    except asyncio.CancelledError:
-        while not running.done():
-            try:
-                await asyncio.wait([running])
-            except asyncio.CancelledError:  # cancelled again: keep waiting
-                continue
-        if not running.cancelled():
-            running.exception()  # mark the exception as retrieved, so that asyncio does not log it
-        raise
 
 
 class InlineRunner:

@@ -56,7 +56,7 @@ from dfs_core.transport.link import Link
 from dfs_core.transport.sender_authorization import refusal
 from dfs_core.transport.sockets import mark_as_bulk, readable
 from dfs_core.util import cipher_speed
-from dfs_core.util.shield import shield
+from dfs_core.util.shield import shield, wait_despite_cancellation
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -160,7 +160,7 @@ class Lane:
         self.drop()
         self.link.lanes.discard(self)
         if self._running is not None:
-            await _wait_for_thread(self._running)
+            await wait_despite_cancellation(self._running)
         self._connection.close()
 
     async def _run(self, call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
@@ -173,7 +173,7 @@ class Lane:
             return await shield(running)
         except asyncio.CancelledError:
             self.drop()
-            await _wait_for_thread(running)
+            await wait_despite_cancellation(running)
             raise
         except OSError as error:
             self.drop()
@@ -309,15 +309,6 @@ def _set_timeout(connection: socket.socket, seconds: float) -> None:
     limit = _timeval().pack(int(seconds), int(seconds % 1 * 1_000_000))
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, limit)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, limit)
-
-
-async def _wait_for_thread(running: asyncio.Future[Any]) -> None:
-    """Wait until the thread's future is done, ignoring any cancellation of the current task."""
-    while not running.done():
-        with contextlib.suppress(asyncio.CancelledError):
-            await asyncio.wait([running])
-    if not running.cancelled():
-        running.exception()  # mark the exception as retrieved, so that asyncio does not log it
 
 
 _log = logging.getLogger(__name__)

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from typing import TypeVar
+from contextlib import suppress
+from typing import Any, TypeVar
 
 T = TypeVar("T")
 
@@ -38,3 +39,22 @@ def shield(work: Awaitable[T]) -> asyncio.Future[T]:
     inner.add_done_callback(copy_outcome)
     outer.add_done_callback(forget)
     return outer
+
+
+async def finish_future(work: Awaitable[T]) -> T:
+    """Return the result of `work`. If cancelled, keep waiting until it is done, then raise CancelledError."""
+    running = asyncio.ensure_future(work)
+    try:
+        return await shield(running)
+    except asyncio.CancelledError:
+        await wait_despite_cancellation(running)
+        raise
+
+
+async def wait_despite_cancellation(running: asyncio.Future[Any]) -> None:
+    """Wait until `running` is done. Ignores its outcome, and every cancellation of the current task."""
+    while not running.done():
+        with suppress(asyncio.CancelledError):
+            await asyncio.wait([running])
+    if not running.cancelled():
+        running.exception()  # a retrieved error is not logged

@@ -24,8 +24,9 @@ from dfs_core.model.placement import holders
 from dfs_core.model.storage_state import HUNG_S
 from dfs_core.server import Node
 from dfs_core.store import local_backend, object_backend, object_directory_client
-from dfs_core.store.blocking_io import finish_future, finish_in
+from dfs_core.store.blocking_io import finish_in
 from dfs_core.store.durable_io import Disk
+from dfs_core.util.shield import finish_future
 from tests.support.virtual_time import advance, advance_until
 from tests.world import CHUNK, World
 
@@ -60,7 +61,7 @@ class FailingDisk(Disk):
                 await asyncio.sleep(1)
 
         if self.hangs or self.delay_s:
-            await finish_future(asyncio.ensure_future(wait()))
+            await finish_future(wait())
         return await finish_in(threads, call, *arguments, **named)
 
 

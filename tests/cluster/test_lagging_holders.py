@@ -13,7 +13,7 @@ from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.files.batch_reader import read_batch
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
-from dfs_core.store.blocking_io import finish_future
+from dfs_core.util.shield import finish_future
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
 

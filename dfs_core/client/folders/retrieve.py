@@ -74,7 +74,7 @@ from dfs_core.client.units.sqlite.stored_journals import fitting_journals
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, PeerError
 from dfs_core.model.ids import normal_forms, to_nfc
-from dfs_core.util.shield import shield
+from dfs_core.util.shield import finish_future
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -262,16 +262,6 @@ async def _entries(page_after: _Pages, first: KeyPage) -> AsyncIterator[KeyEntry
         if not page.after:
             return
         page = await with_reconnect(functools.partial(page_after, page.after))
-
-
-async def _to_its_end(work: Awaitable[_Result]) -> _Result:
-    """Await `work`, and let a cancellation wait for its end, since its thread continues anyway."""
-    task = asyncio.ensure_future(work)
-    try:
-        return await shield(task)
-    except asyncio.CancelledError:
-        await asyncio.wait([task])
-        raise
 
 
 class _ExistingKind(Enum):
@@ -511,7 +501,7 @@ class _TreeDownloader:
             if one.known
         ]
         async with self._writing:
-            return await _to_its_end(self._write_small_files(arrived))  # the files that it writes must be reported
+            return await finish_future(self._write_small_files(arrived))  # the files that it writes must be reported
 
     async def _write_small_files(self, arrived: list[DownloadedFile]) -> set[str]:
         named = await asyncio.to_thread(write_batch, arrived, self._afterwards)
@@ -659,7 +649,7 @@ class _TreeDownloader:
                 except (*PER_FILE_ERRORS, OSError, ValueError) as error:
                     failed.append((entry, error))
 
-        await _to_its_end(asyncio.to_thread(work_on_all))  # its directories must still get their final permissions
+        await finish_future(asyncio.to_thread(work_on_all))  # its directories must still get their final permissions
         for entry, error in failed:
             with self._per_file_errors(entry):
                 raise error

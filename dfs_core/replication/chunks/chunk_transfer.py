@@ -70,7 +70,7 @@ from dfs_core.replication.chunks.reported_space import ReportedSpace
 from dfs_core.replication.chunks.target_copies import TargetCopies
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.base import Buffer, ChunkStore
-from dfs_core.store.blocking_io import finish_future
+from dfs_core.util.shield import finish_future
 
 Item = TypeVar("Item")
 
@@ -526,7 +526,7 @@ class _Replication:
             self._has_ended = True
             for task in self._sends:
                 task.cancel()
-            await finish_future(asyncio.ensure_future(self._wait_for_prompt_sends()))
+            await finish_future(self._wait_for_prompt_sends())
             raise
         self._watch_remaining_sends()
         for each in self._transfers:

@@ -79,7 +79,8 @@ from dfs_core.replication.files.chunk_encoding import PLAIN, sealed_size
 from dfs_core.replication.files.client_memory import ByteSource, ClientMemory, Prefetch, Section
 from dfs_core.replication.files.compression import Compression, FileEncoder
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.store.blocking_io import finish_future, finish_in_thread
+from dfs_core.store.blocking_io import finish_in_thread
+from dfs_core.util.shield import finish_future
 
 # Small chunks are sent in batches of up to this size, or of a third of the upload's window if that is less. A larger
 # chunk is a batch of its own.

@@ -44,7 +44,7 @@ from dfs_core.server.autolock.kept_keys import KeptKey, KeptKeys, rules_in, save
 from dfs_core.server.autolock.key_request import REPLY_TIMEOUT_S, ticket_digest
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.exchange import Exchange
-from dfs_core.util.shield import shield
+from dfs_core.util.shield import finish_future
 from dfs_core.util.task_record import TaskRecord
 
 STARTUP_S = 3.0  # until then, this node may not have connected to a running node, or have learned of a removal
@@ -178,11 +178,7 @@ class Keeper:
                 await asyncio.to_thread(save_kept_keys, self._directory, encoded)
             self._kept.keys, self._saved = keys, encoded
 
-        saving = asyncio.ensure_future(save())
-        try:
-            await shield(saving)
-        finally:
-            await asyncio.wait([saving])
+        await finish_future(save())
 
     # -- unlocking
 

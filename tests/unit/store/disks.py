@@ -8,8 +8,9 @@ from pathlib import Path
 from unittest.mock import patch
 
 from dfs_core.store import local_backend
-from dfs_core.store.blocking_io import finish_future, finish_in
+from dfs_core.store.blocking_io import finish_in
 from dfs_core.store.durable_io import Disk
+from dfs_core.util.shield import finish_future
 
 
 def file_of(folder, address):
@@ -24,7 +25,7 @@ async def hanging(disk: Path) -> AsyncIterator[None]:
     async def in_thread(threads, call, /, *arguments, **named):
         paths = (each for each in vars(getattr(call, "__self__", call)).values() if type(each) is str)
         if any(path.startswith(f"{disk}/") for path in paths):
-            await finish_future(asyncio.ensure_future(responds.wait()))
+            await finish_future(responds.wait())
         return await finish_in(threads, call, *arguments, **named)
 
     with patch.object(local_backend, "finish_in", in_thread):
