@@ -86,7 +86,7 @@ def estimate_capacity(
     a chunk can no longer get `copies` copies (0 means all `wanted` copies).
     """
     layout = layout.without_intermittent
-    storing = sorted(each.node for each in layout.storing() if each.node in spaces)
+    storing = sorted(layout.storing_nodes.intersection(spaces))
     rounded = tuple(
         (node, NodeSpace(_rounded(space.own_bytes), space.disk, _rounded(space.disk_bytes)))
         for node, space in ((node, spaces[node]) for node in storing)

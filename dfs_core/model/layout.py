@@ -104,6 +104,11 @@ class Layout:
         return self._storing
 
     @cached_property
+    def storing_nodes(self) -> frozenset[NodeId]:
+        """The ids of the members that chunks are placed on."""
+        return frozenset(member.node for member in self._storing)
+
+    @cached_property
     def possible_holders(self) -> frozenset[NodeId]:
         """The members that may hold chunks, including those that are out or draining."""
         return frozenset(member.node for member in self.members if member.stores_chunks and member.listed)

@@ -86,7 +86,7 @@ class VaultReceipts:
             kept = await asyncio.to_thread(self._catalog.snapshots)
             await self._ask(node, vault)
             await self._record(node, vault, kept)
-            if kept and layout.vault_copies and any(each.node == node for each in layout.storing()):
+            if kept and layout.vault_copies and node in layout.storing_nodes:
                 await self._offer(node, vault, kept[-1], layout)
             vault.failures = 0
             vault.task.succeeded()

@@ -63,7 +63,7 @@ def cluster_capacity(layout: Layout, reports: Reports) -> Room:
     disk can hold. The estimate then assumes as many copies as the remaining nodes can make.
     """
     spaces = {node: space for node, space in free_spaces(layout, reports).items() if node in reports}
-    storing = {each.node for each in layout.storing() if each.node in spaces}
+    storing = layout.storing_nodes.intersection(spaces)
     if not storing:
         return Room()
     permanent = storing - layout.intermittent

@@ -426,7 +426,7 @@ def _write_quorum(context: FullContext, copies: int) -> int:
     node is unreachable, or the storage of one of the two has failed.
     """
     layout = context.members.layout
-    others = {member.node for member in layout.storing()} - {context.node}
+    others = layout.storing_nodes - {context.node}
     voters = {NodeId(voter) for voter in context.consensus.configuration.voters}
     if layout.expected_copies(copies) == 2 and voters & layout.witnesses:
         usable = context.usable_nodes()

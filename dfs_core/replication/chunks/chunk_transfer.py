@@ -794,4 +794,4 @@ class _Replication:
 
     def _retry_candidates(self, transfer: _ChunkTransfer) -> frozenset[NodeId]:
         """Return the storing nodes to which the chunk could still be sent, including those whose connection failed."""
-        return frozenset(member.node for member in self._layout.storing() if _may_receive(transfer.quorum, member.node))
+        return frozenset(node for node in self._layout.storing_nodes if _may_receive(transfer.quorum, node))

@@ -109,6 +109,6 @@ class CountedCopies:
         """Return a set of holders that was counted for some chunks, and of which too few remain."""
         if self._writer.members_applied is not None:
             await self._writer.members_applied()
-        staying = {member.node for member in self._writer.chunks.layout().storing()}
+        staying = self._writer.chunks.layout().storing_nodes
         counted = (holders for holders, packed in self._by_holders.items() if packed)
         return next((holders for holders in counted if len(holders & staying) < self._needed), None)

@@ -55,7 +55,7 @@ async def find_holders(
     step = _VERIFY_CHUNKS if verify else ASK_CHUNKS_MAX
     for start in range(0, len(addresses), step):
         part = addresses[start : start + step]
-        staying = chunks.reachable().intersection(member.node for member in chunks.layout().storing())
+        staying = chunks.reachable() & chunks.layout().storing_nodes
         known = await chunks.held_by(part, staying, as_of, verify=verify)
         for address in part:
             found[address] = {node for node, held in known.items() if address in held}

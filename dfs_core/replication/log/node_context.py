@@ -78,7 +78,7 @@ class NodeContext:
         if not (failed := self.failed_nodes()):
             return reachable
         working = reachable.difference(failed)
-        return working if any(member.node in working for member in self.members.layout.storing()) else reachable
+        return working if working & self.members.layout.storing_nodes else reachable
 
     @property
     def is_out_of_service(self) -> bool:

@@ -300,7 +300,7 @@ class GcWorker:
             if address not in known and address not in deleting and 0 < size <= SEALED_BYTES_MAX
         }
         # A laptop that sleeps still has its orphans.
-        is_complete = self._context.usable_nodes() >= {each.node for each in self._context.members.layout.storing()}
+        is_complete = self._context.usable_nodes() >= self._context.members.layout.storing_nodes
         self.candidates.drop(
             address
             for address in self.candidates.of([Reason.ORPHAN])

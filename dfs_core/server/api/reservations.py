@@ -231,7 +231,7 @@ class SpaceReservations:
         Without a reservation it would fail on full disks, even if the space of failed uploads could be reclaimed.
         """
         context = self._context
-        unreported = {each.node for each in context.members.layout.storing()} - self._reports().keys()
+        unreported = context.members.layout.storing_nodes - self._reports().keys()
         if context.consensus.leader is not None:
             return bool(unreported & (context.peers.alive() | {context.node}))
         if unreported & self._available_nodes():
@@ -324,7 +324,7 @@ class SpaceReservations:
     def _all_copies(self, wanted: int = 0) -> int:
         """Return how many of `wanted` copies the available nodes can make."""
         layout, available = self._context.members.layout.without_intermittent, self._available_nodes()
-        return min(layout.target_copies(wanted), sum(each.node in available for each in layout.storing()))
+        return min(layout.target_copies(wanted), len(layout.storing_nodes.intersection(available)))
 
     async def _reclaim_on_all_nodes(self) -> bool:
         """Make all reachable full nodes delete the chunks of their failed uploads and send a fresh report.

@@ -38,9 +38,7 @@ class AbortedUploads:
         """Pass on the chunks of an upload that failed with `error`."""
         reachable = self._chunks.reachable()
         # If all nodes are reachable, a missed quorum probably means full disks, so the space is needed now.
-        is_hurried = isinstance(error, NotEnoughCopies) and all(
-            member.node in reachable for member in self._chunks.layout().storing()
-        )
+        is_hurried = isinstance(error, NotEnoughCopies) and self._chunks.layout().storing_nodes <= reachable
         if recorded is None:
             self._collector.hint(chunks, Reason.ABORTED, is_hurried=is_hurried)
         else:

@@ -102,7 +102,7 @@ class GcService:
 
         The room that nodes keep for snapshots would not last for a grace period.
         """
-        storing = {each.node for each in self._context.members.layout.without_intermittent.storing()}
+        storing = self._context.members.layout.without_intermittent.storing_nodes
         if 2 * len(storing & self._chunks.space.full_nodes()) >= len(storing):
             await self.worker.release(sizes, is_hurried=True)
             await self._next_pass(REQUEST_WAIT_S)

@@ -94,7 +94,7 @@ class StorageMonitor:
         context = self._context
         if self._watch.current.state != SLOW:
             return False
-        others = context.peers.alive().intersection(member.node for member in context.members.layout.storing())
+        others = context.peers.alive() & context.members.layout.storing_nodes
         return bool(others) and all(context.storage_of(node).state == SLOW for node in others)
 
     def _is_check_due(self) -> bool:

@@ -117,7 +117,7 @@ class RemovalCheck:
         """
         await self.check(node, force)
         layout = self._members.layout
-        if force or all(member.node != node for member in layout.storing()):
+        if force or node not in layout.storing_nodes:
             return
         folders = await asyncio.to_thread(self._catalog.folder_copies)
         if all(layout.durable_copies(copies) > 1 for copies in (0, *folders.values())):

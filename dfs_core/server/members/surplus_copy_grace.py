@@ -91,7 +91,7 @@ class ReturnGrace:
         """Return the running grace period, or an empty one. Nodes that are being emptied keep no surplus copies."""
         if not (returns := self._returns()):
             return GracePeriod()
-        placed = {member.node for member in self._members.layout.storing()}
+        placed = self._members.layout.storing_nodes
         roomy = {node for node, each in reports().items() if each.free >= FREE_FRACTION_MIN * each.capacity}
         return GracePeriod(frozenset(returns), frozenset(placed & roomy), max(returns.values()) + self._kept_s)
 

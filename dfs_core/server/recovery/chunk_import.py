@@ -71,7 +71,7 @@ class ChunkImportApi:
     async def _under_replicated(self, addresses: Sequence[Address], held: dict[NodeId, set[Address]]) -> set[Address]:
         """Return the chunks that have no copy, or fewer than the reachable nodes could give them."""
         targets, layout = await self._chunks.target_copies.for_chunks(addresses), self._chunks.layout()
-        possible = max(1, sum(member.node in held for member in layout.storing()))
+        possible = max(1, len(layout.storing_nodes.intersection(held)))
         return {
             address
             for address in addresses
