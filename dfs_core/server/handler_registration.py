@@ -69,7 +69,7 @@ async def build_dispatcher(
     meter = NodeSpaceMeter(info, local.chunk_store, parts.full.replica.space if parts.full else None)
     for handler in (
         meter,
-        parts.links,
+        parts.bans,
         parts.problems,
         parts.transfers.jobs,
         parts.peer_api,

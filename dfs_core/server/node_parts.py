@@ -30,7 +30,8 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.file_transfers import Transfers
-from dfs_core.server.api.status import LinksApi, StatusSource
+from dfs_core.server.api.peer_bans import PeerBansApi
+from dfs_core.server.api.status import StatusSource
 from dfs_core.server.autolock.keeper import Keeper, machine_digest
 from dfs_core.server.autolock.kept_keys import load_kept_keys
 from dfs_core.server.autolock.key_file_check import KeyFileCheck
@@ -89,7 +90,7 @@ class NodeParts:
     activity: ActivitySharing
     peer_events: PeerEvents
     peer_api: PeerApi
-    links: LinksApi
+    bans: PeerBansApi
     keeper: Keeper
     slot_renewal: SlotRenewal | None  # None without autolock, and while the node has no catalog
     key_file_check: KeyFileCheck | None  # None without autolock
@@ -229,8 +230,8 @@ async def build_node_parts(
         context.tasks.add(task)
     if info.disks is not None:
         context.tasks.add_source(info.disks.tasks)
-    links = LinksApi(context)
-    for part in (rollback_check, chunk_service.scrub, chunk_service.worker_pool, hold, role, links, key_file_check):
+    bans = PeerBansApi(context)
+    for part in (rollback_check, chunk_service.scrub, chunk_service.worker_pool, hold, role, bans, key_file_check):
         if part is not None:
             problems.check_node(part.problems)
     problems.check_node(screening.problems)
@@ -299,7 +300,7 @@ async def build_node_parts(
         activity=activity,
         peer_events=peer_events,
         peer_api=peer_api,
-        links=links,
+        bans=bans,
         keeper=keeper,
         slot_renewal=slot_renewal,
         key_file_check=key_file_check,
