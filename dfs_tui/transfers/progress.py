@@ -41,7 +41,7 @@ from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, FileStored, Found, KeyEntry, Problem, Retrieved, Root, StoreSettled
-    from dfs_core.client.folders.store import Turn
+    from dfs_core.client.folders.folder_uploader import Turn
     from dfs_core.client.progress.jobs import RunningJob
     from dfs_tui.transfers.own_job import OwnJob
     from dfs_tui.transfers.state import DownloadRequest, UploadRequest

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from dfs_core.client import DfsError
-from dfs_core.client.folders.store import no_turn
+from dfs_core.client.folders.folder_uploader import no_turn
 from dfs_core.client.progress.jobs import RunningJob
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster import events

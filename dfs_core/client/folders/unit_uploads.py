@@ -46,8 +46,8 @@ from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
+    from dfs_core.client.folders.folder_uploader import UploadCandidate
     from dfs_core.client.folders.state.sync_base import SyncBase
-    from dfs_core.client.folders.store import UploadCandidate
     from dfs_core.encoding.control_messages import KeyEntry
 
     Candidates = AsyncIterator[UploadCandidate]

@@ -17,7 +17,8 @@ from dfs_core.errors import VersionChanged
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
-    from dfs_core.client.folders.store import ChangeScanner, UploadCandidate
+    from dfs_core.client.folders.folder_uploader import UploadCandidate
+    from dfs_core.client.folders.store import ChangeScanner
     from dfs_core.client.folders.unit_uploads import UnitUploads
     from dfs_core.client.local_files.found_files import Found
     from dfs_core.encoding.control_messages import KeyEntry

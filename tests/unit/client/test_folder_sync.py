@@ -21,7 +21,7 @@ from hypothesis import strategies as st
 
 from dfs_core.client import Client, FileUnusable, KeyNotFound, NoMajority, tree
 from dfs_core.client.filename_key_mapping import FOLDER_PART
-from dfs_core.client.folders import store
+from dfs_core.client.folders import folder_uploader, store
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.execute import delete_propagation as remove
 from dfs_core.client.folders.execute import executor
@@ -403,7 +403,10 @@ async def test_a_file_that_vanishes_or_moves_meanwhile_is_no_failure(world, fold
 
     monkeypatch.setattr(tree, "stat_path", vanishing)
     monkeypatch.setattr(disk, "entries", vanishing_folder)
-    with patch.object(upload_sources, "open_file_blocking", moving), patch.object(store, "open_file_blocking", moving):
+    with (
+        patch.object(upload_sources, "open_file_blocking", moving),
+        patch.object(folder_uploader, "open_file_blocking", moving),
+    ):
         watcher = await synchronise(world, folder, BOTH, delete=True)
     assert watcher.problems == []
     assert await in_store(world) == {"a": b"a", "0": b"z"}
@@ -448,7 +451,7 @@ async def test_a_file_that_grows_while_it_is_stored_is_in_no_conflict_with_itsel
     for _ in range(3):
         with (
             patch.object(upload_sources, "open_file_blocking", growing),
-            patch.object(store, "open_file_blocking", growing),
+            patch.object(folder_uploader, "open_file_blocking", growing),
         ):
             assert not (await synchronise(world, folder, BOTH)).problems
     await synchronise(world, folder, BOTH)
@@ -620,7 +623,7 @@ async def test_files_that_store_r_knows_are_not_read_again(world, folder, monkey
     is_read = {"side_effect": AssertionError("is read")}
     with (
         patch.object(upload_sources, "open_file_blocking", **is_read),
-        patch.object(store, "open_file_blocking", **is_read),
+        patch.object(folder_uploader, "open_file_blocking", **is_read),
     ):
         await store_all(world.client, folder, world.key("k"))
         assert (await synchronise(world, folder)).acts == []

@@ -8,7 +8,8 @@ import pytest
 from dfs_core.client import IfExists, Root
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders import retrieve
-from dfs_core.client.folders.store import FolderUploader, files_to_store
+from dfs_core.client.folders.folder_uploader import FolderUploader
+from dfs_core.client.folders.store import files_to_store
 from dfs_core.client.routine_notes import Routine
 from dfs_core.client.units.git.names import loose_object
 from dfs_core.encoding.control_messages import FileFollows

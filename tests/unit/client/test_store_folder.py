@@ -20,6 +20,7 @@ from hypothesis import strategies as st
 
 from dfs_core.client import Found, KeyEntry, Root, is_unchanged, retrieve_folder, store_roots
 from dfs_core.client.concurrent_work import as_async, run_concurrently
+from dfs_core.client.folders import folder_uploader
 from dfs_core.client.folders import store as many
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHES_IN_FLIGHT
 from dfs_core.client.local_files import confined_disk as disk
@@ -80,13 +81,13 @@ async def test_a_watcher_learns_that_a_file_has_started_before_its_bytes_move(cl
 
 async def test_files_that_have_grown_do_not_make_a_batch_too_large(client, world, tmp_path, monkeypatch):
     fill(tmp_path / "tree", "a", "b", "c")
-    open_now, sizes = many.open_file_blocking, {"a": 6 * MIB, "b": 4 * MIB, "c": 2 * MIB}
+    open_now, sizes = folder_uploader.open_file_blocking, {"a": 6 * MIB, "b": 4 * MIB, "c": 2 * MIB}
 
     def open_grown(path, expected):
         os.truncate(path, sizes[Path(path).name])
         return open_now(path)
 
-    monkeypatch.setattr(many, "open_file_blocking", open_grown)
+    monkeypatch.setattr(folder_uploader, "open_file_blocking", open_grown)
     await store_roots(client, [Root(str(tmp_path / "tree"), "t", True)], Watcher())
     assert [[file.key for file in request.files] for request in world.asked(StoreFiles)] == [["t/a", "t/c"]]
     assert [request.key for request in world.asked(StoreFile)] == ["t/b"]
@@ -95,14 +96,14 @@ async def test_files_that_have_grown_do_not_make_a_batch_too_large(client, world
 async def test_a_file_that_changes_while_its_batch_is_read_is_stored_alone(client, world, tmp_path, monkeypatch):
     for name in "ab":
         write(tmp_path / "tree" / name, b"1" * 3 * MIB)
-    open_now = many.open_file_blocking
+    open_now = folder_uploader.open_file_blocking
 
     def then_it_changes(path, expected):
         source = open_now(path)  # it has read the first block
         Path(path).write_bytes(b"2" * 3 * MIB)
         return source
 
-    monkeypatch.setattr(many, "open_file_blocking", then_it_changes)
+    monkeypatch.setattr(folder_uploader, "open_file_blocking", then_it_changes)
     await store_roots(client, [Root(str(tmp_path / "tree"), "t", True)], Watcher())
     assert world.asked(StoreFiles) == []
     assert [await client.retrieve(f"t/{name}") for name in "ab"] == [b"2" * 3 * MIB] * 2
@@ -123,8 +124,8 @@ async def test_a_deleted_file_is_reported_only_if_its_disk_is_gone(client, tmp_p
 
     monkeypatch.setattr(many, "walk", then_it_vanishes)
     if disk_is_gone:
-        device = many.device_of
-        monkeypatch.setattr(many, "device_of", lambda path: device(path) + 1)
+        device = folder_uploader.device_of
+        monkeypatch.setattr(folder_uploader, "device_of", lambda path: device(path) + 1)
     await store_roots(client, [Root(str(tmp_path / "tree"), "t", True)], watcher)
     assert watcher.done == ["t/b"]
     assert [type(problem.error) for problem in watcher.problems] == [FileUnusable] * disk_is_gone
@@ -145,7 +146,7 @@ async def test_folders_that_are_renamed_meanwhile_are_stored_whole(client, tmp_p
             (tree / "b").rename(tree / "a")
 
     monkeypatch.setattr(disk, "entries", lambda path: (walked and rename(path, "tree/b"), scan(path))[1])
-    for module in (many, upload_sources):
+    for module in (folder_uploader, upload_sources):
         monkeypatch.setattr(
             module, "open_file_blocking", lambda path, _: (walked or rename(path, "b/1"), open_now(path))[1]
         )
@@ -156,10 +157,12 @@ async def test_folders_that_are_renamed_meanwhile_are_stored_whole(client, tmp_p
 
 
 async def test_a_folder_that_is_moved_away_during_the_upload_is_an_error(client, tmp_path, monkeypatch):
-    tree, watcher, open_now = tmp_path / "tree", Watcher(), many.open_file_blocking
+    tree, watcher, open_now = tmp_path / "tree", Watcher(), folder_uploader.open_file_blocking
     fill(tree, "a", "b")
     monkeypatch.setattr(
-        many, "open_file_blocking", lambda path, _: (tree.exists() and tree.rename(tmp_path / "x"), open_now(path))[1]
+        folder_uploader,
+        "open_file_blocking",
+        lambda path, _: (tree.exists() and tree.rename(tmp_path / "x"), open_now(path))[1],
     )
     await store_roots(client, [Root(str(tree), "t", True)], watcher)
     assert [problem.name for problem in watcher.problems] == [str(tree)]

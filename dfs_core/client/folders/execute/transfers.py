@@ -17,11 +17,11 @@ from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.attribute_merge import with_mode
 from dfs_core.client.folders.change_detection import attributes_match
 from dfs_core.client.folders.execute.execution import Execution
+from dfs_core.client.folders.folder_uploader import FolderUploader, UploadCandidate
 from dfs_core.client.folders.name_mapping import looks_like_substitute
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.record.base_entries import uploaded_version
 from dfs_core.client.folders.retrieve import LocalFiles, folder_of, retrieve_entries
-from dfs_core.client.folders.store import FolderUploader, UploadCandidate
 from dfs_core.client.folders.watchers import FullStoreWatcher
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.atomic_file_swap import seems_unchanged

@@ -1,0 +1,448 @@
+"""Upload the files that `put -r` or a sync has chosen: small ones in batches, large ones a few at a time.
+
+An error that affects one file is reported to the watcher, and the other files continue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import stat
+from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from dfs_core.client.api.client import Client
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
+from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.exclusions.excludes import is_ignore_file
+from dfs_core.client.exclusions.ineffective_patterns import ineffective_lines
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.folders.batch_listing_and_hashing import (
+    BATCH_FILES,
+    BATCHES_IN_FLIGHT,
+    BATCHING_RELEASE,
+    CONNECTION_RETRIES_MAX,
+    FIRST_BATCH_FILES,
+    LARGE_BYTES,
+    LARGE_IN_FLIGHT,
+    ProgressDelta,
+    batched,
+    has_stored_content,
+    release_of,
+)
+from dfs_core.client.folders.change_detection import ContentMatch
+from dfs_core.client.folders.comparison_policy import FolderPolicy, VanishedPolicy
+from dfs_core.client.folders.room_refusals import RoomRefusals
+from dfs_core.client.folders.watchers import FullStoreWatcher
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.found_files import Found
+from dfs_core.client.local_files.upload_sources import (
+    FileSource,
+    open_file_blocking,
+    open_found_blocking,
+)
+from dfs_core.client.routine_notes import Routine
+from dfs_core.client.transfers.upload import new_upload_id
+from dfs_core.client.tree import FOLDER_MODE, Problem, is_folder, needs_entry
+from dfs_core.client.units.sqlite.sources import is_whole_by_itself, open_whole_blocking
+from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
+from dfs_core.errors import (
+    DfsError,
+    FileChanged,
+    FileUnusable,
+    NodeNotRunning,
+    NoMajority,
+    NotEnoughCopies,
+    PeerUnreachable,
+    QuotaExceeded,
+)
+from dfs_core.limits import BATCH_BYTES_MAX
+
+if TYPE_CHECKING:
+    from dfs_core.client.folders.state.stat_cache import StatCache
+
+NODE_BATCHING_RELEASE = (0, 8)  # the first release whose nodes batch concurrent uploads with the same `min_copies`
+PEER_WAIT_RELEASE = (0, 2)  # the first release whose nodes wait for peers that have just disconnected
+PEER_WAIT_S = 2.0  # with an older node, the client waits this long for such peers
+
+# A context manager that is entered with the size of a file, or of a batch of small files, before the upload. The caller
+# can use it to let other uploads go first.
+Turn = Callable[[int], contextlib.AbstractAsyncContextManager[None]]
+
+
+def no_turn(_: int) -> contextlib.AbstractAsyncContextManager[None]:
+    return contextlib.nullcontext()
+
+
+class UploadCandidate(NamedTuple):
+    """A local file that may need uploading, its stored version, and how certain it is that the two match.
+
+    `mode` is the mode to store, or None for that of the file. `opener` opens a file that needs special treatment.
+    """
+
+    found: Found
+    entry: KeyEntry | None
+    same: ContentMatch = ContentMatch.NO
+    mode: int | None = None
+    opener: Callable[[Found], FileSource] | None = None
+    attributes: dict[str, str] | None = None
+
+
+class SentFile(NamedTuple):
+    """A local file whose upload may be committed next, with the size, mtime and hash of the version that it creates."""
+
+    found: Found
+    size: int
+    mtime_ns: int
+    hash: str
+
+
+class FolderUploader:
+    """Uploads files concurrently. Small files, symlinks and folder entries go in batches if the node supports that."""
+
+    def __init__(
+        self,
+        client: Client,
+        watcher: FullStoreWatcher,
+        policy: FolderPolicy,
+        *,
+        min_copies: int = 0,
+        turn: Turn = no_turn,
+        stat_cache: StatCache | None = None,
+        on_vanished: Callable[[str], None] = lambda path: None,
+        before_commit: Callable[[Sequence[SentFile]], None] | None = None,
+        refusals: RoomRefusals | None = None,
+    ) -> None:
+        """`stat_cache` records each file that was uploaded or found unchanged by reading it.
+
+        `on_vanished` is called with the path of each file that was deleted or renamed before it could be uploaded.
+        `before_commit` is called in a worker thread with files that have been read, before the node can commit them.
+        With `refusals`, a file that does not fit fails alone.
+        """
+        self._client, self._watcher, self._policy, self._on_vanished = client, watcher, policy, on_vanished
+        self._min_copies, self._turn, self._stat_cache = min_copies, turn, stat_cache
+        self._before_commit = before_commit
+        self._refusals = refusals
+        self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
+        self._large_file_slots = asyncio.Semaphore(LARGE_IN_FLIGHT)
+        self._node_waits_for_peers = False  # whether the node itself waits for its peers
+        self._batched_file_bytes_max = 0
+
+    async def run(self, files: AsyncIterator[UploadCandidate]) -> None:
+        """Upload the files that differ from their stored versions, and report each file to the watcher.
+
+        Raises errors that affect all files, such as NoMajority.
+        """
+        release = release_of(await with_reconnect(self._client.node_version))
+        self._node_waits_for_peers = release >= PEER_WAIT_RELEASE
+        self._batched_file_bytes_max = await with_reconnect(self._client.grouped_bytes_max)
+        if release >= (NODE_BATCHING_RELEASE if self._min_copies else BATCHING_RELEASE):
+            different = self._different(files)
+            batches = batched(different, self._can_batch, _content_size, first=FIRST_BATCH_FILES)
+            await run_concurrently(batches, self._store_each if self._min_copies else self._store_batch)
+        else:
+            await run_concurrently(self._different(files), self._store)
+
+    async def _different(self, files: AsyncIterator[UploadCandidate]) -> AsyncIterator[UploadCandidate]:
+        async for candidate in files:
+            if candidate.same is ContentMatch.SURE and candidate.entry is not None:
+                self._skip_unchanged(candidate.found, candidate.entry)
+            else:
+                yield candidate
+
+    def _can_batch(self, candidate: UploadCandidate) -> bool:
+        """Return whether the file can be uploaded in a batch.
+
+        It must be small. If it may be unchanged, the hash of its stored version must already be known.
+        """
+        _, entry, same, _, opener, attributes = candidate
+        return (
+            opener is None
+            and attributes is None
+            and not self._foreseen_refusal(candidate)
+            and _content_size(candidate) <= self._batched_file_bytes_max
+            and (same is ContentMatch.NO or (entry is not None and bool(entry.hash)))
+        )
+
+    def _expected(self, entry: KeyEntry | None) -> int:
+        """Return the version that the upload expects to replace: 0 for a new key, or -1 for an unconditional upload."""
+        return -1 if not self._policy.conditional_writes else entry.version if entry is not None else 0
+
+    def _skip_unchanged(self, found: Found, entry: KeyEntry) -> None:
+        self._watcher.moved(found.facts.st_size)
+        self._watcher.unchanged(found, entry)
+
+    async def _store(self, candidate: UploadCandidate) -> None:
+        """Upload one file, unless reading it shows that it is unchanged."""
+        found, entry, same, mode, opener, attributes = candidate
+        large = found.facts.st_size > LARGE_BYTES
+        try:
+            async with self._turn(found.facts.st_size), self._large_file_slots if large else contextlib.nullcontext():
+                if is_folder_key(found.key):
+                    await self._store_folder(candidate)
+                elif same is ContentMatch.LIKELY and entry is not None and await self._has_stored_content(found, entry):
+                    self._skip_unchanged(found, entry)
+                elif refusal := self._foreseen_refusal(candidate):
+                    self._watcher.failed(Problem(found.path, refusal, found.key))
+                else:
+                    await self._store_file(
+                        found, self._expected(entry), mode, opener or open_whole_blocking, attributes
+                    )
+        except NotEnoughCopies as error:
+            if self._refusals is None or not error.lacks_room:
+                raise
+            refusal = self._refusals.add(error, _content_size(candidate), is_new=entry is None)
+            self._watcher.failed(Problem(found.path, refusal, found.key))
+        except PER_FILE_ERRORS as error:
+            ignores = self._policy.vanished is VanishedPolicy.IGNORE and isinstance(error, FileUnusable)
+            if ignores and await asyncio.to_thread(_was_deleted, found):
+                self._watcher.moved(found.facts.st_size)  # count the file as done
+                self._on_vanished(found.path)
+            else:
+                self._watcher.failed(Problem(found.path, error, found.key))
+
+    def _foreseen_refusal(self, candidate: UploadCandidate) -> NotEnoughCopies | None:
+        if self._refusals is None:
+            return None
+        return self._refusals.foreseen(candidate.found.key, _content_size(candidate), is_new=candidate.entry is None)
+
+    async def _store_each(self, batch: Sequence[UploadCandidate]) -> None:
+        """Upload small files concurrently, one request each, because a batch request cannot specify `min_copies`.
+
+        The node then batches them itself.
+        """
+        async with self._batch_slots if len(batch) > 1 else contextlib.nullcontext():
+            await run_concurrently(as_async(batch), self._store, BATCH_FILES)
+
+    async def _store_batch(self, batch: Sequence[UploadCandidate]) -> None:
+        """Upload small files in one request. Files that grew or changed while being read are uploaded separately."""
+        if len(batch) == 1:
+            await self._store(batch[0])
+            return
+        async with self._turn(sum(map(_content_size, batch))), self._batch_slots:
+            opened = await asyncio.to_thread(self._read_batch, batch)
+            new: list[tuple[UploadCandidate, FileSource]] = []
+            for candidate, source in opened:
+                if source is None:
+                    continue
+                if (
+                    candidate.same is ContentMatch.LIKELY
+                    and candidate.entry is not None
+                    and source.content_hash() == candidate.entry.hash
+                ):
+                    self._remember(candidate.found, candidate.entry.version, source)
+                    self._skip_unchanged(candidate.found, candidate.entry)
+                else:
+                    new.append((candidate, source))
+            outcomes = await self._send_batch(new) if new else []
+        if outcomes is None:
+            smallest_first = sorted((candidate for candidate, _ in new), key=_content_size)
+            await run_concurrently(as_async(smallest_first), self._store)
+        else:
+            await self._report_stored(new, outcomes)
+        for candidate, source in opened:
+            if source is None:
+                await self._store(candidate)
+
+    def _read_batch(self, batch: Sequence[UploadCandidate]) -> list[tuple[UploadCandidate, FileSource | None]]:
+        """Read a batch like `_read_whole`, and pass its files to `before_commit`. Does blocking I/O."""
+        opened = _read_whole(batch, self._batched_file_bytes_max)
+        if self._before_commit is not None:
+            read = [(one.found, source) for one, source in opened if source and not is_folder_key(one.found.key)]
+            self._before_commit([SentFile(found, one.size, one.mtime_ns, one.content_hash()) for found, one in read])
+        return opened
+
+    def _open(self, found: Found, opener: Callable[[Found], FileSource]) -> FileSource:
+        """Open a file, which is passed to `before_commit` once it has been read. Does blocking I/O."""
+        source = opener(found)
+        if (before_commit := self._before_commit) is not None:
+            sent = partial(SentFile, found, source.size, source.mtime_ns)
+            source.report_hash(lambda content: before_commit([sent(content)]))
+        return source
+
+    async def _send_batch(
+        self, ready: Sequence[tuple[UploadCandidate, FileSource]]
+    ) -> Sequence[FileStored | DfsError] | None:
+        """Return the outcome of each file, or None if they do not fit together."""
+        files = [
+            SmallFile(
+                candidate.found.key,
+                new_upload_id(),
+                source.mtime_ns,
+                source.mode,
+                source.first_block,
+                self._expected(candidate.entry),
+            )
+            for candidate, source in ready
+        ]
+        try:
+            return await self._client.store_files(files)
+        except NotEnoughCopies as error:
+            if not error.lacks_room:
+                raise
+            return None
+
+    async def _report_stored(
+        self, ready: Sequence[tuple[UploadCandidate, FileSource]], outcomes: Sequence[FileStored | DfsError]
+    ) -> None:
+        await asyncio.to_thread(self._remember_stored, ready, outcomes)
+        for (candidate, source), outcome in zip(ready, outcomes, strict=True):
+            if isinstance(outcome, DfsError):
+                self._watcher.failed(Problem(candidate.found.path, outcome, candidate.found.key))
+            elif is_folder_key(candidate.found.key):
+                self._watcher.stored_folder(candidate.found, outcome)
+            else:
+                self._watcher.moved(source.size)
+                await self._report(candidate.found, outcome)
+
+    def _remember_stored(
+        self, ready: Sequence[tuple[UploadCandidate, FileSource]], outcomes: Sequence[FileStored | DfsError]
+    ) -> None:
+        for (candidate, source), outcome in zip(ready, outcomes, strict=True):
+            if isinstance(outcome, FileStored) and not is_folder_key(candidate.found.key):
+                self._remember(candidate.found, outcome.version, source)
+
+    async def _store_folder(self, candidate: UploadCandidate) -> None:
+        """Upload the folder entry of a directory by itself, if it gets one."""
+        if (source := await asyncio.to_thread(_folder_entry, candidate)) is None:
+            return
+        found, expects = candidate.found, self._expected(candidate.entry)
+        outcome = await self._client.store(found.key, b"", mode=source.mode, mtime_ns=source.mtime_ns, expects=expects)
+        self._watcher.stored_folder(found, outcome)
+
+    async def _has_stored_content(self, found: Found, entry: KeyEntry) -> bool:
+        """Read a local file and return whether it has the content of the stored version `entry`."""
+        try:
+            return await has_stored_content(self._client, found, entry, self._stat_cache)
+        except FileChanged:  # the upload will report this, unless the file has stopped changing by then
+            return False
+
+    async def _store_file(
+        self,
+        found: Found,
+        expects: int,
+        mode: int | None,
+        opener: Callable[[Found], FileSource],
+        attributes: dict[str, str] | None,
+    ) -> None:
+        """Upload one file. Retry if it changes while being read, or if the connection to the node is lost."""
+        changes, waits = 1, self._node_waits_for_peers
+        lost: list[PeerUnreachable] = []
+        has_started = False
+        while True:
+            moved = ProgressDelta(self._watcher.moved)
+            try:
+                source = await asyncio.to_thread(self._open, found, opener)
+                if not has_started:  # only now, because no later report would end a file that has vanished
+                    has_started = True
+                    self._watcher.started(found.key)
+                source.mode = source.mode if mode is None else mode
+                outcome = await self._client.store_source(
+                    source,
+                    found.key,
+                    min_copies=self._min_copies,
+                    progress=moved,
+                    expects=expects,
+                    attributes=attributes,
+                )
+                break
+            except FileChanged:
+                if not changes:
+                    raise
+                changes -= 1
+                self._watcher.noted(found.path, Routine(f"{found.path}: changed while it was read; reading it again"))
+            except PeerUnreachable as error:
+                if len(lost) == CONNECTION_RETRIES_MAX:
+                    raise
+                lost.append(error)
+            except (NotEnoughCopies, NoMajority) as error:
+                if waits or isinstance(error, QuotaExceeded):
+                    raise
+                waits = True
+                await asyncio.sleep(PEER_WAIT_S)
+            except NodeNotRunning:
+                if lost:  # the earlier error says whether the file was stored
+                    raise lost[-1] from None
+                raise
+            moved.reset()
+        if source.grown:
+            text = f"{found.path}: grew while it was read; only its first {source.size:,} bytes were stored"
+            self._watcher.noted(found.path, Routine(text))
+        self._remember(found, outcome.version, source)
+        await self._report(found, outcome)
+
+    async def _report(self, found: Found, outcome: FileStored) -> None:
+        self._watcher.stored(found, outcome)
+        for warning in await asyncio.to_thread(ineffective_lines, found.path) if is_ignore_file(found.key) else ():
+            self._watcher.noted(found.path, warning)
+
+    def _remember(self, found: Found, version: int, source: FileSource) -> None:
+        if self._stat_cache is not None and not source.touched:
+            self._stat_cache.remember(found.key, version, source.file_stat, source.began_ns)
+
+
+def _content_size(candidate: UploadCandidate) -> int:
+    return 0 if is_folder_key(candidate.found.key) else candidate.found.facts.st_size
+
+
+def _folder_entry(candidate: UploadCandidate) -> FileSource | None:
+    """Return the folder entry of a directory: the empty file that represents it in the cluster. Does blocking I/O.
+
+    Returns None if the directory has no entry and needs none, because it has files and the usual permissions.
+    """
+    found = candidate.found
+    source = FileSource(found.path, -1, found.facts, b"", began_ns=0)
+    source.mode = candidate.mode or source.mode
+    is_implied = candidate.entry is None and stat.S_IMODE(source.mode) == FOLDER_MODE and not needs_entry(found)
+    return None if is_implied else source
+
+
+@disk.batch()
+def _read_whole(batch: Sequence[UploadCandidate], size_max: int) -> list[tuple[UploadCandidate, FileSource | None]]:
+    """Read small files completely into memory, up to the size limit of one batch in total. Does blocking I/O.
+
+    The result has None for each file that is too large, unreadable or changing; it must be uploaded separately. A
+    directory that gets no folder entry is left out.
+    """
+    opened: list[tuple[UploadCandidate, FileSource | None]] = []
+    bytes_left = BATCH_BYTES_MAX
+    for candidate in batch:
+        if is_folder_key(candidate.found.key):
+            if (source := _folder_entry(candidate)) is None:
+                continue
+        elif (source := _read_one(candidate.found, min(size_max, bytes_left))) is not None:
+            source.mode = source.mode if candidate.mode is None else candidate.mode
+            bytes_left -= source.size
+        opened.append((candidate, source))
+    return opened
+
+
+def _read_one(found: Found, size_max: int) -> FileSource | None:
+    with contextlib.suppress(FileUnusable, FileChanged):
+        if stat.S_ISLNK(found.facts.st_mode):
+            link = open_found_blocking(found)
+            return link if link.size <= size_max else None
+        source = open_file_blocking(found.path, found.facts)
+        try:
+            if source.size <= size_max and is_whole_by_itself(source):
+                source.read_whole()
+                return None if source.grown else source
+        finally:
+            source.release()
+    return None
+
+
+def _was_deleted(found: Found) -> bool:
+    """Return whether the file was deleted, as opposed to missing because its disk was unmounted. Does blocking I/O."""
+    path = Path(found.path)
+    return disk.is_absent(path) and device_of(path.parent) == found.facts.st_dev
+
+
+def device_of(folder: Path) -> int:
+    """Return the device number of a directory, or of its nearest ancestor that still exists. Does blocking I/O."""
+    with disk.confined_to():  # the root may be gone too
+        while not is_folder(folder):
+            folder = folder.parent
+        return disk.lstat(folder, follow=True).st_dev
