@@ -38,11 +38,7 @@ from dfs_core.client.folders.room_refusals import RoomRefusals
 from dfs_core.client.folders.watchers import FullStoreWatcher
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
-from dfs_core.client.local_files.upload_sources import (
-    FileSource,
-    open_file_blocking,
-    open_found_blocking,
-)
+from dfs_core.client.local_files.upload_sources import FileSource, open_file_blocking, open_found_blocking
 from dfs_core.client.routine_notes import Routine
 from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.client.tree import FOLDER_MODE, Problem, is_folder, needs_entry

@@ -22,10 +22,7 @@ from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.connections.read_scope import confirmed_if, confirmed_reads
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.folders.batch_listing_and_hashing import (
-    has_stored_content,
-    release_of,
-)
+from dfs_core.client.folders.batch_listing_and_hashing import has_stored_content, release_of
 from dfs_core.client.folders.change_detection import ContentMatch, KnownFile, compare, has_attributes
 from dfs_core.client.folders.comparison_policy import STORE
 from dfs_core.client.folders.folder_uploader import FolderUploader, UploadCandidate, no_turn
@@ -40,18 +37,11 @@ from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.symlink_following import open_followed
-from dfs_core.client.local_files.upload_sources import (
-    FileSource,
-    translate_read_errors,
-)
+from dfs_core.client.local_files.upload_sources import FileSource, translate_read_errors
 from dfs_core.client.tree import Problem, Root, Walked, confined_to_roots, needs_entry, walk
 from dfs_core.client.units.sqlite.sources import open_whole_blocking
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.errors import (
-    FileChanged,
-    FileUnusable,
-    InvalidInput,
-)
+from dfs_core.errors import FileChanged, FileUnusable, InvalidInput
 from dfs_core.model.ids import as_list
 
 if TYPE_CHECKING:

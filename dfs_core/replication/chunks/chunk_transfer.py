@@ -4,7 +4,7 @@ An upload (`files/chunk_batch.py`) calls `held_by_targets` to find out which chu
 then `replicate` to send the rest. `send_plans` chooses the nodes, a `WriteQuorum` counts the copies of each chunk, and
 the future `OutgoingChunk.durable` resolves when the quorum is reached. A holder that is unreachable or has fallen
 behind (`lagging_holders.py`) is replaced by the next node in the chunk's placement order. Holders that can get a
-chunk from each other take turns (`chain_routes.py`), and a slow one gets its copies later (`holder_speeds.py`).
+chunk from each other take turns (`chain_routes.py`), and a slow one gets its copies later (`slow_holders.py`).
 
 A call of the local chunk store does not end when it is cancelled. An upload must not wait for one that it has given up.
 
@@ -15,34 +15,14 @@ needs consensus.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import (
-    Awaitable,
-    Callable,
-    Coroutine,
-    Iterable,
-    Mapping,
-    Sequence,
-)
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
-from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Any, NamedTuple, TypeVar
 
 from dfs_core.encoding.message_base import Message
-from dfs_core.encoding.peer_messages import (
-    ChunksCopied,
-    CopyChunks,
-    StoreChunk,
-    StoreChunks,
-)
-from dfs_core.errors import (
-    NO_ROOM,
-    DfsError,
-    NotEnoughCopies,
-    PeerUnreachable,
-    StoreError,
-    StoreFull,
-)
+from dfs_core.encoding.peer_messages import ChunksCopied, CopyChunks, StoreChunk, StoreChunks
+from dfs_core.errors import NO_ROOM, DfsError, NotEnoughCopies, PeerUnreachable, StoreError, StoreFull
 from dfs_core.limits import ASK_CHUNKS_MAX, KIB
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
@@ -62,11 +42,13 @@ from dfs_core.replication.chunks.chunk_requests import (
     query_held,
 )
 from dfs_core.replication.chunks.gc_fence import FencePatience, GcFence
-from dfs_core.replication.chunks.holder_speeds import HolderSpeeds, has_succeeded
+from dfs_core.replication.chunks.holder_speeds import HolderSpeeds
 from dfs_core.replication.chunks.lagging_holders import SAMPLE_S, LaggingHolders, Urgency
 from dfs_core.replication.chunks.local_copies import which_intact
+from dfs_core.replication.chunks.outgoing_chunks import ChunkPlacement, ChunkTransfer, OutgoingChunk
 from dfs_core.replication.chunks.pins import ChunkPins
 from dfs_core.replication.chunks.reported_space import ReportedSpace
+from dfs_core.replication.chunks.slow_holders import Sends, SlowHolders
 from dfs_core.replication.chunks.target_copies import TargetCopies
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.base import Buffer, ChunkStore
@@ -85,26 +67,6 @@ def _may_receive(quorum: WriteQuorum, node: NodeId) -> bool:
     That is the case if the node has no copy, and either has not failed or was only unreachable.
     """
     return node not in quorum.holding and isinstance(quorum.failures.get(node), PeerUnreachable | None)
-
-
-@dataclass(slots=True)
-class ChunkPlacement:
-    """The copies that exist so far of one chunk of an upload. `holders` are the nodes with a durable copy."""
-
-    address: Address
-    size: int
-    holders: set[NodeId] = field(default_factory=set)
-    sent_bytes: int = 0
-    as_of: int = 0  # the log index as of which the holders confirmed their copies
-    fully_replicated: bool = False  # whether the target number of copies is reached
-
-
-class OutgoingChunk(NamedTuple):
-    """An encrypted chunk to send. `ChunkManager.replicate` resolves `durable` when it reaches its write quorum."""
-
-    address: Address
-    data: memoryview | bytes
-    durable: asyncio.Future[ChunkPlacement]
 
 
 class ChunkManager:
@@ -406,41 +368,6 @@ class ChunkManager:
         await self._background.close()
 
 
-class _ChunkTransfer:
-    """The state of one chunk while it is being sent to its holders."""
-
-    def __init__(self, chunk: OutgoingChunk, quorum: WriteQuorum, as_of: int) -> None:
-        self.address, self.data, self.durable = chunk
-        self.quorum = quorum
-        self.placement = ChunkPlacement(self.address, len(self.data), as_of=as_of)
-        self.forwarder: NodeId | None = None  # the holder that forwards the chunk to the remaining holders
-        self.queued: list[NodeId] = []  # holders that wait for their turn in the chain
-        self.began: dict[NodeId, float] = {}  # when each holder that is getting the chunk was requested to store it
-        self.took_s: dict[NodeId, float] = {}  # the response times of the holders that have stored it, in that order
-        self.postponed: set[NodeId] = set()  # holders that were not sent the chunk because they are behind
-
-    @property
-    def has_quorum(self) -> bool:
-        return self.quorum.is_reached
-
-    def need(self) -> Urgency:
-        """Return how much the chunk needs one more durable copy."""
-        if self.has_quorum:
-            return Urgency.EXTRA
-        return Urgency.REPLACEABLE if self.quorum.has_spare_node else Urgency.REQUIRED
-
-    def replace(self, node: NodeId) -> None:
-        """Let the next node take the place of a holder that is behind. Its copy counts if it still arrives."""
-        self.quorum.fail(node, PeerUnreachable(str(node), "it has not completed its earlier writes"))
-        self.began.pop(node, None)
-
-    def count_copies(self) -> None:
-        """Update the set of durable holders, and resolve the chunk's future once the write quorum is reached."""
-        self.placement.holders = set(self.quorum.holding)
-        if self.has_quorum and not self.durable.done():
-            self.durable.set_result(self.placement)
-
-
 class _Step(NamedTuple):
     """How `node` gets a chunk: from the holder `source`, or from this node. The flags are as in StoreChunk."""
 
@@ -467,22 +394,20 @@ class _Replication:
         self._contiguous, self._requested_copies = contiguous, copies
         self._layout = chunks.layout()
         self._copies = self._layout.target_copies(copies)
-        self._transfers: list[_ChunkTransfer] = []
+        self._transfers: list[ChunkTransfer] = []
         self._size_bytes = sum(len(chunk.data) for chunk in outgoing)
         self._is_chained = chunks.routes.is_worthwhile(self._size_bytes)
-        self._slow = self._slow_at_start = chunks.slow_holders(self._size_bytes)
-        is_new = not any(known.values())  # a slow holder was not queried, and a probe must not repeat a chunk
-        probed = {node for node in self._slow if is_new and chunks.speeds.claim_probe(node)}
-        plans = chunks.send_plans((chunk.address for chunk in outgoing), needed, copies, self._slow - probed)
+        self._sends: Sends = {}
+        self._slow = SlowHolders(chunks, self._size_bytes, self._transfers, self._sends)
+        probed = self._slow.claim_probes(known)
+        plans = chunks.send_plans((chunk.address for chunk in outgoing), needed, copies, self._slow.nodes - probed)
         full_nodes = chunks.space.full_nodes() - {chunks.node}  # trying the local chunk store costs nothing
         for chunk in outgoing:
             order, copies = plans[chunk.address]
             quorum = WriteQuorum(order, copies=copies, needed=needed)
             if full := [node for node in order if node in full_nodes]:
                 self._pass_over(full, chunk, quorum, spare_nodes=len(order) - needed)
-            self._transfers.append(_ChunkTransfer(chunk, quorum, as_of))
-        self._sends: dict[asyncio.Task[None], tuple[NodeId, Sequence[_ChunkTransfer]]] = {}
-        self._replaced: set[asyncio.Task[None]] = set()  # the sends to holders that have fallen behind
+            self._transfers.append(ChunkTransfer(chunk, quorum, as_of))
         self._has_ended = False
 
     def _pass_over(self, full: Sequence[NodeId], chunk: OutgoingChunk, quorum: WriteQuorum, spare_nodes: int) -> None:
@@ -505,13 +430,12 @@ class _Replication:
         reconnect = ReconnectWait(chunks.peers)
         try:
             while True:
-                self._slow = chunks.slow_holders(self._size_bytes)
-                self._replace_lagging_holders()
+                self._slow.update()
                 self._send()
                 for each in self._transfers:
                     each.count_copies()
                 below_quorum = [each for each in self._transfers if not each.has_quorum]
-                if self._awaits_send(below_quorum) or self._needs_lagging_holder(below_quorum):
+                if self._slow.must_wait(below_quorum):
                     await self._process_responses()
                 elif not below_quorum:
                     break
@@ -526,67 +450,13 @@ class _Replication:
             self._has_ended = True
             for task in self._sends:
                 task.cancel()
-            await finish_future(self._wait_for_prompt_sends())
+            await finish_future(self._slow.wait_for_prompt_sends())
             raise
-        self._watch_remaining_sends()
+        self._slow.watch_remaining_sends()
         for each in self._transfers:
             self._finish(each)
 
-    def _awaits_send(self, below_quorum: Sequence[_ChunkTransfer]) -> bool:
-        """Return whether a send is left for which the chunks should keep their place in the upload's window.
-
-        A holder that has just turned out to be slow may have been sent a whole window. It gets no further chunks, so
-        the upload can go on without waiting for those.
-        """
-        busy = {node for task, (node, _) in self._sends.items() if task not in self._replaced}
-        if below_quorum or any(each.queued for each in self._transfers):
-            return bool(busy)
-        return bool(busy - (self._slow - self._slow_at_start))
-
-    def _watch_remaining_sends(self) -> None:
-        """Report the copies of slow holders as missing only if their sends fail, or repair would send them again."""
-        for task, (node, transfers) in self._sends.items():
-            if task not in self._replaced:
-                task.add_done_callback(partial(self._on_remaining_send_ended, node, transfers))
-
-    def _on_remaining_send_ended(
-        self, node: NodeId, transfers: Sequence[_ChunkTransfer], task: asyncio.Task[None]
-    ) -> None:
-        if not has_succeeded(task):
-            for each in transfers:
-                self._chunks.on_missing(each.address, node)
-
-    async def _wait_for_prompt_sends(self) -> None:
-        is_behind = self._chunks.lagging.is_behind
-        while awaited := [task for task, (node, _) in self._sends.items() if not task.done() and not is_behind(node)]:
-            await asyncio.wait(awaited, timeout=SAMPLE_S)
-
-    def _replace_lagging_holders(self) -> None:
-        """Replace the holders that have fallen behind, and offer the chunks again to those that have caught up."""
-        is_behind = self._chunks.lagging.is_behind
-        for task, (node, transfers) in self._sends.items():
-            if task not in self._replaced and is_behind(node):
-                self._replaced.add(task)
-                for each in transfers:
-                    each.replace(node)
-        for each in self._transfers:
-            if each.postponed:
-                caught_up = sorted(node for node in each.postponed if not is_behind(node))
-                each.postponed.difference_update(caught_up)
-                each.quorum.retry(caught_up)
-
-    def _needs_lagging_holder(self, below_quorum: Sequence[_ChunkTransfer]) -> bool:
-        """Return whether a holder that is behind may still complete the write quorum of one of these chunks."""
-        if not below_quorum:
-            return False
-        chunks, reachable = self._chunks, self._chunks.reachable()
-        return any(each.postponed & reachable for each in below_quorum) or any(
-            (node != chunks.node or node in reachable)  # a write to a failed local disk has no timeout
-            and not all(each.has_quorum for each in transfers)
-            for node, transfers in self._sends.values()
-        )
-
-    def _finish(self, transfer: _ChunkTransfer) -> None:
+    def _finish(self, transfer: ChunkTransfer) -> None:
         placed = transfer.placement
         placed.fully_replicated = len(placed.holders) >= self._copies
         if not placed.fully_replicated:
@@ -605,7 +475,7 @@ class _Replication:
         # Cached, because a batch may have hundreds of chunks for the same few nodes.
         position = cache(self._position_in_chain)
         allows = cache(self._allows_step)
-        by_step: dict[_Step, list[_ChunkTransfer]] = {}
+        by_step: dict[_Step, list[ChunkTransfer]] = {}
         for each in self._transfers:
             self._queue_prompt_nodes(each)
             if self._is_chained:
@@ -621,7 +491,7 @@ class _Replication:
         chunks = self._chunks
         return (
             chunks.distance(node),
-            node in self._slow,
+            node in self._slow.nodes,
             chunks.routes.can_follow(node),
             chunks.lagging.is_late(node),
             chunks.speeds.finish_s(node, self._size_bytes),
@@ -629,11 +499,11 @@ class _Replication:
         )
 
     def _allows_step(self, source: NodeId, node: NodeId) -> bool:
-        if source in self._slow and node not in self._slow:
+        if self._slow.would_delay(source, node):
             return False
         return self._is_chained and self._chunks.routes.allows(source, node)
 
-    def _queue_prompt_nodes(self, transfer: _ChunkTransfer) -> None:
+    def _queue_prompt_nodes(self, transfer: ChunkTransfer) -> None:
         """Queue the next nodes that should get the chunk, and replace the queued ones that are behind."""
         nodes: Sequence[NodeId] = [*transfer.queued, *transfer.quorum.take()]
         transfer.queued.clear()
@@ -648,7 +518,7 @@ class _Replication:
                     transfer.queued.append(node)
             nodes = transfer.quorum.take()
 
-    def _take_steps(self, transfer: _ChunkTransfer, allows: Callable[[NodeId, NodeId], bool]) -> list[_Step]:
+    def _take_steps(self, transfer: ChunkTransfer, allows: Callable[[NodeId, NodeId], bool]) -> list[_Step]:
         """Take the holders whose turn it is out of the chunk's queue, and return how each gets the chunk.
 
         A holder waits as long as a possible source is getting the chunk and is not late.
@@ -672,7 +542,7 @@ class _Replication:
             steps.append(_Step(node, source, keep, pass_on=node == transfer.forwarder))
         return steps
 
-    def _start(self, node: NodeId, transfers: Sequence[_ChunkTransfer], request: Coroutine[Any, Any, None]) -> None:
+    def _start(self, node: NodeId, transfers: Sequence[ChunkTransfer], request: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(request)
         self._sends[task] = node, transfers
         if self._is_chained:
@@ -684,7 +554,7 @@ class _Replication:
     def _can_forward(self, node: NodeId) -> bool:
         return node != self._chunks.node and self._chunks.peers.supports(node, StoreChunk, "pass_on")
 
-    def _batches_for(self, node: NodeId, transfers: Sequence[_ChunkTransfer]) -> Iterable[Sequence[_ChunkTransfer]]:
+    def _batches_for(self, node: NodeId, transfers: Sequence[ChunkTransfer]) -> Iterable[Sequence[ChunkTransfer]]:
         """Split the chunks for `node` into batches, each of which is one message or one write to the local chunk
         store.
         """
@@ -715,7 +585,7 @@ class _Replication:
                     if began is not None:
                         transfer.took_s[node] = now - began
 
-    async def _put(self, step: _Step, transfers: Sequence[_ChunkTransfer]) -> None:
+    async def _put(self, step: _Step, transfers: Sequence[ChunkTransfer]) -> None:
         """Store chunks durably on the node of `step`.
 
         Raises PeerError if the node cannot be reached, and StoreError if it cannot write the chunks.
@@ -735,17 +605,17 @@ class _Replication:
             async with self._turn(step, transfers):
                 await self._send_directly(step, transfers)
 
-    def _turn(self, step: _Step, transfers: Sequence[_ChunkTransfer]) -> AbstractAsyncContextManager[None]:
+    def _turn(self, step: _Step, transfers: Sequence[ChunkTransfer]) -> AbstractAsyncContextManager[None]:
         """Return a context in which the chunks may be sent directly."""
         size_bytes = sum(len(each.data) for each in transfers)
         return self._chunks.routes.first_step(step.node, size_bytes) if step.keep else nullcontext()
 
-    def _overtaker(self, node: NodeId, transfers: Sequence[_ChunkTransfer]) -> NodeId | None:
+    def _overtaker(self, node: NodeId, transfers: Sequence[ChunkTransfer]) -> NodeId | None:
         """Return a possible source that has stored all these chunks while `node` waited for its turn, or None."""
         sources = (other for other in transfers[0].took_s if self._allows_step(other, node))
         return next((other for other in sources if all(other in each.took_s for each in transfers)), None)
 
-    async def _put_here(self, transfers: Sequence[_ChunkTransfer]) -> None:
+    async def _put_here(self, transfers: Sequence[ChunkTransfer]) -> None:
         await self._chunks.fence.wait_for(self._as_of)
         if len(transfers) == 1:  # no verification is needed, since the data was just hashed
             await self._chunks.store.put(transfers[0].address, transfers[0].data, verify=False)
@@ -753,7 +623,7 @@ class _Replication:
             batch = [(transfer.address, transfer.data) for transfer in transfers]
             await self._chunks.store.put_many(batch, verify=False)
 
-    async def _copy_from(self, source: NodeId, step: _Step, transfers: Sequence[_ChunkTransfer]) -> bool:
+    async def _copy_from(self, source: NodeId, step: _Step, transfers: Sequence[ChunkTransfer]) -> bool:
         """Request the node of `step` to copy the chunks from `source`. Returns False if it did not get them there."""
         sizes = [len(transfer.data) for transfer in transfers]
         timeout_s = step_timeout_s(max(transfer.took_s[source] for transfer in transfers))
@@ -775,7 +645,7 @@ class _Replication:
         assert isinstance(reply, ChunksCopied)
         return reply.durable
 
-    async def _send_directly(self, step: _Step, transfers: Sequence[_ChunkTransfer]) -> None:
+    async def _send_directly(self, step: _Step, transfers: Sequence[ChunkTransfer]) -> None:
         addresses = b"".join(transfer.address.digest for transfer in transfers)
         copies = self._requested_copies
         request: Message
@@ -792,6 +662,6 @@ class _Replication:
             request = StoreChunks(addresses, sizes, len(data), self._as_of, step.pass_on, copies, step.keep)
         await self._chunks.peers.send_bytes(step.node, request, data, timeout_s=SEND_TIMEOUT_S)
 
-    def _retry_candidates(self, transfer: _ChunkTransfer) -> frozenset[NodeId]:
+    def _retry_candidates(self, transfer: ChunkTransfer) -> frozenset[NodeId]:
         """Return the storing nodes to which the chunk could still be sent, including those whose connection failed."""
         return frozenset(node for node in self._layout.storing_nodes if _may_receive(transfer.quorum, node))

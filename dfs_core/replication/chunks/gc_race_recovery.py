@@ -8,7 +8,8 @@ from collections.abc import Mapping, Sequence
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, ChunksCondemned, PeerError
 from dfs_core.limits import ASK_CHUNKS_MAX
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager, OutgoingChunk
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.outgoing_chunks import OutgoingChunk
 from dfs_core.replication.chunks.transfer_limits import Budget
 
 _VERIFY_CHUNKS = 16  # per request, so that a slow disk reads them before the request times out

@@ -14,8 +14,9 @@ from typing import Protocol
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.manifest import ChunkRef
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager, ChunkPlacement, OutgoingChunk
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.counted_copies import CountedCopies
+from dfs_core.replication.chunks.outgoing_chunks import ChunkPlacement, OutgoingChunk
 from dfs_core.replication.files.chunk_encoding import PLAIN, Encoding, Sealer, encode_chunk, sealed_size
 from dfs_core.util.buffers import recycled_buffer
 

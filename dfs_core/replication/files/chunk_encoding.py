@@ -11,7 +11,7 @@ from dfs_core.limits import KIB, SEAL_OVERHEAD_BYTES
 from dfs_core.model.chunking import padded_size
 from dfs_core.model.compression import compress
 from dfs_core.model.manifest import ChunkRef
-from dfs_core.replication.chunks.chunk_transfer import ChunkPlacement
+from dfs_core.replication.chunks.outgoing_chunks import ChunkPlacement
 
 ON_LOOP_BYTES_MAX = 128 * KIB  # this much is encoded or decoded in the event loop, because a thread would take longer
 

@@ -28,7 +28,8 @@ from dfs_core.model.chunking import padded_size
 from dfs_core.model.compression import choose_bases, compress, decompress, make_delta
 from dfs_core.model.ids import Address
 from dfs_core.model.manifest import ChunkRef
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager, ChunkPlacement
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.outgoing_chunks import ChunkPlacement
 from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encoding, Frame, Sealer
 from dfs_core.replication.files.reader import FileReader, OpenVersion

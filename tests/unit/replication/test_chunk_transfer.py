@@ -27,8 +27,8 @@ from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, VersionId
 from dfs_core.model.placement import ranked
 from dfs_core.replication.chunks import chunk_fetcher
-from dfs_core.replication.chunks.chunk_transfer import OutgoingChunk
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
+from dfs_core.replication.chunks.outgoing_chunks import OutgoingChunk
 from dfs_core.replication.chunks.transfer_limits import Budget
 from tests.support.virtual_time import advance, settle
 
