@@ -30,13 +30,13 @@ from dfs_core.gateway.cors import cors_headers
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.download_streaming import send_blocks
 from dfs_core.gateway.errors import S3Error, slow_down
+from dfs_core.gateway.http_sender import headers_of, sender_of
 from dfs_core.gateway.key_mapping import SIGNER
 from dfs_core.gateway.metadata import hoisted_headers
 from dfs_core.gateway.post_object import read_form
 from dfs_core.gateway.request import (
     Access,
     GrantedAccess,
-    Peer,
     S3Request,
     S3Response,
     page_of,
@@ -56,7 +56,6 @@ _READ_BUFFER_BYTES = 16 * 1024  # aiohttp stops reading at twice this; the rest 
 ACCESS_CACHE_TTL_S = 0.5
 KEEPALIVE_INTERVAL_S = 10.0  # after this long, a slow operation sends spaces as a keep-alive, as S3 does
 _QUERY_FIELDS_MAX = 100
-BROWSER_HEADERS = ("referer", "user-agent")  # policies can test these headers, but a form has no fields for them
 _LOCAL = "localhost"
 _HEALTH = "/minio/health/"  # polled by load balancers and `mc ready`
 
@@ -288,7 +287,7 @@ class _Responder:
         The CORS headers are added to `common` first, so that they are also sent with an error or a delayed response.
         """
         raw_path, raw_query = _target(request)
-        headers = {name.lower(): ",".join(request.headers.getall(name)) for name in request.headers}
+        headers = headers_of(request)
         try:
             query = parse_qsl(
                 raw_query, keep_blank_values=True, errors="surrogateescape", max_num_fields=_QUERY_FIELDS_MAX
@@ -357,6 +356,7 @@ class _Responder:
         if request.method == "POST" and not key and not query and "authorization" not in headers:
             return await self._post_object(request, content, bucket)
         claim = read_claim(signed, time.time())
+        peer = sender_of(request).peer
         if claim is None:
             if signed.path.startswith(_HEALTH) and request.method in ("GET", "HEAD"):
                 await with_failover(lambda: page_of(self._client, "", limit=1))  # a read that needs confirmation
@@ -372,7 +372,7 @@ class _Responder:
                     GrantedAccess(),
                     body,
                     frozenset(),
-                    _peer(request),
+                    peer,
                 )
             )
         if claim.version == 2 and by_host:  # SigV2 signs the bucket as part of the path, and not the host name
@@ -396,7 +396,7 @@ class _Responder:
             body = Body(content, headers, claim, access.secret_access_key)
             body = _with_md5(body) if claim.presigned else body
         parsed = S3Request(
-            request.method, bucket, key, dict(query), headers, access, body, None, _peer(request), url=_url(request)
+            request.method, bucket, key, dict(query), headers, access, body, None, peer, url=_url(request)
         )
         return await self._execute(parsed)
 
@@ -415,10 +415,11 @@ class _Responder:
         if claim is not None:
             form.check(claim, access.secret_access_key, bucket, time.time())
         anyone = frozenset[str]() if claim is None else None
-        headers = form.headers | {name: request.headers[name] for name in BROWSER_HEADERS if name in request.headers}
+        sender = sender_of(request)
+        headers = {**form.headers, **sender.browser_headers}
         body = _with_md5(Body(form, headers))
         stored = await self.dispatcher.execute(
-            S3Request("PUT", bucket, form.key, {}, headers, access, body, anyone, _peer(request))
+            S3Request("PUT", bucket, form.key, {}, headers, access, body, anyone, sender.peer)
         )
         return form.response(stored, bucket, f"{_url(request).rstrip('/')}/{quote(form.key)}")
 
@@ -492,10 +493,6 @@ def _url(request: BaseRequest) -> str:
     if scheme not in ("http", "https"):
         scheme = "https" if request.secure else "http"
     return f"{scheme}://{request.headers.get('host', '')}{_target(request)[0]}"
-
-
-def _peer(request: BaseRequest) -> Peer:
-    return Peer(request.remote or "", request.secure)
 
 
 def _error_document(error: S3Error, request: BaseRequest, request_id: str) -> bytes:

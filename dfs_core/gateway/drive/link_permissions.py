@@ -7,18 +7,17 @@ from collections.abc import Mapping
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.dispatch import S3Dispatcher, authorize_top_level
 from dfs_core.gateway.drive.permissions import Permissions
+from dfs_core.gateway.http_sender import HttpSender
 from dfs_core.gateway.key_mapping import TOP_LEVEL
-from dfs_core.gateway.request import Access, Peer, S3Request, access_denied
+from dfs_core.gateway.request import Access, S3Request, access_denied
 from dfs_core.gateway.server import NO_BODY
 
 
 class LinkPermissions(Permissions):
     """The permissions of `issuer`, narrowed to `path`. That is a file, or a folder if it ends with a slash."""
 
-    def __init__(
-        self, dispatcher: S3Dispatcher, issuer: Access, peer: Peer, headers: Mapping[str, str], path: str
-    ) -> None:
-        super().__init__(dispatcher, issuer, peer, headers)
+    def __init__(self, dispatcher: S3Dispatcher, issuer: Access, sender: HttpSender, path: str) -> None:
+        super().__init__(dispatcher, issuer, sender)
         self._path = path
 
     async def require(

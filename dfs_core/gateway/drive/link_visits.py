@@ -29,8 +29,8 @@ from dfs_core.gateway.drive.responses import json_reply, reply, send_file
 from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.drive_links import url_of_link as url_of_link  # 0.13.0 has it here
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.request import Peer
-from dfs_core.gateway.server import BROWSER_HEADERS, AccessCache, LookupCache
+from dfs_core.gateway.http_sender import sender_of
+from dfs_core.gateway.server import AccessCache, LookupCache
 from dfs_core.model.shared_links import ID_PATTERN
 
 ENDED = "This link has expired, was ended, or is incomplete, or its files are gone. Ask the person who sent it."
@@ -127,9 +127,7 @@ class LinkVisits:
             raise DriveError(410, ENDED) from None
         if not (secret.isascii() and hmac.compare_digest(secret, found.secret)):
             raise DriveError(410, ENDED)
-        tested = {name: http.headers[name] for name in BROWSER_HEADERS if name in http.headers}
-        peer = Peer(http.remote or "", http.secure)
-        permissions = LinkPermissions(self._dispatcher, issuer, peer, tested, found.link.path)
+        permissions = LinkPermissions(self._dispatcher, issuer, sender_of(http), found.link.path)
         return found.link, Files(self._client, self._dispatcher, permissions)
 
     def _handler(self, http: web.BaseRequest) -> _Handler:

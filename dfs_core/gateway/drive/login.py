@@ -14,7 +14,8 @@ from dfs_core.gateway.drive import login_token
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.login_token import COOKIE, COOKIE_S, LINK
 from dfs_core.gateway.drive.login_token import SECRET_CHARS_MIN as SECRET_CHARS_MIN  # release 0.11 has it here
-from dfs_core.gateway.request import Peer, with_failover
+from dfs_core.gateway.http_sender import sender_of
+from dfs_core.gateway.request import with_failover
 from dfs_core.gateway.server import AccessCache
 
 PAGE_HEADER = "x-dfs-page"  # a form or a link on another site cannot send it
@@ -53,7 +54,7 @@ def check_site(request: web.BaseRequest) -> None:
 
 def _is_local(request: web.BaseRequest) -> bool:
     try:
-        return ip_address(Peer(request.remote or "").ip or "").is_loopback
+        return ip_address(sender_of(request).peer.ip or "").is_loopback
     except ValueError:
         return False
 

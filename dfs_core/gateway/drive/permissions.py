@@ -16,8 +16,9 @@ from dfs_core.gateway.body import Body
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.drive.paths import parent_of
 from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.http_sender import HttpSender
 from dfs_core.gateway.key_mapping import can_be_bucket, dfs_key, dfs_prefix, object_key
-from dfs_core.gateway.request import Access, Peer, S3Request, access_denied
+from dfs_core.gateway.request import Access, S3Request, access_denied
 from dfs_core.gateway.server import NO_BODY
 from dfs_core.gateway.tags import tags_of
 
@@ -25,10 +26,12 @@ _WILDCARD = re.compile(r"[*?$]")
 
 
 class Permissions:
-    """Authorizes the accesses of one request by their dfs keys. `headers` are those that policies can test."""
+    """Authorizes the accesses of one request by their dfs keys."""
 
-    def __init__(self, dispatcher: S3Dispatcher, access: Access, peer: Peer, headers: Mapping[str, str]) -> None:
-        self.access, self._dispatcher, self._peer, self._headers = access, dispatcher, peer, headers
+    def __init__(self, dispatcher: S3Dispatcher, access: Access, sender: HttpSender) -> None:
+        self.access = access
+        self._dispatcher = dispatcher
+        self._sender = sender
 
     async def require(
         self,
@@ -115,8 +118,8 @@ class Permissions:
         headers: Mapping[str, str] | None = None,
         body: Body = NO_BODY,
     ) -> S3Request:
-        sent = {**self._headers, **(headers or {})}
-        return S3Request(method, bucket, name, query or {}, sent, self.access, body, peer=self._peer)
+        sent = {**self._sender.browser_headers, **(headers or {})}
+        return S3Request(method, bucket, name, query or {}, sent, self.access, body, peer=self._sender.peer)
 
     async def _authorize(self, request: S3Request) -> S3Request:
         if not can_be_bucket(request.bucket):

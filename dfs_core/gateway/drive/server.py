@@ -27,8 +27,8 @@ from dfs_core.gateway.drive.responses import ALLOW, reply
 from dfs_core.gateway.drive.space import SpaceCache
 from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.http_sender import sender_of
 from dfs_core.gateway.quotas import disclose
-from dfs_core.gateway.request import Peer
 from dfs_core.model.shared_links import check_drive_url
 
 LINGER_S = 30.0  # a browser shows the status of a refused upload only if it can finish sending
@@ -133,8 +133,7 @@ class Drive:
             return response
         signs_in = method == "POST" and "login" in query
         key = await self._logins.authenticate(request, signs_in=signs_in)
-        tested = {name: request.headers[name] for name in s3_server.BROWSER_HEADERS if name in request.headers}
-        permissions = Permissions(self._dispatcher, key, Peer(request.remote or "", request.secure), tested)
+        permissions = Permissions(self._dispatcher, key, sender_of(request))
         if signs_in:
             login.set_cookie(request, response := await page_routes.session(permissions), key)
             return response

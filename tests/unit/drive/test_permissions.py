@@ -225,6 +225,17 @@ async def test_a_link_only_reads_the_current_files_at_its_path(world, dav, box):
         assert [(await zip_of(guest, "b/", selection)).status for guest in guests] == statuses
 
 
+async def test_s3_the_drive_and_a_link_show_a_policy_the_same_sender(world, s3, dav, box):
+    guest = await opened(await new_link(dav, f"{box}/first"), dav)
+    sender = {"StringEquals": {"aws:Referer": "denied"}, "IpAddress": {"aws:SourceIp": "127.0.0.1/32"}}
+    rule = {"Effect": "Deny", "Principal": "*", "Resource": f"arn:aws:s3:::{box}/*", "Condition": sender}
+    assert await s3(await world.client.create_access(box), "PUT", f"{box}?policy", policy(rule))
+    for referer, is_allowed in (("denied", False), ("other", True)):
+        assert await s3(dav.key, "GET", f"{box}/first", b"", {"referer": referer}) == is_allowed
+        assert (await dav.status("GET", f"{box}/first", referer=referer) == 200) == is_allowed
+        assert (await guest.status("GET", "first", referer=referer) == 200) == is_allowed
+
+
 async def test_a_link_loses_what_its_issuer_loses(world, s3, dav, box):
     await world.client.store(f"{box}/own/denied/a", b"1")
     folder, file = [await opened(await new_link(dav, f"{box}/{path}"), dav) for path in ("own/", "own/denied/a")]
