@@ -267,38 +267,6 @@ SELECT_WITH_HEAD = (
 )
 
 
-# The names in the table `counter`. The second group holds totals of other tables, which would be slow to compute.
-COUNTERS = (
-    "log_ms",  # log time
-    "version",  # the newest version number
-    "outcome",  # the newest outcome's ordinal
-    "snapshot",  # the newest catalog snapshot's number
-    "layout",  # log index of the last change to the members or the number of copies
-    "condemned_at",  # log index of the newest deletion record
-    "horizon",  # deletion records up to this log index are dropped, so an older as_of is refused
-    "level",  # the feature level (docs/internals/catalog.md, Levels)
-    "vault_copies",  # how many copies of each chunk belong on vaults
-    "placement_groups",  # 1 if chunks are placed in groups
-    "locked",  # versions that have or had a lock
-    "folder_copies",  # the number of rows in this table; likewise for the next three
-    "page_copies",
-    "chunk_copies",
-    "recount",
-    "move",  # the number of rows in this table
-    #
-    "keys",  # keys that have a current version
-    "versions",  # retained versions, including tombstones
-    "bytes",  # file size of the current versions
-    "history_bytes",  # file size of all retained versions
-    "uploads",  # unfinished uploads
-    "chunks",  # referenced chunks
-    "chunk_bytes",  # their encrypted size, one copy of each
-    "unreferenced",  # chunks that lost their last reference
-    "unreferenced_bytes",
-    "condemned",  # chunks with a deletion record
-    "condemned_bytes",
-)
-
 # A counter named by one of these prefixes and a number N marks a gap in the version numbers, from its value up to but
 # excluding N. An earlier generation of the log assigned those numbers, and they were either lost with it or discarded
 # when the owner chose to restore an older snapshot.

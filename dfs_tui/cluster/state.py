@@ -81,13 +81,11 @@ def drains_after(
 class Link(msgspec.Struct, frozen=True):
     """The state of the dashboard's control connection to one node.
 
-    `lost_at` and `retry_at` are monotonic times; `retry_at` is negative if no retry is planned. `tries` counts
-    consecutive failures.
+    `retry_at` is a monotonic time, or negative if no retry is planned. `tries` counts consecutive failures.
     """
 
     up: bool
     reason: str = ""
-    lost_at: float = 0.0
     retry_at: float = 0.0
     tries: int = 0
     denied: bool = False  # the node is reachable but refuses this dashboard
@@ -277,7 +275,7 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
             return replace(view, links={**view.links, name: Link(up=True)}, failure="")
         case events.LinkLost(link=name):
             before = view.links.get(name)
-            lost = before if before is not None and not before.up else Link(up=False, lost_at=now)
+            lost = before if before is not None and not before.up else Link(up=False)
             tries = lost.tries + (event.retry_at >= 0)
             lost = replace(lost, reason=event.reason, retry_at=event.retry_at, tries=tries, denied=event.denied)
             lost = replace(lost, is_system_node=event.is_system_node, advised=event.advised)

@@ -29,7 +29,6 @@ def test_connection_attempts_are_counted_until_one_succeeds():
     view = lose(healthy(), "n1", now=10.0)
     view = lose(view, "n1", now=11.0)
     assert view.links["n1"].tries == 2
-    assert view.links["n1"].lost_at == 10.0
     view = reduce(view, events.LinkOpened("n1"), 12.0)
     assert (view.links["n1"].up, view.links["n1"].tries) == (True, 0)
 

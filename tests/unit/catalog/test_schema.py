@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from dfs_core.catalog import schema
 from dfs_core.catalog import schema as rows_module
 from dfs_core.catalog.content_token_index import FIND
 from dfs_core.catalog.folder_target_copies import NEXT, NUMBERS
 from dfs_core.catalog.schema import (
-    COUNTERS,
     EVERY_TABLE,
     TABLES,
     VERSION,
@@ -106,7 +106,10 @@ def test_the_document_names_every_table_column_and_counter():
         (line,) = re.findall(rf"^\| `{table.name}` \|.*$", text, re.MULTILINE)
         documented = re.findall(r"`([a-z_]+)`", line.split("|")[2])
         assert documented == list(table.names), table.name
-    for name in COUNTERS:
+    source = "".join(path.read_text(encoding="utf-8") for path in Path(schema.__file__).parent.glob("*.py"))
+    counters = set(re.findall(r'\b(?:count|counter|set_counter)\((?:connection, )?"([a-z_]+)"', source))
+    assert "log_ms" in counters
+    for name in counters:
         assert f"`{name}`" in text, name
 
 
