@@ -524,7 +524,7 @@ class AdministrationCalls(Calls):
         Raises Refused if the existing lock forbids the change, or if a node runs an older release.
         """
         until_ms = round(until.timestamp() * 1000) if until else 0
-        request = messages.LockKeyVersion(key, version, mode, until_ms, hold, bypass)
+        request = messages.LockKeyVersion(key, version, mode, until_ms, int(hold), bypass)  # the codec rejects a bool
         await self._call(request, Done)
 
     async def forget(self, key: str, version: int, *, bypass: bool = False, in_bucket: bool = False) -> None:
