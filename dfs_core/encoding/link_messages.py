@@ -64,6 +64,27 @@ class FindLink(Message, frozen=True, tag="find_link"):
     protocol = 16
 
 
+class LinksFound(Message, frozen=True, tag="links_found"):
+    """The response to FindLinks, with the newest link first. `secrets` are in the order of `links`."""
+
+    links: list[LinkEntry]
+    secrets: list[str]
+    stale: bool
+    protocol = 17
+
+    def __repr__(self) -> str:  # keeps the secrets out of logs
+        return f"LinksFound({len(self.links)} links)"
+
+
+class FindLinks(Message, frozen=True, tag="find_links"):
+    """The drive's request for the links that ListLinks returns, with their secrets, which no operator may read."""
+
+    issuer_id: str
+    reply = LinksFound
+    senders = LOCAL
+    protocol = 17
+
+
 class LinksListed(Message, frozen=True, tag="links_listed"):
     """The response to ListLinks, with the newest link first."""
 

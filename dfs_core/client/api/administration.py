@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -46,7 +47,7 @@ from dfs_core.encoding.space_messages import (
     MeasureFolders,
     MeasureSpace,
 )
-from dfs_core.errors import InvalidInput, PeerTooOld, Refused
+from dfs_core.errors import InvalidInput, KeyNotFound, PeerTooOld, Refused
 from dfs_core.limits import BAN_S_DEFAULT, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S
 from dfs_core.model.access_key_names import key_to_revoke
 from dfs_core.model.access_rules import BucketScope, KeyPolicy, KeyStatement, parse_bucket
@@ -418,6 +419,23 @@ class AdministrationCalls(Calls):
         Raises KeyNotFound if the link has ended.
         """
         return await self._call(link_messages.FindLink(link_id), link_messages.LinkFound)
+
+    async def find_links(self, issuer_id: str = "") -> list[LinkFound]:
+        """Return the links of `list_links` with their secrets. Only programs on the node's machine may call this."""
+        try:
+            found = await self._call(link_messages.FindLinks(issuer_id), link_messages.LinksFound)
+        except PeerTooOld:
+            return await self._find_each_link(issuer_id)
+        pairs = zip(found.links, found.secrets, strict=True)
+        return [link_messages.LinkFound(link, secret, found.stale) for link, secret in pairs]
+
+    async def _find_each_link(self, issuer_id: str) -> list[LinkFound]:
+        """Do the work of `find_links` with the requests that a node of release 0.13.0 knows."""
+        found = []
+        for link in await self.list_links(issuer_id):
+            with suppress(KeyNotFound):  # it has ended meanwhile
+                found.append(await self.find_link(link.id))
+        return found
 
     async def list_links(self, issuer_id: str = "") -> list[LinkEntry]:
         """Return the drive's links, or those of the access key `issuer_id`, newest first and without their secrets."""

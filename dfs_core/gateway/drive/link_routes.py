@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from functools import partial
+from typing import TypeVar
 
 from aiohttp import web
 
-from dfs_core.client import AccessKey, KeyNotFound, LinkEntry, LinkFound, Refused
+from dfs_core.client import AccessKey, LinkEntry, LinkFound, Refused
 from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
@@ -18,6 +18,8 @@ from dfs_core.gateway.drive.selections import read_selection, selected_paths
 from dfs_core.gateway.drive_links import url_of_link
 from dfs_core.gateway.request import with_failover
 from dfs_core.model.shared_links import PER_ISSUER_MAX, VALID_S_MAX
+
+_Link = TypeVar("_Link", LinkEntry, LinkFound)
 
 _NO_ADDRESS = (
     "Links need the address at which other people reach this drive. Ask the person who runs dfs to set drive_url in"
@@ -66,16 +68,15 @@ async def _share(request: DriveRequest, drive_url: str) -> web.StreamResponse:
 
 
 async def _links(request: DriveRequest, drive_url: str) -> web.StreamResponse:
-    rows = []
-    for id_ in await _own_ids(request):
-        with suppress(KeyNotFound):  # it has ended meanwhile
-            rows.append(_row(await with_failover(partial(request.files.client.find_link, id_)), drive_url))
+    own = await _listed(request.files.client.find_links, _key_id(request))
+    rows = [_row(found, drive_url) for found in own]
     return json_reply({"links": rows, "unavailable": "" if drive_url else _NO_ADDRESS})
 
 
 async def _unshare(request: DriveRequest) -> web.StreamResponse:
     id_ = request.http.query["unshare"]
-    if id_ not in await _own_ids(request):
+    own = await _listed(request.files.client.list_links, _key_id(request))
+    if all(link.id != id_ for link in own):
         raise DriveError(404, "You have no such link. It may have ended already.")
     await request.files.client.end_link(id_)
     return reply(204)
@@ -85,7 +86,7 @@ async def _count_links(request: DriveRequest) -> web.StreamResponse:
     """Count the working links to the selected paths and below them, as far as the key can see what they share."""
     selected = set(selected_paths(request.path, await read_selection(request)))
     counts = {"own": 0, "others": 0}
-    for link in await _listed(request):
+    for link in await _listed(request.files.client.list_links):
         if not link.paused and _is_within(link.path, selected) and await _may_see(request, link.path):
             counts["own" if link.issuer_id == _key_id(request) else "others"] += 1
     return json_reply(counts)
@@ -101,13 +102,9 @@ async def _may_see(request: DriveRequest, path: str) -> bool:
     return await request.permissions.may("GET", path)
 
 
-async def _own_ids(request: DriveRequest) -> list[str]:
-    return [link.id for link in await _listed(request, _key_id(request))]
-
-
-async def _listed(request: DriveRequest, issuer_id: str = "") -> list[LinkEntry]:
+async def _listed(links_of: Callable[[str], Awaitable[list[_Link]]], issuer_id: str = "") -> list[_Link]:
     try:
-        return await with_failover(partial(request.files.client.list_links, issuer_id))
+        return await with_failover(partial(links_of, issuer_id))
     except Refused as error:
         if error.reason != "version":
             raise

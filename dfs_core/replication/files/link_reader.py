@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from dfs_core.catalog.link_queries import LinkRecord
-from dfs_core.crypto.access_keys import open_secret
+from dfs_core.crypto.access_keys import open_secret, secret_access_key
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.link_messages import LinkEntry
 from dfs_core.errors import SealBroken
@@ -36,8 +36,14 @@ class LinkReader:
 
     def valid(self, issuer_id: str = "") -> list[LinkEntry]:
         """Return the links that have not ended: all, or those of one access key."""
-        records = [each for each in self._context.catalog.links() if issuer_id in ("", each.issuer_id)]
-        return [*filter(None, map(self.entry, records))]
+        return [*filter(None, map(self.entry, self.records(issuer_id)))]
+
+    def records(self, issuer_id: str) -> list[LinkRecord]:
+        """Return the records of one access key, or all for "". Some may have expired."""
+        return [each for each in self._context.catalog.links() if issuer_id in ("", each.issuer_id)]
+
+    def secret(self, record: LinkRecord) -> str:
+        return secret_access_key(record.id, secrets=self._secrets(), epoch=record.epoch)
 
     def ended_ids(self) -> list[str]:
         """Return the ids of the links whose records can be deleted."""

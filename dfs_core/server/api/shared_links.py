@@ -8,10 +8,20 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from dfs_core.crypto.access_keys import ID_RANDOM_BYTES, access_key_id, seal_secret, secret_access_key
+from dfs_core.crypto.access_keys import ID_RANDOM_BYTES, access_key_id, seal_secret
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import GrantAccess, RevokeAccess
-from dfs_core.encoding.link_messages import CreateLink, EndLink, FindLink, LinkFound, LinksListed, ListLinks, SharePath
+from dfs_core.encoding.link_messages import (
+    CreateLink,
+    EndLink,
+    FindLink,
+    FindLinks,
+    LinkFound,
+    LinksFound,
+    LinksListed,
+    ListLinks,
+    SharePath,
+)
 from dfs_core.errors import KeyNotFound, Refused
 from dfs_core.model.layout import LEVEL_LINKS
 from dfs_core.model.shared_links import LINK, check_validity, issuer_name, link_id
@@ -106,6 +116,11 @@ class LinksApi:
         stale = not await self._context.consensus.catch_up()
         await exchange.respond(await asyncio.to_thread(self._found, request.id, stale))
 
+    @answers(FindLinks)
+    async def _find_all(self, exchange: Exchange, request: FindLinks) -> None:
+        stale = not await self._context.consensus.catch_up()
+        await exchange.respond(await asyncio.to_thread(self._all_found, request.issuer_id, stale))
+
     @answers(ListLinks)
     async def _list(self, exchange: Exchange, request: ListLinks) -> None:
         stale = not await self._context.consensus.catch_up()
@@ -119,11 +134,20 @@ class LinksApi:
         await self._writer.propose(RevokeAccess(self._writer.command_id(), request.id))
         self._context.events.record("info", f"{request.id} of the drive was ended")
 
+    def _all_found(self, issuer_id: str, stale: bool) -> LinksFound:
+        """Return the links of an access key with their secrets. Does blocking I/O."""
+        found = LinksFound([], [], stale)
+        for record in self._reader.records(issuer_id):
+            if entry := self._reader.entry(record):
+                found.links.append(entry)
+                found.secrets.append(self._reader.secret(record))
+        return found
+
     def _found(self, id_: str, stale: bool | None) -> LinkFound:
         """Return a link with its secret. Raises KeyNotFound if it has ended. Does blocking I/O."""
         record = self._context.catalog.link(id_)
         if record and (entry := self._reader.entry(record)):
-            return LinkFound(entry, secret_access_key(id_, secrets=self._secrets(), epoch=record.epoch), stale)
+            return LinkFound(entry, self._reader.secret(record), stale)
         error = KeyNotFound(id_, _ADVICE, noun="link")
         error.set_stale(bool(stale))
         raise error

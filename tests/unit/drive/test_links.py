@@ -3,6 +3,7 @@
 import json
 import logging
 import random
+from unittest.mock import patch
 
 import aiohttp
 import pytest
@@ -13,6 +14,7 @@ from dfs_core.catalog import apply_cluster
 from dfs_core.client import InvalidInput
 from dfs_core.gateway.drive.link_visits import ENDED
 from dfs_core.gateway.drive.server import Drive
+from dfs_core.transport.link import Link
 from tests.support.drive import Visitor, new_link, opened, serving
 from tests.support.virtual_time import advance
 from tests.support.waiting import eventually
@@ -55,6 +57,16 @@ async def test_a_running_download_ends_with_its_link(world, dav, box, path):
         await advance(1)
         with pytest.raises(aiohttp.ClientPayloadError):
             await download.read()
+
+
+async def test_one_request_to_the_node_lists_the_links_of_a_member(world, dav, box):
+    links = [await new_link(dav, f"{box}/first") for _ in range(3)]
+    await world.client.share_path(f"{box}/first", 60)
+    with patch.object(Link, "call", autospec=True, side_effect=Link.call) as call:
+        listed = (await dav("GET", "", query="links")).json["links"]
+    assert sorted(listed, key=links.index) == links
+    sent = [type(each.args[1]).__name__ for each in call.call_args_list]
+    assert [name for name in sent if "Link" in name] == ["FindLinks"]
 
 
 async def test_a_key_that_is_imported_again_does_not_get_its_links_back(world, visitor, box):

@@ -52,7 +52,7 @@ def test_control_requests_are_for_clients_and_not_for_nodes():
     alerts = {"add_alert", "remove_alert", "try_alerts"}
     disks = {"add_disk", "remove_disk"}
     secrets = alerts | {"find_access", "find_held", "rotate_secret", "confirm_recovery", "unlock"}
-    secrets |= {"preview_autolock", "switch_autolock", "create_link", "find_link"}
+    secrets |= {"preview_autolock", "switch_autolock", "create_link", "find_link", "find_links"}
     assert sent_by("local") - sent_by("operator") == secrets | disks, "these are for the node's own machine"
 
 
