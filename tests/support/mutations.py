@@ -75,6 +75,9 @@ def changes(node: ast.AST) -> Iterator[tuple[str, ast.AST]]:
                 yield "bound", ast.Compare(node.left, [other()], node.comparators)
         case ast.BoolOp():
             yield "and/or", ast.BoolOp(ast.Or() if isinstance(node.op, ast.And) else ast.And(), node.values)
+            for operand in node.values:
+                others = [each for each in node.values if each is not operand]
+                yield "without operand", ast.BoolOp(node.op, others) if len(others) > 1 else others[0]
         case ast.UnaryOp(op=ast.Not()):
             yield "without not", node.operand
         case ast.Constant(value=bool()):
@@ -84,6 +87,10 @@ def changes(node: ast.AST) -> Iterator[tuple[str, ast.AST]]:
         case ast.Call(func=ast.Name(id="min" | "max" as name)):
             other_name = "max" if name == "min" else "min"
             yield "min/max", ast.Call(ast.Name(other_name, ast.Load()), node.args, node.keywords)
+        case ast.Call(func=ast.Attribute(attr="to_bytes" | "token_bytes" | "generate_key" | "digest")):
+            # A constant nonce, salt or key survives every round trip.
+            length = ast.Call(ast.Name("len", ast.Load()), [node], [])
+            yield "zeros", ast.Call(ast.Name("bytes", ast.Load()), [length], [])
         case ast.Return(value=ast.expr() as value) if not isinstance(value, ast.Constant):
             yield "returns None", ast.Return(ast.Constant(None))
         case ast.Break() | ast.Continue():
