@@ -1,6 +1,7 @@
 """A node with autolock is unlocked by its keepers, under the four rules, or by its owner."""
 
 import json
+import os
 import shutil
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -8,13 +9,18 @@ from unittest.mock import patch
 
 import pytest
 import pytest_asyncio
+from msgspec.structs import replace
 
 from dfs_core.autolock import disk_key
+from dfs_core.autolock.slots import KeeperSlot
 from dfs_core.client import Client
 from dfs_core.crypto.recovery import PREFIX, RecoverySheet
-from dfs_core.errors import PeerUnreachable, Refused, StoreError
+from dfs_core.encoding.autolock_messages import OfferUnlockKey
+from dfs_core.errors import NotAllowed, PeerUnreachable, Refused, StoreError
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.autolock import keeper, slot_renewal
-from dfs_core.server.autolock.kept_keys import KEPT_KEYS_NAME
+from dfs_core.server.autolock.kept_keys import KEPT_KEYS_NAME, rules_in
+from dfs_core.server.autolock.key_request import ask_keeper
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.control_socket import find_control_socket
 from tests.support.autolock import reboot
@@ -174,6 +180,30 @@ async def test_remove_makes_each_keeper_delete_the_key_also_one_that_was_off(mac
     await machines.has_keepers("n3", "n1", "n4")
 
 
+async def test_a_keeper_that_has_missed_a_change_of_the_members_unlocks_no_node(machines):
+    """The change may be the removal of the node that asks."""
+    await machines.join("vault")
+    await machines.has_keepers("n2", "n1", "n3")
+    slot = next(each for each in machines.slots("n2").keepers if each.name == "n3")
+    await machines.switch_off("n3")
+    await machines.join("vault")
+    await machines.switch_off("n2")
+    with patch.object(MemberList, "offer", return_value=False):
+        await machines.world.start("n3")
+        with pytest.raises(NotAllowed, match="catching up"):
+            await ask_keeper(slot, slot.addresses)
+
+
+async def test_an_offered_key_is_told_only_for_its_own_ticket(machines):
+    (held,) = machines.slots("n2").keepers
+    offer = OfferUnlockKey(os.urandom(len(held.ticket)), os.urandom(32), rules_in({}))
+    await machines.node("n2").full.context.peers.call(machines.node("n1").node_id, offer, timeout_s=10)
+    slot = KeeperSlot.new(bytes(32), held.keeper, held.addresses, offer.ticket, offer.key)
+    with pytest.raises(NotAllowed, match="has no key"):
+        await ask_keeper(replace(slot, ticket=bytes(len(held.ticket))), slot.addresses)
+    assert await ask_keeper(slot, slot.addresses) == bytes(32)
+
+
 async def test_a_keeper_is_found_at_its_new_address_and_gets_a_new_key_if_it_has_lost_its_own(machines):
     await machines.join("vault")
     await machines.has_keepers("n2", "n1", "n3")
@@ -190,7 +220,8 @@ async def test_a_keeper_is_found_at_its_new_address_and_gets_a_new_key_if_it_has
 @pytest.mark.parametrize("step", ["slot", "rehearsal", "keeper's file", "reply", "old slot"])
 async def test_a_node_whose_renewals_are_cut_short_is_still_unlocked(machines, step):
     """Each renewal ends before this step, as after a kill. In the last two cases the keeper has replaced its key."""
-    ask_keeper, update_slots, stops = slot_renewal.ask_keeper, DataDir.update_slots, []
+    update_slots = DataDir.update_slots
+    stops = []
 
     def stop(*_):
         stops.append(step)

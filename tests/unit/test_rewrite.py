@@ -11,7 +11,7 @@ import pytest
 from dfs_core.db import page_checksums, rewrite
 from dfs_core.db.connection import open_readonly, snapshot
 from dfs_core.db.rewrite import Rewrite
-from dfs_core.errors import Refused
+from dfs_core.errors import Refused, StoreError
 from dfs_core.store.thread_safe_db import SharedDatabase
 from tests.support.autolock import also_with_encrypted_databases
 from tests.support.crash_disk import Step, on_disk, power_cuts, recorded_sqlite
@@ -101,6 +101,23 @@ def test_a_change_that_cannot_be_replayed_ends_the_rewrite(tmp_path, change):
                 run(database, change)
         with pytest.raises(Refused, match="start again"):
             rewriting.advance()
+
+
+def test_changes_that_the_disk_has_damaged_never_reach_the_database(tmp_path, monkeypatch):
+    write_bytes = Path.write_bytes
+
+    def write_damaged(path: Path, data: bytes) -> None:
+        write_bytes(path, data[:-1] + bytes([data[-1] ^ 1]))
+
+    with opened(tmp_path / "db") as database, closing(Rewrite(database.unused_space)) as rewriting:
+        with opened(database.path):
+            assert not rewriting.advance()
+        add(database, "meanwhile")
+        expected = rows(database)
+        monkeypatch.setattr(Path, "write_bytes", write_damaged)
+        with pytest.raises(StoreError, match="was damaged"):
+            rewriting.advance()
+        assert rows(database) == expected
 
 
 def test_a_kill_or_a_power_cut_at_any_step_loses_nothing(tmp_path, tmp_path_factory, monkeypatch):

@@ -3,7 +3,8 @@
 import os
 import shutil
 import sqlite3
-from contextlib import closing
+import tempfile
+from contextlib import ExitStack, closing
 from itertools import count
 from pathlib import Path
 
@@ -197,6 +198,15 @@ def test_a_missing_key_is_not_taken_for_damage(node):
         DataDir.open(node.path)
 
 
+def test_the_clear_files_are_overwritten_before_their_blocks_are_freed(node):
+    secret = [path for path in files_below(node.path) if any(mark in path.read_bytes() for mark in node.marks)]
+    assert {"catalog.sqlite", "node.pem", "cluster"} <= {path.name for path in secret}
+    with ExitStack() as stack:
+        originals = [stack.enter_context(path.open("rb")) for path in secret]
+        node.turn_on()
+        assert not [file.name for file in originals if set(file.read()) != {0}]
+
+
 def test_replaced_slots_are_overwritten_unless_a_backup_links_to_them(node, tmp_path):
     """A remnant would let a former passphrase, sheet or keeper unlock the disk."""
     node.turn_on()
@@ -214,6 +224,17 @@ def test_the_key_in_memory_does_not_open_a_copy_of_the_directory(node, tmp_path,
     assert key_memory.load(shutil.copytree(node.path, tmp_path / "copy"), node.slots.key_id) is None
     monkeypatch.setenv(key_memory.MEMORY_VARIABLE, "/proc")
     assert not key_memory.save(node.path, node.key)
+
+
+@pytest.mark.needs("tmpfs")
+def test_the_key_is_not_kept_in_a_directory_that_other_users_can_open(tmp_path, monkeypatch):
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as memory:
+        monkeypatch.setenv(key_memory.MEMORY_VARIABLE, memory)
+        assert key_memory.save(tmp_path, os.urandom(32))
+        (saved,) = files_below(Path(memory))
+        saved.parent.chmod(0o777)
+        assert not key_memory.save(tmp_path, os.urandom(32))
+        assert list(files_below(Path(memory))) == [saved]
 
 
 def test_a_passphrase_opens_in_any_unicode_form():

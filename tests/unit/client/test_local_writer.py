@@ -213,10 +213,15 @@ def test_every_storable_mtime_can_be_set(tmp_path, mtime_ns):
     assert found == mtime_ns or mtime_ns < -(2**31) * 10**9, "ext4 begins in 1901"
 
 
-def test_without_locks_the_bytes_on_the_disk_are_checked(tmp_path, monkeypatch):
+@pytest.mark.parametrize("writer", ["client", "node"])
+def test_without_locks_the_bytes_on_the_disk_are_checked(tmp_path, monkeypatch, writer):
     monkeypatch.setattr(fcntl, "flock", refusing(errno.ENOLCK))
     partial = PartialFile.open(tmp_path / "out", TEA)
-    partial.append(memoryview(b"tea"))
+    if writer == "node":
+        os.pwrite(partial.descriptor, b"tea", 0)
+        partial.accept_written(3, TEA)
+    else:
+        partial.append(memoryview(b"tea"))
     partial.check(TEA)
     partial.path.write_bytes(b"tee")  # another process, which nothing could keep away
     with pytest.raises(IntegrityError):

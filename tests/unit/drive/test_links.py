@@ -11,7 +11,7 @@ import pytest_asyncio
 from yarl import URL
 
 from dfs_core.catalog import apply_cluster
-from dfs_core.client import InvalidInput
+from dfs_core.client import InvalidInput, Refused
 from dfs_core.gateway.drive.link_visits import ENDED
 from dfs_core.gateway.drive.server import Drive
 from dfs_core.transport.link import Link
@@ -206,6 +206,16 @@ async def test_the_owner_shares_a_folder_with_a_listed_link(world, dav, box, sla
     guest = await shared(world, dav, box + slash, "--for", "30d")
     assert (await guest("GET", f"{box}/first")).body == b"first"
     assert [link.issuer for link in await world.client.list_links() if link.path == f"{box}/"] == ["links"]
+
+
+async def test_another_key_that_is_named_links_does_not_issue_the_links_of_the_owner(own_world):
+    client = own_world.client
+    await client.store("private", b"x")
+    for permissions in ({}, {"read_only": True, "bucket": "photos"}):
+        await client.create_access("links", **permissions)
+        with pytest.raises(Refused, match="revoke that key"):
+            await client.share_path("private", 60)
+        await client.revoke_access("links")
 
 
 async def test_only_the_owner_shares_a_file_that_is_in_no_folder(world, dav, box):
