@@ -83,6 +83,9 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
     items = {item.nodeid: item for item in session.items}
 
     def work(worker: int) -> None:
+        # pytest empties this directory in each trial, which would fail the running test of another worker.
+        own_files = Path(session.config.option.basetemp).with_name(f"worker-{worker}")
+        session.config._tmp_path_factory._given_basetemp = own_files
         for stage, number, tests in lines(Path(trials))[worker::WORKERS]:
             detecting = _detecting_test(number, [items[test] for test in tests if test in items])
             append(Path(os.environ["MUTANTS_TRIED"]), [stage, number, detecting])
