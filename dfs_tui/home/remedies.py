@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.errors import DfsError
+from dfs_core.client import DfsError
 from dfs_core.problems import cluster_kinds as cluster
 from dfs_core.problems import health_kinds as health
 from dfs_core.problems import machine_kinds as machine
