@@ -11,7 +11,7 @@ import pytest
 
 from dfs_core.client import Client
 from dfs_core.server.config import NodeConfig
-from dfs_core.server.s3_process import GatewayProcess
+from dfs_core.server.s3_process import s3_gateway
 from tests.support.cli import Cli, draw_base_port
 from tests.support.waiting import eventually, eventually_sync
 
@@ -107,6 +107,5 @@ async def test_a_node_reports_why_its_gateway_fails_until_the_gateway_runs(make_
 )
 async def test_the_alarm_of_a_gateway_names_the_wrong_setting(tmp_path, settings, reason):
     alarms: asyncio.Queue[str] = asyncio.Queue()
-    config = NodeConfig(data_dir=tmp_path, **{"s3": "127.0.0.1:0", **settings})
-    async with GatewayProcess(config).running(alarms.put_nowait):
+    async with s3_gateway(NodeConfig(data_dir=tmp_path, **{"s3": "127.0.0.1:0", **settings}), alarms.put_nowait):
         assert reason in await alarms.get()
