@@ -30,7 +30,7 @@ import os
 import re
 import stat
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NoReturn
 
@@ -41,7 +41,6 @@ from dfs_core.disk.io_error_classification import (
     is_damage,
     is_unreadable_file,
     read_or_empty,
-    skip_damaged_file,
     store_error,
     translate_os_errors,
 )
@@ -707,31 +706,3 @@ def take_count(data_dir: str, disk: Disk) -> Count | None:
     disk.unlink(path)
     disk.fsync_directory(data_dir)
     return decode_count(data)
-
-
-def count_files(chunks: str, on_error: Callable[[str, OSError], None] = skip_damaged_file) -> Count:
-    """Count all chunk files without their saved summaries. May raise OSError.
-
-    `on_error` is called with each path that cannot be read. It returns to skip that path, or raises.
-    """
-    number = size_bytes = 0
-    for partition in filter(_PARTITION.fullmatch, os.listdir(chunks)):
-        try:
-            with os.scandir(f"{chunks}/{partition}") as entries:
-                chunk_files = (each for each in entries if len(each.name) == 64 and each.name.startswith(partition))
-                for size in _sizes(chunk_files, on_error):
-                    number += 1
-                    size_bytes += size
-        except OSError as error:
-            on_error(f"{chunks}/{partition}", error)
-    return Count(number, size_bytes)
-
-
-def _sizes(entries: Iterable[os.DirEntry[str]], on_error: Callable[[str, OSError], None]) -> Iterator[int]:
-    for entry in entries:
-        try:
-            yield entry.stat(follow_symlinks=False).st_size
-        except FileNotFoundError:  # deleted meanwhile
-            continue
-        except OSError as error:
-            on_error(entry.path, error)

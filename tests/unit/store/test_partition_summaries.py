@@ -8,7 +8,7 @@ import pytest
 
 from dfs_core.model.ids import PARTITION_COUNT, Address, sum_of
 from dfs_core.store import partition_summaries
-from dfs_core.store.chunk_files import ChunkFiles, count_files
+from dfs_core.store.chunk_files import ChunkFiles
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.partition_summaries import SUMS_NAME, DirectoryState
 from tests.support.crash_disk import RecordingDisk, make_tree, read_tree, states_after
@@ -60,7 +60,8 @@ def assert_equal_to_a_full_scan(files: ChunkFiles, root: Path) -> None:
     scanned = {int(each.name, 16): [file.name for file in each.iterdir()] for each in (root / "chunks").iterdir()}
     sums = {partition: sum_of(map(bytes.fromhex, names)) for partition, names in scanned.items() if names}
     assert summarized(files) == (sums, set())
-    assert (files.usage().chunks, files.usage().stored_bytes) == count_files(str(root / "chunks"))
+    sizes = [file.stat().st_size for file in root.glob("chunks/*/*")]
+    assert (files.usage().chunks, files.usage().stored_bytes) == (len(sizes), sum(sizes))
 
 
 class NoFlush(Disk):
