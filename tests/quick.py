@@ -22,7 +22,8 @@ from pathlib import Path
 import pytest
 
 SECONDS = 25.0  # tests that have started by then take a few seconds more
-FOLDERS = ("tests/unit", "tests/contract", "tests/tui", "tests/vectors")
+FOLDERS = ("tests/unit", "tests/contract", "tests/tui", "tests/vectors", "tests/cluster")
+ACROSS_PACKAGES = (Path("tests/unit"), Path("tests/cluster"))  # their names are not those of a package
 MUTANTS = Path("tests/mutants.json")
 ENDS_AT = "DFS_QUICK_ENDS_AT"
 
@@ -44,8 +45,9 @@ def nearest(changed: list[str]) -> list[str]:
         if mutant["module"] in changed and Path(file := mutant["test"].partition("::")[0]).exists():
             ranks.setdefault(file, 1)
     for path in (path for folder in FOLDERS for path in sorted(Path(folder).rglob("test_*.py"))):
-        package, name = path.parent.name, path.stem.removeprefix("test_")
-        if any(module.endswith(f".{name}") and package in (*module.split("."), "unit") for module in modules):
+        package = None if path.parent in ACROSS_PACKAGES else path.parent.name
+        name = path.stem.removeprefix("test_")
+        if any(module.endswith(f".{name}") and package in (*module.split("."), None) for module in modules):
             ranks.setdefault(str(path), 1)
         elif modules.intersection(_imported(path.read_text(encoding="utf-8"))):
             ranks.setdefault(str(path), 2)
@@ -57,8 +59,8 @@ def nearest(changed: list[str]) -> list[str]:
 def _imported(source: str) -> set[str]:
     """Return the dfs modules that a test file imports. `from a import b` gives both `a` and `a.b`."""
     found = set()
-    for module, names in re.findall(r"^from (dfs_\w+[\w.]*) import \(?([\w, \n]+)", source, re.M):
-        found |= {module, *(f"{module}.{name.strip()}" for name in names.split(","))}
+    for module, names in re.findall(r"^from (dfs_\w+[\w.]*) import (\([^)]*|.*)", source, re.M):
+        found |= {module, *(f"{module}.{name}" for name in re.findall(r"\w+", names))}
     return found
 
 
