@@ -7,6 +7,11 @@ INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_DEV := $(VENV)/.installed-dev
 SETTING_UP := $(VENV)/.setting-up
 PIP_LOG := $(VENV)/pip.log
+# The versions to install. With `make LOCK=`, pip takes the newest ones that pyproject.toml allows.
+LOCK := constraints.txt
+# Unlike --constraint, these also reach the build backend: the first in old releases of pip, the second in new ones.
+LOCKED_PIP = PIP_CONSTRAINT="$(LOCK) $$PIP_CONSTRAINT" PIP_BUILD_CONSTRAINT="$(LOCK) $$PIP_BUILD_CONSTRAINT" \
+	$(BIN)/python -m pip --quiet --disable-pip-version-check
 CORES := $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN 2>/dev/null || echo 2)
 WORKERS_PER_CORE = 1
 # These tests mostly wait for real processes, so one worker would leave its core idle.
@@ -19,41 +24,46 @@ unexport PYTEST_ADDOPTS PYTEST_PLUGINS PYTEST_DISABLE_PLUGIN_AUTOLOAD PYTHONPATH
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-# The core shows that each part works, in a few minutes. `make scenarios` ignores this same list, so no test can
-# fall between the two targets.
-CORE := $(addprefix tests/, \
-	cluster/test_repair.py contract fuzz released vectors \
-	$(addprefix process/, gateways/test_s3.py test_readme.py test_repair.py test_survival.py test_terminal_dashboard.py test_trust.py) \
-	$(addprefix tui/, peers transfers/test_drop_handler.py transfers/test_store_and_retrieve.py test_screens.py) \
-	$(addprefix unit/, autolock catalog crypto drive encoding gateway model replication store transport) \
-	$(addprefix unit/, cli/test_transcripts.py client/test_three_way_sync.py client/test_watch.py) \
-	$(addprefix unit/server/, test_file_transfers.py test_key_operations.py test_node.py))
-ONLY_PYTHON := -m 'not integration and not model and not autolock'
+# `make test` runs the tests that tests/conftest.py marks `core`, and `make scenarios` the others. Naming the core's
+# files only saves the time for importing the rest.
+CORE := @tests/core.txt
+ONLY_PYTHON := not integration and not model and not autolock
 
-.PHONY: help build packages test-packages run test scenarios integration models search quick check newest lowest lint docs moving emergencies autolock systemd simulate recoveries vaults rotations months dashboards space ablation mutants thrash thrash-long bench screenshots wheel clean
+.PHONY: help lock build packages test-packages run test scenarios integration models search quick check newest lowest lint docs moving emergencies autolock systemd simulate recoveries vaults rotations months dashboards space ablation mutants thrash thrash-long bench screenshots clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
-	@echo "make test         run the core tests, which show that each part works (a few minutes)"
-	@echo "make scenarios    run the other tests that need only Python"
-	@echo "make integration  run the tests that need real processes, other programs, root or the git history"
-	@echo "make lint         check format, lint, types and import layers"
-	@echo "make clean        remove what the other targets created (never your data)"
-	@echo
-	@echo "For work on dfs itself (DEVELOPERS.md, tests/README.md):"
+	@echo "make test         run the core tests, which show that each part works (about two minutes)"
 	@echo "make quick        run the tests closest to the changes since the last commit, or since BASE=main (30 s)"
 	@echo "make check        run the linters, the core tests and the scenarios"
+	@echo "make packages     build a .deb and an archive with their own Python in dist/; ARCH='amd64 arm64' builds both,"
+	@echo "                  FORMATS=archive only one format, HEIC=1 adds the extra heic, and FAST=1 compresses less"
+	@echo
+	@echo "Maintenance (DEVELOPERS.md):"
+	@echo "make lint         check format, lint, types and import layers"
+	@echo "make docs         regenerate the generated parts of docs/, and add test vectors for new messages"
+	@echo "make lock         update the versions of the dependencies in constraints.txt"
+	@echo "make build        install dfs-core and dfs-tui into .venv, and build a wheel in dist/"
+	@echo "make bench        run the benchmarks; results are printed and saved in bench/results/"
+	@echo "make screenshots  take the manual's pictures; ALL=1 adds other views in screenshots/all/"
+	@echo "make clean        remove what the other targets created (never your data)"
+	@echo
+	@echo "More tests (tests/README.md):"
+	@echo "make scenarios    run the tests outside the core that need only Python"
+	@echo "make integration  run the tests that need real processes, other programs, root or the git history"
 	@echo "make models       run the simulations and model tests with their fixed seeds, and the ablations"
-	@echo "make search       run the property tests with new random examples"
 	@echo "make newest       run a selection of tests on the newest Python; WITH=3.13 picks one, and TESTS=tests runs all"
 	@echo "make lowest       run the same tests with the oldest Python and dependencies that pyproject.toml allows"
-	@echo "make docs         regenerate the generated parts of docs/, and add test vectors for new messages"
 	@echo "make moving       test importing and verifying buckets from real MinIO, Garage and SeaweedFS servers;"
 	@echo "                  SEEDS=50 runs more seeds of its random operations (half a minute each)"
 	@echo "make emergencies  follow every procedure of docs/emergencies.md on four real nodes (some minutes)"
 	@echo "make autolock     repeat the tests of power cuts, damage, full disks and emergencies with autolock on"
+	@echo "make test-packages  build the packages, install them outside the checkout and run nodes from them"
 	@echo "make systemd      install, upgrade and remove the .deb as the manual says, on Debian machines with a real systemd;"
 	@echo "                  needs root and debootstrap; DEB=FILE tests that package instead of building one"
+	@echo
+	@echo "Searching for faults:"
+	@echo "make search       run the property tests with new random examples"
 	@echo "make simulate     simulate SEEDS=1000 clusters in virtual time: crashes, network cuts, data loss, bad disks;"
 	@echo "                  with LOG=seeds.txt, an interrupted run resumes where it stopped"
 	@echo "make recoveries   simulate emergencies and their documented recovery on SEEDS=1000 clusters; also takes LOG"
@@ -67,12 +77,6 @@ help:
 	@echo "                  for MINUTES=60; they hold GB=12 of the files in SOURCES='/usr /opt'"
 	@echo "make ablation     disable each safeguard in turn, and find a simulation seed that fails without it"
 	@echo "make mutants      check that the tests catch small changes to the source; ONLY=dfs_core/store runs a subset"
-	@echo "make build        install dfs-core and dfs-tui into .venv, and build a wheel in dist/"
-	@echo "make packages     build a .deb and an archive with their own Python in dist/; ARCH='amd64 arm64' builds both,"
-	@echo "                  FORMATS=archive only one format, HEIC=1 adds the extra heic, and FAST=1 compresses less"
-	@echo "make test-packages  build the packages, install them outside the checkout and run nodes from them"
-	@echo "make bench        run the benchmarks; results are printed and saved in bench/results/"
-	@echo "make screenshots  take the manual's pictures; ALL=1 adds other views in screenshots/all/"
 
 # While $(VENV) is being set up, $(SETTING_UP) holds the id of the process that does it. If that process is gone
 # (Ctrl-C, power failure), the incomplete $(VENV) is deleted and set up again.
@@ -100,21 +104,21 @@ $(VENV)/bin/python:
 define install
 	@echo "Installing $(2)"
 	@trap 'exit 130' INT; echo $$$$ >$(SETTING_UP); \
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --prefer-binary $(1) >$(PIP_LOG) 2>&1; code=$$?; rm $(SETTING_UP); \
+	$(LOCKED_PIP) install --prefer-binary $(1) >$(PIP_LOG) 2>&1; code=$$?; rm $(SETTING_UP); \
 	if [ $$code -ne 0 ]; then grep '^ERROR' $(PIP_LOG) | head -3; \
 		if grep -Eq 'Failed building wheel|metadata-generation-failed' $(PIP_LOG); then \
-			echo "A package could not be built for this system; an older Python may have a wheel for it"; \
+			echo "A package could not be built for this system; an older Python, or 'make LOCK= $(MAKECMDGOALS)', may find a wheel for it"; \
 		elif grep -q 'Retrying' $(PIP_LOG); then echo "Downloading failed; is this machine online?"; fi; \
 		echo "Installing failed; the full output of pip is in $(PIP_LOG)"; exit $$code; fi
 endef
 
-$(INSTALLED): pyproject.toml | $(VENV)/bin/python
+$(INSTALLED): pyproject.toml $(LOCK) | $(VENV)/bin/python
 	$(call install,--editable .,dfs and what it needs; this is done once and takes half a minute)
 	@$(BIN)/python -m compileall -q -j 0 dfs_core dfs_tui
 	@touch $@
 
 # Collecting the core compiles just the modules that it imports. Otherwise each worker would compile them all.
-$(INSTALLED_TEST): pyproject.toml | $(VENV)/bin/python
+$(INSTALLED_TEST): pyproject.toml $(LOCK) | $(VENV)/bin/python
 	$(call install,--no-compile --editable '.[test]',dfs and what its tests need; this is done once and takes a minute)
 	@$(BIN)/python -m compileall -q dfs_core dfs_tui & $(BIN)/python -m pytest --collect-only -p no:cacheprovider $(CORE) >/dev/null 2>&1; wait
 	@touch $@ $(INSTALLED)
@@ -123,8 +127,14 @@ $(INSTALLED_DEV): $(INSTALLED_TEST)
 	$(call install,--editable '.[dev]',the linters and what the other tests need; this is done once)
 	@touch $@
 
+# This must also work while the lock has a merge conflict or contradicts pyproject.toml.
+lock: LOCK =
+lock: | $(VENV)/bin/python
+	$(call install,uv,the resolver uv)
+	@$(BIN)/python -m tools.lock
+
 build: $(INSTALLED_DEV)
-	$(BIN)/python -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir dist .
+	$(LOCKED_PIP) wheel --no-deps --wheel-dir dist .
 
 packages: $(INSTALLED)
 	@$(BIN)/python -m tools.packages $(if $(ARCH),--arch $(ARCH)) $(if $(FORMATS),--formats $(FORMATS)) $(if $(HEIC),--heic) $(if $(FAST),--fast)
@@ -139,12 +149,12 @@ run: $(INSTALLED)
 	@$(BIN)/dfs-tui
 
 test: $(INSTALLED_TEST)
-	@echo "Running the core tests, which take a few minutes"
+	@echo "Running the core tests, which take about two minutes"
 	@echo "Others: make scenarios, make integration, make models; see make help"
-	@$(PYTEST) $(ONLY_PYTHON) $(CORE)
+	@$(PYTEST) -m 'core and $(ONLY_PYTHON)' $(CORE)
 
 scenarios: $(INSTALLED_DEV)
-	@$(PYTEST) $(ONLY_PYTHON) $(addprefix --ignore=,$(CORE))
+	@$(PYTEST) -m 'not core and $(ONLY_PYTHON)'
 
 integration: $(INSTALLED_DEV)
 	$(PYTEST) -m 'integration and not model and not autolock'
@@ -238,7 +248,7 @@ mutants: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.mutants $(ONLY)
 
 bench: $(INSTALLED_DEV)
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.[bench]'
+	$(LOCKED_PIP) install --editable '.[bench]'
 	$(BIN)/python -m bench
 
 screenshots: $(INSTALLED_DEV)

@@ -38,6 +38,7 @@ if not os.environ.get("DFS_TEST_SEARCH"):
     providers._get_local_constants = lambda: providers._local_constants
 
 TESTS = Path(__file__).parent
+CORE = set((TESTS / "core.txt").read_text(encoding="utf-8").split())
 GROUP_SIZE = (
     30  # tests of one file per xdist group: they share fixtures, and each group costs messages between processes
 )
@@ -94,7 +95,12 @@ def pytest_runtest_protocol(item: pytest.Function) -> Iterator[None]:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the ablations, and the tests of `make integration`: all that need more than Python, most with processes."""
+    """Add the marks by which the targets of the Makefile select their tests.
+
+    `make integration` runs all tests that need more than Python, and most of those with processes.
+    """
+    if any(node.nodeid in CORE for node in item.listchain()) and not item.get_closest_marker("slow"):
+        item.add_marker(pytest.mark.core)
     if item.nodeid.partition("[")[0] in ABLATIONS:
         item.add_marker(pytest.mark.model)
     has_processes = _directory(item) in WITH_PROCESSES and not item.get_closest_marker("smoke")

@@ -124,13 +124,6 @@ def test_these_checks_see_every_file_in_git():
     assert not files_in_git().difference(tracked_files()), "add them to the lists in source_tree.py"
 
 
-@pytest.mark.needs("history")
-def test_no_lock_file_is_tracked():
-    """A lock file names the host that its author's packages came from."""
-    locks = {"poetry.lock", "uv.lock", "Pipfile.lock", "pdm.lock", "requirements.lock"}
-    assert not [name for name in files_in_git() if name.rpartition("/")[2] in locks]
-
-
 MAY_USE_PRIVATE_NAMES = {
     "tests/support/virtual_time.py": "it turns data lanes off",
     "tests/tui/app_driver.py": "it reads the screen from Textual's compositor",

@@ -6,6 +6,7 @@ import random
 import tracemalloc
 from pathlib import Path
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -74,6 +75,7 @@ def test_a_connection_takes_any_bytes(data, open_, step):
         feed(connection, data, step)
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 2**32))
 def test_mangled_frames_give_the_same_result_whole_and_byte_by_byte(seed):

@@ -36,6 +36,7 @@ def mangle(data: bytes, rng: random.Random) -> bytes:
     return bytes(mangled)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 @settings(max_examples=300)
 @given(data=st.binary(max_size=300))
@@ -44,6 +45,7 @@ def test_any_bytes_are_a_message_or_refused(name, data):
         assert type(CODECS[name].decode(data)) in BY_TAG.values()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 @settings(max_examples=500, deadline=None)
 @given(seed=st.integers(0, 2**32))

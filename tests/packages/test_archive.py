@@ -14,14 +14,16 @@ import subprocess
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib.metadata import distributions
 from pathlib import Path
 
 import pytest
+from packaging.utils import canonicalize_name
 
 from dfs_core import __version__
 from dfs_core.cli.main import VERBS
 from tests.support.cli import draw_base_port
-from tools.packages.project import ROOT, native_architecture, requirements
+from tools.packages.project import LOCK, ROOT, SITE_PACKAGES, native_architecture, requirements
 
 ARCHIVE = ROOT / f"dist/dfs-{__version__}-linux-{native_architecture().debian}.tar.gz"
 INSTALLING = (ROOT / "docs/installing.md").read_text(encoding="utf-8")
@@ -66,6 +68,12 @@ def run(user: dict[str, str], *command: str | Path) -> str:
     done = attempt(user, *command)
     assert done.returncode == 0, done.stderr
     return done.stdout
+
+
+def test_every_library_has_a_locked_version(tree):
+    locked = {line.partition(";")[0] for line in LOCK.read_text(encoding="utf-8").splitlines()}
+    found = distributions(path=[str(tree / SITE_PACKAGES)])
+    assert {f"{canonicalize_name(each.name)}=={each.version}" for each in found} - locked == {f"dfs=={__version__}"}
 
 
 def test_nodes_that_run_as_child_processes_store_and_return_a_file(user, tmp_path):

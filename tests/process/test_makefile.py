@@ -17,7 +17,7 @@ case "$*" in
 *"-m venv"*) mkdir -p .venv/bin; cp "$0" .venv/bin/python; printf '#!/bin/sh\\necho the dashboard' >.venv/bin/dfs-tui
     chmod +x .venv/bin/dfs-tui ;;
 *maxsize*) [ "$PIP" != 32 ] ;;
-*"-m pip"*--prefer-binary*) case "$PIP" in
+*"-m pip"*--prefer-binary*) echo $PIP_CONSTRAINT $PIP_BUILD_CONSTRAINT >>constrained; case "$PIP" in
     compiles) echo "WARNING: Retrying"; echo "  ERROR: Failed building wheel for cffi"; exit 1 ;;
     fails) echo "WARNING: Retrying"; echo "ERROR: No matching distribution found for blake3"; exit 1 ;;
     hangs) : >hangs; sleep 60 ;;
@@ -30,7 +30,7 @@ esac
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
-    for name in ("Makefile", "pyproject.toml"):
+    for name in ("Makefile", "pyproject.toml", "constraints.txt"):
         shutil.copy(ROOT / name, tmp_path)
     (tmp_path / "python").write_text(SYSTEM_PYTHON)
     (tmp_path / "python").chmod(0o755)
@@ -64,6 +64,15 @@ def test_the_first_run_sets_up_the_environment_and_the_second_reuses_it(checkout
     assert all(len(line) < 80 for line in first)
     second = make(checkout, target)
     assert second == first[2:]
+
+
+@pytest.mark.parametrize("target", ["run", "test"])
+def test_pip_gets_the_lock_and_runs_again_when_it_changes(checkout, target):
+    make(checkout, target)
+    later = (checkout / ".venv/.installed").stat().st_mtime + 1
+    os.utime(checkout / "constraints.txt", (later, later))
+    make(checkout, target)
+    assert (checkout / "constrained").read_text().splitlines() == ["constraints.txt constraints.txt"] * 2
 
 
 def test_an_error_of_pip_is_summarized_and_the_next_run_retries(checkout):

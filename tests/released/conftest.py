@@ -29,7 +29,7 @@ START_NO_PROCESS = ("test_databases.py", "test_messages.py", "test_names.py")
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests that need the git history, and keep those that need nothing in `make test`."""
+    """Mark the tests that need the git history, and keep those that need nothing out of `make integration`."""
     if f"{item.path.name}::{item.name}".startswith(RUN_A_RELEASE) or {"program", "release"} & set(item.fixturenames):
         item.add_marker(pytest.mark.needs("history"))
     elif item.path.name in START_NO_PROCESS:

@@ -106,6 +106,7 @@ def test_a_data_directory_survives_downgrades_to_0_2_0_and_upgrades(tmp_path, mo
     assert all(has_checksums(path) and path not in page_checksums.unchecked for path in folder.glob("[cl]*.sqlite"))
 
 
+@pytest.mark.slow
 def test_a_power_cut_while_a_file_gets_checksums_loses_nothing(tmp_path, monkeypatch):
     folder, steps, replace = unpacked(2, tmp_path), list[Step](), os.replace
     for path in folder.glob("[!l]*"):

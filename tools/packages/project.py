@@ -11,6 +11,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+LOCK = ROOT / "constraints.txt"
 
 PYTHON = "3.13"
 GLIBC_MINOR = 28  # the packages need glibc 2.28, as in Debian 10 and RHEL 8

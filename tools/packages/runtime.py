@@ -1,7 +1,7 @@
-"""Assemble the runtime: Python from conda-forge and the wheels of all dependencies, without dfs itself.
+"""Assemble the runtime: Python from conda-forge and the locked wheels of all dependencies, without dfs itself.
 
 No program of the target architecture is run, so one machine can build for all. The runtime takes most of the build
-time and is therefore cached, but only for the day, so that a later build has the latest security fixes.
+time and is therefore cached, but only for the day, so that a later build has Python's latest security fixes.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from tools.packages import licences
 from tools.packages.project import (
     DEBIAN_PREFIX,
     GLIBC_MINOR,
+    LOCK,
     PYPROJECT,
     PYTHON,
     SITE_PACKAGES,
@@ -48,7 +49,7 @@ def build_python(cache: Path) -> Path:
 
     def create(prefix: Path) -> None:
         _create_environment(prefix)
-        run(prefix / "bin/python", "-I", "-m", "pip", "install", "--no-compile", *needs)
+        _pip_install(prefix / "bin/python", *needs)
 
     return _cached(cache / "python", needs, create) / "bin/python"
 
@@ -83,8 +84,9 @@ def compile_modules(python: Path, tree: Path, *directories: Path) -> None:
 
 
 def _cached(directory: Path, inputs: list[str], create: Callable[[Path], None]) -> Path:
-    """Return `directory`. It is created again unless it was completed today from the same `inputs`."""
-    key = hashlib.sha256(repr((datetime.date.today(), PYTHON, directory, inputs)).encode()).hexdigest()
+    """Return `directory`. It is created again unless it was completed today from the same lock and `inputs`."""
+    described = repr((datetime.date.today(), PYTHON, directory, inputs))
+    key = hashlib.sha256(described.encode() + LOCK.read_bytes()).hexdigest()
     stamp = directory.with_suffix(".complete")
     if not (directory.exists() and stamp.exists() and stamp.read_text() == key):
         remove(stamp)
@@ -97,6 +99,10 @@ def _cached(directory: Path, inputs: list[str], create: Callable[[Path], None]) 
 def _create_environment(prefix: Path, *options: str) -> None:
     channel = ("--override-channels", "--channel", "conda-forge")
     run("micromamba", "create", "--yes", "--no-pyc", "--prefix", prefix, *channel, *options, f"python={PYTHON}", "pip")
+
+
+def _pip_install(python: Path, *arguments: str | Path) -> None:
+    run(python, "-I", "-m", "pip", "install", "--no-compile", "--constraint", LOCK, *arguments)
 
 
 def _copy_python(prefix: Path, tree: Path) -> set[str]:
@@ -160,8 +166,8 @@ def _install_wheels(python: Path, tree: Path, architecture: Architecture, wheels
     tags = ["manylinux2014", *(f"manylinux_2_{minor}" for minor in range(17, GLIBC_MINOR + 1))]
     platforms = [f"--platform={tag}_{architecture.machine}" for tag in tags]
     site = tree / SITE_PACKAGES
-    options = ("--no-compile", "--only-binary=:all:", "--ignore-installed", "--target", site)
-    run(python, "-I", "-m", "pip", "install", *options, *platforms, *wheels)
+    options = ("--only-binary=:all:", "--ignore-installed", "--target", site)
+    _pip_install(python, *options, *platforms, *wheels)
     remove(site / "bin")  # scripts whose first line names the Python of the build
     for path in tree.rglob("*"):
         path.chmod(0o755 if path.is_dir() or path.name == BUNDLED_PYTHON else 0o644)

@@ -16,6 +16,7 @@ from tests.support.virtual_time import advance
 from tests.tui.app_driver import keys_of, make_tree
 
 
+@pytest.mark.slow
 async def test_pastes_are_one_drop_and_a_later_one_is_added_unless_another_dialog_is_open(tmp_path, drive):
     folder = make_tree(tmp_path)
     await drive.paste(f"{folder}/a b.raw ")
@@ -34,6 +35,7 @@ async def test_pastes_are_one_drop_and_a_later_one_is_added_unless_another_dialo
     assert "Kill n1?" in drive.text
 
 
+@pytest.mark.slow
 async def test_a_drop_on_home_goes_to_the_folder_that_is_open_in_files(tmp_path, drive):
     drive.cluster.hold("album/old.raw", 1, "n1")
     await drive.until(lambda: "album/old.raw" in drive.app.bridge.keys.entries)
@@ -58,6 +60,7 @@ async def test_a_path_typed_by_the_terminal_is_one_drop_and_no_command_even_if_t
     assert len(drive.app.screen_stack) == 2
 
 
+@pytest.mark.slow
 async def test_a_text_that_arrives_as_a_burst_and_names_no_file_does_nothing(drive):
     for text in ("'/qKtaSsr/4/5/6'", "/qKtaSsr/4\r/5/6"):
         await drive.burst(text)
@@ -86,6 +89,7 @@ async def test_a_text_that_arrives_as_a_burst_and_names_no_file_does_nothing(dri
     assert "Kill n1?" in drive.text
 
 
+@pytest.mark.slow
 async def test_a_quickly_typed_command_or_filter_triggers_no_other_key(drive):
     await drive.burst(":nodes\r")
     await drive.until(lambda: drive.app.view_name == "nodes")
@@ -115,6 +119,7 @@ async def test_keys_for_views_and_the_command_line_are_not_delayed(drive):
     assert len(drive.app.screen_stack) == 2
 
 
+@pytest.mark.slow
 async def test_a_small_dropped_file_is_stored_immediately_unless_its_key_exists_and_can_be_undone(tmp_path, drive):
     path = tmp_path / "note.md"
     path.write_text("x" * 100)
@@ -155,6 +160,7 @@ async def test_undo_during_an_instant_upload_cancels_it(tmp_path, drive):
     await drive.sees("There is nothing to undo")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("held", [False, True], ids=["picture moves", "picture is held"])
 async def test_undo_after_all_bytes_were_sent_waits_for_the_upload(held, tmp_path, monkeypatch, drive):
     (tmp_path / "note.md").write_text("x" * 100)

@@ -5,6 +5,8 @@ import shutil
 import threading
 from pathlib import Path
 
+import pytest
+
 from dfs_tui.app.saved_state_format import SavedState, state_to_json
 from dfs_tui.cluster.events import SourceOpened
 from dfs_tui.transfers.actions import default_download_dir
@@ -12,6 +14,7 @@ from tests.tui.app_driver import dashboard, make_tree
 from tests.tui.worlds import hang_until
 
 
+@pytest.mark.slow
 async def test_a_typed_path_is_completed_confirmed_and_stored(tmp_path, drive):
     (tmp_path / "holiday.raw").write_bytes(b"x" * 60_000_000)
     await drive.press("s")
@@ -31,6 +34,7 @@ async def test_a_typed_path_is_completed_confirmed_and_stored(tmp_path, drive):
     assert "holiday.raw" in drive.text.splitlines()[4]
 
 
+@pytest.mark.slow
 async def test_files_with_unchanged_content_are_skipped(tmp_path, drive):
     folder = make_tree(tmp_path)
     await drive.paste(str(folder))
@@ -44,6 +48,7 @@ async def test_files_with_unchanged_content_are_skipped(tmp_path, drive):
     await drive.sees("Stored pics/ (3 files); 2 already had the same content")
 
 
+@pytest.mark.slow
 async def test_the_next_run_suggests_the_last_target_folder(tmp_path):
     state, folder = tmp_path / "state.json", tmp_path / "mine"
     (tmp_path / "file").touch()
@@ -98,6 +103,7 @@ def test_files_are_retrieved_to_the_downloads_folder_if_it_exists(tmp_path, monk
     assert default_download_dir() == "~/Downloads/"
 
 
+@pytest.mark.slow
 async def test_a_store_confirmed_during_the_scan_starts_afterwards_or_says_why_not(drive, tmp_path, monkeypatch):
     may_end, scan = asyncio.Event(), drive.app.bridge.own_transfers.preview
 

@@ -6,6 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -330,7 +331,7 @@ def page(number: int, chunks: list[bytes]) -> ManifestPage:
     return ManifestPage(number, b"".join(chunks), 65_552, 4_112, b"sealed")
 
 
-TestCatalogMachine = CatalogMachine.TestCase
+TestCatalogMachine = pytest.mark.slow(CatalogMachine.TestCase)
 TestCatalogMachine.settings = settings(
     max_examples=20, stateful_step_count=40, deadline=None, suppress_health_check=list(HealthCheck)
 )

@@ -164,6 +164,7 @@ def damaged_reads(kind: Kind, name: str, killed: bool, tmp_path: Path) -> tuple[
     return found, wrong
 
 
+@pytest.mark.slow
 @also_with_encrypted_databases
 @pytest.mark.parametrize("killed", [False, True], ids=["stopped", "killed"])
 @pytest.mark.parametrize("name", ["log", "catalog", "state", "objects"])
@@ -173,6 +174,7 @@ def test_damage_is_noticed_or_does_no_harm(kinds, tmp_path, name, killed):
     assert found > SEEDS // 20 or (name, killed) == ("catalog", True), "it is all in the WAL, of which it needs nothing"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("place", "safeguard", "without", "name", "killed"),
     [

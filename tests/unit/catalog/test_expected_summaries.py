@@ -86,6 +86,7 @@ def store(ledger, drafts, key: str, *chunks: bytes) -> None:
     assert ledger.apply(commit, elapsed_ms=10).reason == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "layout"), [(0, FIVE), (1, FIVE), (2, HUNDRED)])
 def test_the_summaries_follow_random_changes_without_reading_a_reference(
     raised, drafts, monkeypatch, read, seed, layout

@@ -68,6 +68,7 @@ def test_below_the_feature_level_set_copies_is_refused_and_upload_copies_are_ign
     assert ledger.reader.copies_of([refer.page.addresses]) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_each_chunk_needs_the_largest_number_of_its_references(chosen, drafts, monkeypatch, seed):
     """Random stores, copies, removals and changes, while references are counted again in small steps."""

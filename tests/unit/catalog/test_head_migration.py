@@ -95,6 +95,7 @@ def test_a_full_disk_only_delays_it(opened, begun):
     assert has_rowid(begun.path) and rows_of(begun.path) == expected
 
 
+@pytest.mark.slow
 @also_with_encrypted_databases
 def test_it_continues_after_a_kill_or_a_power_cut(begun, tmp_path, tmp_path_factory):
     expected = rows_of(begun.path)
@@ -126,6 +127,7 @@ def heads_by_table(path):
         return {name: connection.execute(f"SELECT count(*) FROM {name}").fetchone()[0] for (name,) in [*tables]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", ["before", "during", "after"])
 async def test_a_vault_restores_a_snapshot_of_any_stage_and_the_new_node_finishes(tmp_path, monkeypatch, stage):
     async with LostCluster(tmp_path) as cluster:

@@ -40,6 +40,7 @@ def many(ledger, drafts):
     return ledger.reader, set(keys) - gone, gone
 
 
+@pytest.mark.slow
 def test_a_folder_listing_equals_one_computed_from_all_keys(many):
     reader, there, gone = many
 

@@ -50,6 +50,7 @@ def facts(versions):
     return [(version.key, version.number, version.size) for version in versions]
 
 
+@pytest.mark.slow
 def test_a_listing_at_a_point_in_time_matches_the_replayed_log(story):
     @settings(max_examples=150, deadline=None)
     @given(at_ms=moments, prefix=prefixes, limit=st.sampled_from([1, 3, 1000]))
@@ -90,6 +91,7 @@ def test_a_delimited_listing_at_a_point_in_time_has_the_folders_that_had_files_t
     check()
 
 
+@pytest.mark.slow
 def test_folders_are_as_large_as_all_files_in_them(story, monkeypatch):
     monkeypatch.setattr(folder_queries, "BLOCK_KEYS", 3)
 

@@ -27,6 +27,7 @@ def keys(versions):
     return [version.key for version in versions]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prefix", ["", "a", "a/", "a/b", "日", "\U0010ffff", "e", "%", "_", "nothing", "A"])
 @pytest.mark.parametrize("limit", [1, 2, 5, 1000])
 def test_pages_join_to_the_complete_listing_of_a_prefix(odd, prefix, limit):

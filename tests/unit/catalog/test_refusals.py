@@ -117,6 +117,7 @@ RECOVERY = {
 REFUSED = FILES | MEMBERS | RECOVERY
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", REFUSED)
 def test_a_conflicting_command_is_refused(ledger, case):
     reason, (*before, refused) = REFUSED[case]

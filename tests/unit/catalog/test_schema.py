@@ -63,6 +63,7 @@ def test_a_new_catalog_has_the_tables_that_every_release_knows(new):
     assert recompute(new) == bytes(32), "no rows"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", EVERY_TABLE, ids=lambda table: table.name)
 def test_a_table_in_the_file_is_the_declared_one(connection, table):
     found = connection.execute(f"PRAGMA table_info({table.name})").fetchall()
@@ -148,6 +149,7 @@ def full(ledger, drafts):
     return ledger
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", EVERY_TABLE, ids=lambda table: table.name)
 def test_the_digest_detects_a_change_in_any_column(full, connection, table):
     changed = {"INTEGER": "{0} + 1", "TEXT": "{0} || 'x'", "BLOB": "CAST({0} || x'00' AS BLOB)"}

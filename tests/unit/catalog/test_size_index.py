@@ -41,6 +41,7 @@ def check(ledger):
     assert old == reader.histories("", 1000)[0]
 
 
+@pytest.mark.slow
 def test_the_totals_follow_every_change(small_batches, monkeypatch, raised, drafts):
     monkeypatch.setattr(physical_size, "READ_MAX", 0)  # with every chunk in the sample, the estimate is exact
     rng, pages = random.Random(5), [drafts.page(1, 2) for _ in range(4)]
@@ -83,6 +84,7 @@ def test_a_catalog_that_was_changed_without_the_totals_is_counted_again(small_ba
     check(ledger)
 
 
+@pytest.mark.slow
 def test_the_savings_of_large_folders_are_estimated_and_small_folders_are_read(monkeypatch, raised, drafts):
     ledger = raised
     monkeypatch.setattr(physical_size, "READ_MAX", 500)

@@ -195,6 +195,7 @@ with using_key(Path(sys.argv[2]).parent, bytes.fromhex(sys.argv[3]) or None):
 """
 
 
+@pytest.mark.slow
 @also_with_encrypted_databases
 def test_a_crash_while_installing_leaves_the_old_catalog_or_the_new_one(busy, drafts, tmp_path):
     for _ in range(30):

@@ -93,6 +93,7 @@ async def test_a_node_without_checkpoints_deletes_no_file_that_it_may_have_lost(
     assert set(on_disk(folder).values()) == {b"lost", b"replaced", b"older", b"other"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lookups_max", [0, 100], ids=["listed", "looked up"])
 async def test_an_unnoticed_rollback_loses_no_file(own_world, folder, other, monkeypatch, lookups_max):
     monkeypatch.setattr(sync_checkpoint, "SINGLE_LOOKUPS_MAX", lookups_max)
@@ -145,6 +146,7 @@ async def test_a_touch_or_chmod_neither_beats_an_edit_nor_undoes_a_deletion(worl
     assert await both(world, other, folder) == []
 
 
+@pytest.mark.slow
 async def test_permissions_that_no_user_changed_stay_on_their_machine(world, folder, other):
     fill(folder, "diary", "new/deep/page", "known/a")
     fill(other, "diary", "known/a")
@@ -236,6 +238,7 @@ async def test_the_bases_of_transfers_are_bounded(world, folder, own_record, mon
     assert counts == [1, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("copy", "answer"), [(shutil.copy2, "confirm"), (shutil.copy, "bring back")])
 async def test_a_restored_folder_waits_for_an_answer(world, folder, other, copy, answer):
     fill(folder, "a", "b", "c", "d", "deleted/since")
@@ -385,6 +388,7 @@ async def test_a_file_that_is_renamed_back_is_not_replaced_by_a_new_file_with_th
     assert sorted(on_disk(other).values()) == [b"first", b"new", b"same"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("excluded", [[], ["d/x.env"]], ids=["created again", "stays"])
 async def test_a_new_directory_does_not_get_the_permissions_of_a_deleted_one(world, folder, other, excluded):
     fill(folder, "d/old", "same", *excluded)

@@ -108,6 +108,7 @@ async def test_changes_on_disk_are_stored_while_the_node_restarts(world, folder)
     assert len(watcher.notes) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("above", ["", "k/"], ids=["the key itself", "a folder below it"])
 async def test_changes_are_stored_under_the_prefix_as_the_cluster_spells_it(world, folder, above):
     """Typed and on this disk composed, and in the store decomposed, as from a folder that came from a Mac."""
@@ -202,6 +203,7 @@ async def test_watchfiles_follows_a_folder_that_the_disk_spells_differently(worl
     assert not watcher.notes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["foreign path", "error", "share"])
 async def test_a_change_that_watchfiles_does_not_name_is_found(world, folder, fsevents, monkeypatch, fault):
     written = asyncio.Event()

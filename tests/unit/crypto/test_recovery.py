@@ -82,6 +82,7 @@ def test_sheets_of_two_clusters_are_not_mixed_up():
         RecoverySheet.parse(SHEET.text() + "\n" + other.text())
 
 
+@pytest.mark.slow
 def test_any_single_wrong_letter_is_detected():
     code = SHEET.code()
     for at in (*range(len(PREFIX), len(code), 7), *range(len(code) - 7, len(code))):  # each takes long

@@ -25,6 +25,7 @@ async def has_ended(guest: Visitor) -> bool:
     return (answer.status, answer.body.decode()) == (410, ENDED)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["member", "owner", "expiry", "issuer"])
 async def test_a_link_ends(world, dav, box, how):
     link = await new_link(dav, f"{box}/first", 3 if how == "expiry" else 3600)
@@ -45,6 +46,7 @@ async def test_a_link_ends(world, dav, box, how):
     assert await dav.status("GET", f"{box}/second") == (401 if how == "issuer" else 200)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["film", "?zip"])
 async def test_a_running_download_ends_with_its_link(world, dav, box, path):
     await world.client.store(f"{box}/film", random.randbytes(24 * 2**20))  # more than the sockets hold
@@ -137,6 +139,7 @@ async def paused_by_id(member: Visitor) -> dict[str, bool]:
     return {link["id"]: link["paused"] for link in (await member("GET", "", query="links")).json["links"]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changed", ["a/b/plan", "a/b/", "a/"])
 @pytest.mark.parametrize(("away", "back"), [("MOVE", "MOVE"), ("MOVE", "save"), ("DELETE", "undo"), ("DELETE", "save")])
 async def test_a_link_is_paused_until_its_path_exists_again(world, dav, box, expiring, changed, away, back):
@@ -158,6 +161,7 @@ async def test_a_link_is_paused_until_its_path_exists_again(world, dav, box, exp
     assert await paused_by_id(dav) == {link["id"]: False}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shared", ["a/plan", "a/"])
 @pytest.mark.parametrize("how", ["member", "owner", "expiry", "purge"])
 async def test_a_paused_link_ends_for_good(world, dav, box, expiring, shared, how):

@@ -113,6 +113,7 @@ async def test_other_sites_and_ports_cannot_use_the_login(dav, box):
     assert not [name for name in preflight.headers if name.lower().startswith("access-control")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "kind"),
     [("a.html", ""), ("a.svg", ""), ("a.js", ""), ("png", ""), ("a.PNG", "image/png"), ('"\r\n;.txt', "text/plain")],

@@ -152,6 +152,7 @@ async def test_a_file_that_moves_to_a_shared_folder_leaves_its_drafts_private(wo
     assert (await one("GET", shared)).body == b"final"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("earlier", ["none", "deleted", "replaced"])
 async def test_a_file_that_is_taken_back_cannot_be_read_under_its_shared_name(world, people, box, earlier):
     one, two = people

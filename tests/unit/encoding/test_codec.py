@@ -53,6 +53,7 @@ def codec(request):
     return CODECS[request.param]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ALL_MESSAGES, ids=tag_of)
 def test_every_message_round_trips_with_both_codecs(kind):
     chances = Random(1)

@@ -100,6 +100,7 @@ class World:
         return told + [part for part in parts if part in answer and part not in sent]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_a_denied_request_changes_nothing_and_reveals_nothing(node, client, seed):
     random = Random(seed)

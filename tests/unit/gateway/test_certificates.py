@@ -108,6 +108,7 @@ async def test_only_devices_that_use_a_lost_address_need_another_authority(tmp_p
             connect(lambda _: generated.context, shown, generated.authority_for(None).pem)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("are_named", [False, True])
 def test_each_address_keeps_its_authority_while_others_come_and_go(tmp_path, addresses, are_named):
     installed = {}

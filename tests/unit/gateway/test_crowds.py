@@ -70,6 +70,7 @@ def traced_mib(monkeypatch):
     tracemalloc.stop()
 
 
+@pytest.mark.slow
 async def test_paused_downloads_need_little_memory_and_continue(world, traced_mib):
     async with drive_of(world) as dav:
         tracemalloc.start()
@@ -84,6 +85,7 @@ async def test_paused_downloads_need_little_memory_and_continue(world, traced_mi
             response.close()
 
 
+@pytest.mark.slow
 async def test_paused_uploads_need_little_memory_and_continue(world, traced_mib, monkeypatch):
     monkeypatch.setattr(upload_retry_buffer, "BUFFERED_BYTES_MAX", 0)
     go_on = asyncio.Event()
@@ -100,6 +102,7 @@ async def test_paused_uploads_need_little_memory_and_continue(world, traced_mib,
             assert (await dav("GET", f"box/{number}")).body == CONTENT[: 2 * MIB]
 
 
+@pytest.mark.slow
 async def test_without_memory_a_selection_and_its_archive_wait_in_encrypted_files(world, monkeypatch, tmp_path):
     names = [f"secret-{number}" for number in range(300)]
     selection = json.dumps(names).encode()

@@ -89,6 +89,7 @@ async def download(rate: int, most: int, *, encrypted: bool) -> tuple[int, bool]
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encrypted", [False, True])
 async def test_a_slow_client_gets_everything_and_a_stalled_one_is_disconnected(encrypted, monkeypatch):
     async def answer(*_):

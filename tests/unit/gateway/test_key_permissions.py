@@ -165,6 +165,7 @@ async def test_a_key_for_objects_changes_no_setting_and_deletes_no_history(store
     assert not (await buckets.Buckets(store).get("new")).imported_keys.includes("anna")
 
 
+@pytest.mark.slow
 async def test_a_deny_of_each_action_in_the_manual_stops_its_operation(store, ask, monkeypatch):
     monkeypatch.setattr(buckets, "CACHE_TTL_S", 0.0)
     await create(store, "guest")
@@ -206,6 +207,7 @@ async def test_a_bucket_policy_can_narrow_a_key_policy_but_not_widen_it(store, a
     assert await store.retrieve("two/open/a") == b"private"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("imported")
 async def test_an_imported_key_can_do_nothing_in_a_folder_that_no_s3_client_created(ask, answer):
     assert await ask("PUT", "/one") == 200 and await ask("PUT", "/one?versioning", VERSIONED) == 200

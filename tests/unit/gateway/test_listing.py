@@ -2,6 +2,8 @@
 
 import itertools
 
+import pytest
+
 from dfs_core.gateway.buckets import Buckets
 from dfs_core.gateway.key_mapping import dfs_key
 from dfs_core.gateway.listing import Listings
@@ -16,6 +18,7 @@ def as_s3(prefix: str, delimiter: str) -> list[str]:
     return sorted({key if end < 0 else key[: end + len(delimiter)] for key, end in zip(below, ends, strict=True)})
 
 
+@pytest.mark.slow
 async def test_a_listing_matches_s3_for_any_delimiter(world):
     bucket = world.folder.replace(" ", "-")
     for key in KEYS:

@@ -79,6 +79,7 @@ async def test_an_older_content_that_is_current_again_is_reported_as_a_new_objec
     assert await told(store, 4) == [created, ("ObjectTagging:Put", "box/k"), created, created]
 
 
+@pytest.mark.slow
 async def test_all_changes_are_delivered_in_order_despite_outages(world, monkeypatch, caplog):
     client, received = world.client, list[dict[str, Any]]()
 

@@ -1,8 +1,11 @@
 """S3 shows the versions of a key, and nothing that a renamed file was under another name."""
 
+import pytest
+
 from .test_stale_reads import gateway
 
 
+@pytest.mark.slow
 async def test_an_access_key_reaches_no_version_from_outside_its_bucket_and_the_old_key_keeps_its_own(own_world):
     client = own_world.client
     async with gateway(own_world) as send:

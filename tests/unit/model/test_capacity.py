@@ -38,6 +38,7 @@ def stored(layout: Layout, spaces: dict[NodeId, NodeSpace], copies: int, size: i
         total += size
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_the_estimated_free_space_can_be_filled(seed):
     """Nodes of 10 GiB to 4 TiB, some of them on one disk, some on disks that other programs have filled in part."""

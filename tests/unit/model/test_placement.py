@@ -150,6 +150,7 @@ TABLES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("capacities", "copies"), TABLES)
 def test_several_copies_are_spread_as_far_as_capacity_and_one_copy_a_node_allow(capacities, copies):
     chunks = 8_000
@@ -256,6 +257,7 @@ def test_the_holders_of_fewer_copies_are_among_those_of_more(members, copies, on
         assert there.has_role(holders(address, there, 1)[0], "vault")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("capacities", [[100, 200, 400], [100, 200, 400, 800, 800], [100] * 5])
 @pytest.mark.parametrize("copies", [1, 2, 4])
 def test_other_numbers_of_copies_are_spread_nearly_as_far_as_capacity_allows(capacities, copies):

@@ -69,6 +69,7 @@ def test_thinning_keeps_versions_spread_over_time():
     assert max(gaps) <= 4 * (10_000 // THINNED_ABOVE), "no stretch of the past is lost"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pause_ms", [1_000, 10_000, 60_000, 500_000])
 def test_automatic_saves_keep_the_last_hour_and_are_thinned_in_proportion_to_their_age(pause_ms):
     saved = [VersionAge(number, DAY + number * pause_ms, False) for number in range(5_000)]
@@ -156,6 +157,7 @@ def current(rows: list[VersionAge], at_ms: int) -> VersionAge | None:
 few_versions = st.builds(Policy, st.integers(1, 3), st.integers(0, 40 * DAY), st.integers(1_000, 40 * DAY))
 
 
+@pytest.mark.slow
 @settings(max_examples=200)
 @given(some_rows, few_versions, st.integers(40 * DAY, 41 * DAY), st.integers(0, 40 * DAY))
 def test_every_retained_point_in_time_keeps_its_version(rows, policy, now_ms, ago_ms):

@@ -262,6 +262,7 @@ async def test_a_chunk_can_be_read_from_others_if_the_local_disk_fails(world, mo
         await world.chunks.fetcher.fetch(ADDRESS)
 
 
+@pytest.mark.slow
 async def test_a_holder_that_cannot_check_its_copy_causes_no_error(elsewhere, monkeypatch):
     unhandled: list[object] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: unhandled.append(context))

@@ -79,6 +79,7 @@ async def test_log_time_also_counts_a_long_pause_in_which_nothing_was_written(tm
         assert seat.catalog.cluster().log_ms - before == 3_600_000
 
 
+@pytest.mark.slow
 async def test_log_time_advances_under_a_new_leader_that_gets_no_command(seats):
     """Otherwise the snapshot that brings the last changes to the vaults would never be due."""
     await seats[0].consensus.propose(commit(1, "before"))
@@ -130,6 +131,7 @@ async def test_settling_an_unknown_command_makes_it_void_permanently(seats):
     assert seats[1].catalog.current("late") is None
 
 
+@pytest.mark.slow
 async def test_a_read_that_the_leader_refuses_for_now_can_be_repeated(seats):
     """A lagging leader refuses whoever has read further; that is neither a lost link nor a lost leadership."""
     await seats[0].consensus.propose(commit(1, "before"))

@@ -143,6 +143,7 @@ def test_without_each_rule_of_the_stamp_a_restore_goes_unnoticed(tmp_path_factor
     assert not simulated(scenario, tmp_path_factory.mktemp("without"))
 
 
+@pytest.mark.slow
 @pytest.mark.needs("linux")  # GNU cp, and the birth times of statx
 @pytest.mark.parametrize("has_stamp", [True, False], ids=["with a stamp", "after an upgrade"])
 @pytest.mark.parametrize(

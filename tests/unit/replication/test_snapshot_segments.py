@@ -87,6 +87,7 @@ async def drilled(cluster):
     return found.snapshot.number, found.snapshot.keys
 
 
+@pytest.mark.slow
 async def test_a_small_change_adds_little_to_a_vault_and_survives_lost_and_damaged_chunks(cluster):
     chunks = cluster.vault_chunks
     before = sum(map(len, chunks.values()))
@@ -109,6 +110,7 @@ async def test_a_small_change_adds_little_to_a_vault_and_survives_lost_and_damag
         await drilled(cluster)
 
 
+@pytest.mark.slow
 async def test_a_segment_keeps_its_base_after_that_snapshot_is_dropped(cluster):
     cluster.resume("collect")
     await cluster.full.store("one more", b"line")
@@ -124,6 +126,7 @@ async def test_a_segment_keeps_its_base_after_that_snapshot_is_dropped(cluster):
     assert await cluster.full.retrieve("one more") == b"line"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("why", ["compacted log", "old base", "lost base", "rotation"])
 async def test_a_snapshot_is_whole_without_a_suitable_base(cluster, monkeypatch, why):
     base = (await next_root(cluster)).base
@@ -141,6 +144,7 @@ async def test_a_snapshot_is_whole_without_a_suitable_base(cluster, monkeypatch,
     assert (root.format, root.base) == (1, None)
 
 
+@pytest.mark.slow
 async def test_a_chain_of_segments_restores_stores_and_purges(cluster, monkeypatch):
     monkeypatch.setattr(snapshot_base, "SEGMENT_BYTES_MIN", 6000)
     for number in range(5):
@@ -153,6 +157,7 @@ async def test_a_chain_of_segments_restores_stores_and_purges(cluster, monkeypat
     assert (cluster.full.full.catalog.counts().files, cluster.full.full.catalog.current("notes/4")) == (131, None)
 
 
+@pytest.mark.slow
 async def test_only_a_change_causes_a_snapshot(cluster):
     catalog = cluster.full.full.catalog
     assert (await cluster.run("settings", "snapshot_ms", "60000"))[0] == 0

@@ -25,6 +25,7 @@ async def copy(files, source, target):
     await files.copier.copy(opened, target, VersionId(os.urandom(16)), move=False)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_pages")
 @pytest.mark.parametrize("size", [0, 100, 3 * CHUNK + 1, (PAGE + 1) * CHUNK])
 async def test_a_copied_key_has_the_same_content_and_sends_no_chunk(files, size):
@@ -56,6 +57,7 @@ async def purge(files, folder):
     await files.remover.remove(await files.remover.keys_below(folder, purge=True), purge=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 async def test_a_composed_file_is_the_concatenation_of_its_parts(files, seed):
     random = Random(seed)

@@ -21,6 +21,7 @@ OTHERS = {node_id(2), node_id(3)}
 SMALL = WindowSizes(upload=4 * CHUNK)  # chunks are sent one by one
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "size", [0, 1, INLINE_BYTES_MAX, INLINE_BYTES_MAX + 1, CHUNK - 1, CHUNK, CHUNK + 1, 5 * CHUNK, 5 * CHUNK + 77]
 )
@@ -32,6 +33,7 @@ async def test_a_stored_file_can_be_retrieved(files, size, announced):
     assert await files.retrieve("key") == data
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("setting", "size", "chunks"),
     [(4 * MIB, 4 * MIB + 1, 1), (4 * MIB, 8 * MIB, 1), (4 * MIB, 8 * MIB + 1, 3), (2 * MIB, 4 * MIB, 2)],
@@ -72,6 +74,7 @@ async def test_an_upload_that_fails_after_its_first_page_names_itself_to_the_col
     assert files.leftovers.failed.call_args.args[2].digest == upload.version_id
 
 
+@pytest.mark.slow
 async def test_a_failed_upload_leaves_no_unhandled_exception(files):
     lost = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: lost.append(context))

@@ -380,6 +380,7 @@ async def test_ended_transfers_have_their_mean_rate_their_size_or_their_reason_a
     assert not transfers.cancel(ended[0].id) and not transfers.cancel("nonsense")
 
 
+@pytest.mark.slow
 async def test_small_files_that_a_program_stores_at_the_same_time_are_batched(world, monkeypatch):
     """Covers sizes from just above the limit for inline files up to the limit for batched requests."""
     together = AsyncMock(side_effect=batch_writer.write_batch)

@@ -385,6 +385,7 @@ async def test_concurrent_small_calls_are_batched(own_world, monkeypatch):
     assert (await client.find("k8"))[1] == b""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gathers", [False, True])
 async def test_the_content_of_a_short_file_comes_with_its_entry(own_world, gathers):
     """Unless one request has so many files that their contents do not fit in one message."""

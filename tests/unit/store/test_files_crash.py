@@ -53,6 +53,7 @@ STORIES: list[Story] = [put_into_a_new_bucket, put_two, put_what_an_earlier_proc
 STORIES += [delete_and_put_again, delete_one, close]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.__name__)
 async def test_a_crash_at_any_step_breaks_no_promise(tmp_path, story):
     assert await breaches(tmp_path, story, RecordingDisk(), FILES) == []

@@ -112,6 +112,7 @@ def test_every_call_that_a_disk_implements_reaches_it():
     assert {name for name in vars(FileChunkStore) if hasattr(MultiDiskStore, name)} <= set(vars(MultiDiskStore))
 
 
+@pytest.mark.slow
 async def test_chunks_spread_over_added_disks_and_leave_removed_ones_unnoticed_by_callers(tmp_path):
     machine, stored = Machine(tmp_path), chunks(24)
     with patch.object(disk_mover, "STEP_CHUNKS", 3):
@@ -175,6 +176,7 @@ async def test_a_crash_at_any_write_of_a_move_loses_no_chunk_and_leaves_right_su
             assert (await store.usage()).chunks == len(stored)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["add", "remove"])
 async def test_a_crash_while_the_list_is_saved_loses_no_chunk_and_hides_no_disk_from_an_older_release(tmp_path, change):
     root, stored = tmp_path / "machine", chunks(4)
@@ -229,6 +231,7 @@ def hangs(machine: Machine) -> AbstractAsyncContextManager[None]:
     return hanging(machine.root / "a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "state"), [(unmounted, "missing"), (read_only, "failed"), (hangs, "failed")])
 async def test_a_lost_disk_costs_only_its_own_chunks_until_it_returns(tmp_path, fault, state):
     machine, stored, new, changes = Machine(tmp_path), chunks(20), chunks(20, seed=1), []
@@ -327,6 +330,7 @@ async def test_a_removal_that_cannot_finish_says_why_and_keeps_the_chunks(tmp_pa
         await check(store, stored)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_repaired", [False, True])
 async def test_a_disk_with_unreadable_chunks_leaves_only_when_they_are_read_or_replaced(tmp_path, is_repaired):
     machine = Machine(tmp_path)

@@ -74,6 +74,7 @@ async def test_many_chunks_are_stored_and_deleted_with_one_sync_each(tmp_path):
     await store.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("with_index", [True, False])
 async def test_a_damaged_byte_loses_at_most_its_own_chunk(tmp_path, with_index):
     (tmp_path / "sound").mkdir()
@@ -375,6 +376,7 @@ def small_packs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pack_deletions, "PREALLOCATED_SLOTS", 8)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_packs")
 @pytest.mark.parametrize("seed", range(4))
 async def test_after_any_sequence_exactly_the_undeleted_chunks_are_stored(tmp_path, seed):

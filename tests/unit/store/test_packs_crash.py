@@ -98,6 +98,7 @@ STORIES += [delete_more_than_has_room, close, move_one, move_one_and_delete_it]
 STORIES += [cut_a_pack_off_and_delete_what_was_moved]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.__name__)
 async def test_a_crash_at_any_step_breaks_no_promise(tmp_path, story):
     assert await breaches(tmp_path, story, RecordingDisk(), PACKED_BYTES_MAX) == []

@@ -77,6 +77,7 @@ async def test_a_request_that_is_cancelled_or_times_out_is_cancelled_on_the_othe
         assert await here.call(AskMembers(1), timeout_s=5)
 
 
+@pytest.mark.slow
 async def test_an_answered_request_is_released_without_garbage_collection():
     """Requests contain files. Waiting for the collector took 30 MiB while many small files were stored."""
     async with linked() as (here, there, _, _):

@@ -178,6 +178,7 @@ def test_no_message_can_be_sent_before_the_greeting():
         pair.dialler.send_one_way(Done())
 
 
+@pytest.mark.slow
 @STEPS
 @pytest.mark.parametrize("asker", ["dialler", "listener"])
 def test_requests_of_both_sides_can_be_answered_in_any_order(step, asker):
@@ -422,6 +423,7 @@ def test_many_pings_are_answered_once_for_each_write():
     assert (pong.kind, pong.payload) == (Kind.PONG, (999).to_bytes(8, "big"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_two_connections_agree_after_random_use(seed):
     """Every stream's bytes, every reply, whatever the pieces, credits and orders."""

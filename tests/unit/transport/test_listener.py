@@ -69,6 +69,7 @@ async def answer_to(noise, opening):
     return said
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("identity", "claims", "told", "logged"),
     [

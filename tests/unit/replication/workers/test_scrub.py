@@ -271,6 +271,7 @@ async def test_a_scrub_counts_the_chunks_that_it_has_missed_unless_they_are_new(
     assert (status.last_checked, status.last_skipped) == (197, 0 if are_new else 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("moves", [False, True])
 async def test_packed_chunks_of_all_disks_are_read_in_batches_and_none_escapes_by_moving(
     bench, tmp_path, monkeypatch, moves
