@@ -29,7 +29,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CORE := @tests/core.txt
 ONLY_PYTHON := not integration and not model and not autolock
 
-.PHONY: help lock build packages test-packages run test scenarios integration models search quick check newest lowest lint docs moving emergencies autolock systemd simulate recoveries vaults rotations months dashboards space ablation mutants thrash thrash-long bench screenshots clean
+.PHONY: help lock build packages test-packages run test scenarios integration models search quick check newest lowest lint types-linux types-darwin docs moving emergencies autolock systemd simulate recoveries vaults rotations months dashboards space ablation mutants thrash thrash-long bench screenshots clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
@@ -168,9 +168,11 @@ search: $(INSTALLED_DEV)
 lint: $(INSTALLED_DEV)
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
-	$(BIN)/mypy
-	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+	@$(MAKE) --no-print-directory --jobs 2 types-linux types-darwin
 	$(BIN)/lint-imports
+
+types-linux types-darwin: types-%: $(INSTALLED_DEV)
+	$(BIN)/mypy --platform $* $(if $(filter darwin,$*),--cache-dir .mypy_cache/darwin)
 
 docs: $(INSTALLED_DEV)
 	$(BIN)/python -m tools.manual.cli
