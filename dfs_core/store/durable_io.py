@@ -13,8 +13,10 @@ import mmap
 import os
 import secrets
 import sys
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
@@ -26,6 +28,8 @@ from dfs_core.limits import MIB, RESERVE_FILE_BYTES
 from dfs_core.store.base import Buffer
 
 Result = TypeVar("Result")
+
+_PARTS_MAX = 1024  # IOV_MAX of Linux and macOS
 
 
 class Disk:
@@ -46,10 +50,15 @@ class Disk:
         """Open an existing file for writing or fsync."""
         return os.open(path, os.O_WRONLY | os.O_CLOEXEC)
 
-    def write(self, file: int, data: Buffer) -> None:
-        rest = memoryview(data).cast("B")
+    def write(self, file: int, *parts: Buffer) -> None:
+        """Write all `parts` in order. Joining them first would copy every byte once more."""
+        rest = deque(memoryview(part).cast("B") for part in parts if len(part))
         while rest:
-            rest = rest[os.write(file, rest) :]
+            written = os.writev(file, list(islice(rest, _PARTS_MAX)))
+            while rest and written >= len(rest[0]):
+                written -= len(rest.popleft())
+            if written:
+                rest[0] = rest[0][written:]
 
     def write_at(self, file: int, data: Buffer, at: int) -> None:
         """Write all of `data` at offset `at`, regardless of the file position."""

@@ -54,18 +54,18 @@ class PackRecord(NamedTuple):
 
 def encode_records(
     pack: bytes, start: int, synced: int, chunks: Sequence[tuple[Address, Buffer]]
-) -> tuple[bytes, bytes]:
-    """Encode chunks as records. Return the bytes to append to the pack at offset `start`, and their index entries."""
+) -> tuple[list[Buffer], bytes]:
+    """Encode chunks as records. Return the parts to append to the pack at offset `start`, and their index entries."""
     parts: list[Buffer] = []
     entries = bytearray()
     at = start
     for address, data in chunks:
         size_bytes = len(data)
         head = _HEAD.pack(pack, size_bytes, synced, address.digest)
-        parts += (head, _CHECK.pack(zlib.crc32(head)), data)
+        parts += (head + _CHECK.pack(zlib.crc32(head)), data)
         entries += ENTRY.pack(address.digest, at + RECORD_BYTES, size_bytes)
         at += RECORD_BYTES + size_bytes
-    return b"".join(parts), bytes(entries)
+    return parts, bytes(entries)
 
 
 def read_records(file: int, pack: bytes, start: int, end: int, on_error: OnError | None = None) -> Iterator[PackRecord]:

@@ -313,9 +313,9 @@ class Packs:
         pack = self._current or self._begin_pack()
         records, entries = encode_records(pack.id, pack.size, self._synced, chunks)
         synced = self._durable or moved_from is not None  # even if relaxed: the old copies are removed next
-        size = len(records)
+        size = sum(map(len, records))
         try:
-            self._disk.write(self._file, records)
+            self._disk.write(self._file, *records)
             if synced:
                 self._disk.fsync(self._file)
                 if size > len(chunks) * _CACHED_MAX:

@@ -60,9 +60,9 @@ class RecordingDisk(Disk):
         self._open[file] = path
         return file
 
-    def write(self, file: int, data: Buffer) -> None:
-        super().write(file, data)
-        self.steps.append(Step("write", self._open[file], data=bytes(data)))
+    def write(self, file: int, *parts: Buffer) -> None:
+        super().write(file, *parts)
+        self.steps.append(Step("write", self._open[file], data=b"".join(parts)))
 
     def write_at(self, file: int, data: Buffer, at: int) -> None:
         super().write_at(file, data, at)

@@ -53,7 +53,8 @@ class FailingDisk(Disk):
         self._step("create")
         return super().create(path)
 
-    def write(self, file, data):
+    def write(self, file, *parts):
+        data = b"".join(parts)
         super().write(file, data[: len(data) // 2])
         self._step("write")
         super().write(file, data[len(data) // 2 :])

@@ -255,7 +255,8 @@ class CountingDisk(Disk):
     def __init__(self) -> None:
         self.written: list[int] = []
 
-    def write(self, file, data):
+    def write(self, file, *parts):
+        data = b"".join(parts)
         super().write(file, data)
         self.written.append(len(data))
 

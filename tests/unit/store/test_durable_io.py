@@ -38,11 +38,19 @@ def test_an_existing_file_is_never_overwritten(tmp_path):
     assert path.read_bytes() == b"old"
 
 
-def test_a_partial_write_is_continued(tmp_path, monkeypatch):
-    write = os.write
-    monkeypatch.setattr(os, "write", lambda file, data: write(file, data[:2]))
-    Disk().write_new(str(tmp_path / "a"), memoryview(b"milk and tea"))
+@pytest.mark.parametrize("accepted", [2, 7])
+def test_a_partial_write_is_continued(tmp_path, monkeypatch, accepted):
+    monkeypatch.setattr(os, "writev", lambda file, parts: os.write(file, b"".join(parts)[:accepted]))
+    with (tmp_path / "a").open("wb") as file:
+        Disk().write(file.fileno(), b"milk", b"", b" ", memoryview(b"and tea"))
     assert (tmp_path / "a").read_bytes() == b"milk and tea"
+
+
+def test_a_write_may_have_more_parts_than_one_system_call(tmp_path):
+    parts = [b"%d" % number for number in range(3000)]
+    with (tmp_path / "a").open("wb") as file:
+        Disk().write(file.fileno(), *parts)
+    assert (tmp_path / "a").read_bytes() == b"".join(parts)
 
 
 def test_a_failed_write_leaves_no_file_and_no_open_descriptor(tmp_path):

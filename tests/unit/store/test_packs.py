@@ -310,7 +310,8 @@ class NearlyFullDisk(Disk):
 
     free_bytes = 1 << 30
 
-    def write(self, file, data):
+    def write(self, file, *parts):
+        data = b"".join(parts)
         if len(data) > self.free_bytes:
             raise OSError(errno.ENOSPC, "as the test wants it")
         super().write(file, data)
