@@ -10,8 +10,10 @@ newer than `content_upto`, and may still list deleted versions, so each match is
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from dfs_core.catalog.schema import VERSION, Row, Rows
-from dfs_core.db.connection import Connection, transaction
+from dfs_core.db.connection import Connection, batched_in_clauses, transaction
 
 _PREFIX_BYTES = 8  # only this prefix of a token is indexed
 
@@ -45,7 +47,7 @@ FIND = (
     " UNION ALL SELECT key, number FROM version"
     " WHERE log_index IN (SELECT value FROM json_each(?2)) AND content_token = ?1 AND removed = 0"
 )
-"""The query for the key and number of every version with the token ?1. ?2 comes from `RecentTokens.entries_with`."""
+"""The query for the key and number of every version with the token ?1. ?2 comes from `RecentTokens.candidates`."""
 
 
 def prepare(connection: Connection) -> None:
@@ -86,8 +88,24 @@ class RecentTokens:
         self._entries: dict[bytes, tuple[int, ...]] = {}  # log indexes, by the prefix of a token
         self._upto = self._read = 0
 
-    def entries_with(self, connection: Connection, token: bytes) -> str:
-        """Return a JSON list of the unindexed log entries that may have created a version with this token."""
+    def candidates(self, connection: Connection, tokens: Sequence[bytes]) -> list[tuple[bytes, str]]:
+        """Return the tokens that a version may have, each with a JSON list of the unindexed log entries to search.
+
+        Most contents of an upload are new, and one query rules out many.
+        """
+        self._catch_up(connection)
+        starts = {token: token[:_PREFIX_BYTES] for token in tokens}
+        indexed: set[bytes] = set()
+        for among, batch in batched_in_clauses(starts.values()):
+            rows = connection.execute(f"SELECT DISTINCT start FROM content WHERE start {among}", batch)
+            indexed.update(start for (start,) in rows)
+        return [
+            (token, str(list(self._entries.get(start, ()))))
+            for token, start in starts.items()
+            if start in indexed or start in self._entries
+        ]
+
+    def _catch_up(self, connection: Connection) -> None:
         query = "SELECT content_upto.log_index, applied.log_index FROM content_upto, applied"
         ((upto, applied),) = connection.execute(query).fetchall()
         if upto != self._upto or applied < self._read:
@@ -98,7 +116,6 @@ class RecentTokens:
                 if index not in (known := self._entries.get(start, ()))[-1:]:
                     self._entries[start] = (*known, index)
             self._read = applied
-        return str(list(self._entries.get(token[:_PREFIX_BYTES], ())))
 
 
 def remove(rows: Rows, version: Row) -> None:

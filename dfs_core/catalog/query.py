@@ -416,10 +416,12 @@ class CatalogReader:
 
     def currents(self, keys: Sequence[str]) -> list[Version | None]:
         """Return the current version of each key, including its head, or None for a key that does not exist."""
-        query = f"{SELECT_WITH_HEAD} JOIN current USING (key, number) WHERE key = ?"
+        found: dict[str, Version] = {}
         with self._borrowed() as connection:
-            rows = [connection.execute(query, (key,)).fetchone() for key in keys]
-        return [_as_version(row) if row else None for row in rows]
+            for among, batch in batched_in_clauses(keys):
+                query = f"{SELECT_WITH_HEAD} JOIN current USING (key, number) WHERE current.key {among}"
+                found.update((each.key, each) for each in map(_as_version, connection.execute(query, batch)))
+        return [found.get(key) for key in keys]
 
     def version(self, key: str, number: int) -> Version | None:
         """Return a version or tombstone of a key, including its head, or None if it never existed or was deleted."""
@@ -461,16 +463,17 @@ class CatalogReader:
                 )
             return [[*map(_as_version, connection.execute(query, (key,)))] if key in known else [] for key in keys]
 
-    def by_content(self, token: bytes) -> Version | None:
-        """Return the newest version with this content token, including its head, or None. Prefers current versions."""
+    def by_contents(self, tokens: Sequence[bytes]) -> dict[bytes, Version]:
+        """Return by content token the newest version that has it, including its head. Prefers current versions."""
         query = (
             f"{SELECT_WITH_HEAD} JOIN ({content_token_index.FIND}) USING (key, number)"
             " LEFT JOIN current USING (key, number) ORDER BY current.number IS NULL, version.number DESC LIMIT 1"
         )
         # The lock comes first, so that each search sees a state at least as new as the one before it.
         with self._searching, self._borrowed() as connection:
-            row = connection.execute(query, (token, self._recent_tokens.entries_with(connection, token))).fetchone()
-        return _as_version(row) if row else None
+            candidates = self._recent_tokens.candidates(connection, tokens)
+            rows = {token: connection.execute(query, (token, entries)).fetchone() for token, entries in candidates}
+        return {token: _as_version(row) for token, row in rows.items() if row}
 
     def has_size(self, size: int) -> bool:
         """Return whether a version may have `size` bytes (`size_index.may_have_size`)."""

@@ -164,11 +164,23 @@ class FileReader:
 
     async def find_content(self, content_hash: bytes, *, stale: bool) -> OpenVersion:
         """Return a version whose content has this BLAKE3 hash. Raises NotFound if there is none."""
-        for token in content_tokens(content_hash, self.secrets()):
-            version = await asyncio.to_thread(self.catalog.by_content, token)
-            if version is not None:
-                return await self.open(version, stale=stale)
-        raise NotFound(f"no stored file has the hash b3:{content_hash.hex()}").set_stale(stale)
+        version = (await self.versions_with_contents([content_hash])).get(content_hash)
+        if version is None:
+            raise NotFound(f"no stored file has the hash b3:{content_hash.hex()}").set_stale(stale)
+        return await self.open(version, stale=stale)
+
+    async def versions_with_contents(self, hashes: Sequence[bytes]) -> dict[bytes, Version]:
+        """Return by BLAKE3 hash a version with that content, if there is one. Prefers the newest cluster secret."""
+        secrets = self.secrets()
+        hash_by_token = {token: each for each in hashes for token in content_tokens(each, secrets)}
+        if not hash_by_token:
+            return {}
+        versions = await asyncio.to_thread(self.catalog.by_contents, list(hash_by_token))
+        found: dict[bytes, Version] = {}
+        for token, content_hash in hash_by_token.items():
+            if token in versions:
+                found.setdefault(content_hash, versions[token])
+        return found
 
     async def open(self, version: Version, *, stale: bool = False) -> OpenVersion:
         """Return `version` with its decrypted manifest head. Raises SealBroken or IntegrityError if the head is

@@ -34,6 +34,7 @@ from dfs_core.encoding.message_base import Done
 from dfs_core.errors import DfsError, FileChanged, InvalidInput, Refused
 from dfs_core.limits import BATCH_BYTES_MAX, CLIENT_BLOCK_BYTES, KIB, MIB, SMALL_FILES_MAX
 from dfs_core.model.block_matching import BlockLayout, sign
+from dfs_core.model.file_version import Version
 from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.files.batch_reader import read_opened_batch
 from dfs_core.replication.files.batch_writer import BATCHED_FILE_BYTES_MAX
@@ -69,14 +70,20 @@ class BasesApi:
         if any(len(file.hash) != blake3.digest_size for file in files) and (len(files) > 1 or files[0].hash):
             raise InvalidInput("malformed request: a content hash must have 32 bytes")
         currents = await self._lookup.find_currents([file.key for file in files])
-        bases = [await self._base_for(file, current) for file, current in zip(files, currents, strict=True)]
+        pairs = list(zip(files, currents, strict=True))
+        changed = [file.hash for file, current in pairs if _has_other_content(file, current)]
+        by_hash: dict[bytes, Version] = {}
+        with suppress(DfsError):  # an upload needs no base
+            by_hash = await self._reader.versions_with_contents(changed)
+        bases = [await self._base_for(file, current, by_hash.get(file.hash)) for file, current in pairs]
         await exchange.respond(BasesFound(bases))
 
-    async def _base_for(self, file: BaseQuery, current: OpenVersion | DfsError) -> BaseVersion:
+    async def _base_for(self, file: BaseQuery, current: OpenVersion | DfsError, equal: Version | None) -> BaseVersion:
+        """Choose between the `current` version of the file's key, and a version of any key with `equal` content."""
         found = current if isinstance(current, OpenVersion) else None
-        if file.hash and (found is None or found.head.content_hash != file.hash):
+        if equal is not None and _has_other_content(file, current):
             with suppress(DfsError):
-                found = await self._reader.find_content(file.hash, stale=False)
+                found = await self._reader.open(equal)
         size_exists = not file.hash and await asyncio.to_thread(self._reader.catalog.has_size, file.size)
         if found is None:
             return BaseVersion(size_exists=size_exists)
@@ -107,6 +114,11 @@ class BasesApi:
                 rest = bytes(data[len(data) - len(data) % layout.block_bytes :])
                 del part, data  # see `FileReader.stream`
                 await exchange.send(signature)
+
+
+def _has_other_content(file: BaseQuery, current: OpenVersion | DfsError) -> bool:
+    """Return whether the file's hash is known, and is not that of its key's `current` version."""
+    return bool(file.hash) and (isinstance(current, DfsError) or current.head.content_hash != file.hash)
 
 
 def _check_count(files: Sequence[object]) -> None:

@@ -97,9 +97,11 @@ class Lookup:
 
     async def _open_or_error(self, key: str, version: Version | None, *, stale: bool) -> OpenVersion | DfsError:
         try:
-            if version is None:
-                return await self._find(key, 0, stale=stale)
-            return await self._reader.open(version, stale=stale)
+            if version is not None:
+                return await self._reader.open(version, stale=stale)
+            if normal_forms(check_key(key)) == [key]:  # no other spelling is left to try
+                return KeyNotFound(key).set_stale(stale)
+            return await self._find(key, 0, stale=stale)
         except DfsError as error:
             return error
 

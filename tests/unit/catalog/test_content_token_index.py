@@ -33,10 +33,11 @@ def test_every_content_is_found_whether_its_version_is_new_old_replaced_or_delet
             token = rng.choice(tokens)
             number = ledger.apply(drafts.commit(key, content_token=token)).version
             current[key], history[number] = (number, token), (key, token)
+        by_token = ledger.reader.by_contents(tokens)
         for token in tokens:
             now = [number for number, its in current.values() if its == token]
             ever = [number for number, (_, its) in history.items() if its == token]
-            found = ledger.reader.by_content(token)
+            found = by_token.get(token)
             assert (found and found.number) == (max(now) if now else max(ever, default=None)), step
     assert 0 < rows_of(ledger) <= len(history), "most versions are in the table, and no deleted one"
 
@@ -59,10 +60,10 @@ def test_the_catalog_of_an_older_program_gets_the_table_and_finds_everything(sma
         "CREATE INDEX version_by_content ON version (content_token, number) WHERE removed = 0"
     )
     ledger.reopen()
-    assert ledger.reader.by_content(token).key == "wanted"
+    assert ledger.reader.by_contents([token])[token].key == "wanted"
     ledger.apply(drafts.commit("one more"))
     assert rows_of(ledger) == 11
-    assert ledger.reader.by_content(token).key == "wanted"
+    assert ledger.reader.by_contents([token])[token].key == "wanted"
     names = {name for (name,) in ledger.execute("SELECT name FROM sqlite_schema")}
     assert "version_by_entry" in names
     assert "version_by_content" not in names

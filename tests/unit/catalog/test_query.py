@@ -118,7 +118,8 @@ def test_an_empty_catalog_answers_every_query(empty):
     assert reader.cluster() is None
     assert reader.members() == (0, ())
     assert reader.list() == reader.history("key", 5) == reader.uploads() == reader.pages(bytes(16)) == []
-    assert reader.current("key") is reader.newest("key") is reader.by_content(b"x") is reader.outcome(b"x") is None
+    assert reader.current("key") is reader.newest("key") is reader.outcome(b"x") is None
+    assert reader.by_contents([b"x"]) == {}
     assert reader.counts().keys == 0
 
 

@@ -18,7 +18,9 @@ import apsw
 import pytest
 import pytest_asyncio
 
+from dfs_core.client.connections import connection as client_connection
 from dfs_core.disk import fsync
+from dfs_core.encoding.delta_messages import FindBases
 from dfs_core.encoding.job_messages import ReportJobs
 from dfs_core.limits import CHUNK_BYTES_DEFAULT, KIB, MIB
 from dfs_core.transport.exchange import Exchange, Handler
@@ -130,3 +132,16 @@ async def test_a_transfer_does_no_more_work_than_before(counted, tmp_path, files
         if found[name] > bound
     }
     assert not exceeded
+
+
+async def test_the_search_for_bases_needs_no_query_for_each_new_file(counted, tmp_path, monkeypatch):
+    async def queries(name: str) -> int:
+        (tmp_path / name).mkdir()
+        for number in range(100):
+            (tmp_path / name / f"f{number}").write_bytes(Random(f"{name}{number}").randbytes(KIB))
+        return (await _costs(counted, "store", "-r", str(tmp_path / name)))["node SQL"]
+
+    local = await queries("local")
+    monkeypatch.setattr(client_connection, "PLAIN_ROLES", frozenset())  # as for a client on another machine
+    assert await queries("remote") < local + 30
+    assert counted.asked(FindBases)
