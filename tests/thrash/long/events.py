@@ -35,7 +35,7 @@ async def reboot(machine: Machine, down_s: float) -> None:
     logged = machine.log.stat().st_size
     machine.lose_memory()
     await machine.restart(signal.SIGKILL, down_s)
-    keepers = re.findall(r"unlocked by (\w+)", machine.log.read_bytes()[logged:].decode())
+    keepers = re.findall(r"unlocked by (\w+)", machine.log_from(logged))
     assert len(keepers) == has_autolock, keepers
     say(f"{machine.name} is back" + "".join(f", unlocked by {keeper}" for keeper in keepers))
 

@@ -18,10 +18,11 @@ from tests.thrash.long.backups import REAL_FILES, Backups
 from tests.thrash.long.cluster import Cluster, until_healthy
 from tests.thrash.long.damage import Damage, scrub
 from tests.thrash.long.dashboard import Dashboard
+from tests.thrash.long.erasure import Erasure
 from tests.thrash.long.ledger import Ledger
 from tests.thrash.long.links import Links
 from tests.thrash.long.machine import Machine
-from tests.thrash.long.purges import Purges, erase
+from tests.thrash.long.purges import Purges
 from tests.thrash.long.report import PATIENCE_S, Failures, repeated, say
 from tests.thrash.long.resources import Resources
 from tests.thrash.long.restic import Restic
@@ -97,7 +98,8 @@ class Life:
         """Purge files throughout both halves. Then erase them, while all other workloads continue."""
         await self._repeat("purges", self.purges.round, pause=2, over=self._halves_over)
         with self._recorded("erasing the purged files"):
-            await erase(self._cluster.desk)
+            erasure = Erasure(self._ledger, self._cluster.full, self._rng)
+            say(f"right: {await erasure.run()}")
         self._over.set()
 
     # -- the first half

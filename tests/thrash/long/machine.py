@@ -172,6 +172,12 @@ class Machine(ThrashNode):
             if was_syncing:
                 self.start_sync_service()
 
+    def log_from(self, offset: int) -> str:
+        """Return what the node has logged since its log had `offset` bytes."""
+        with self.log.open("rb") as log:
+            log.seek(offset)
+            return log.read().decode(errors="replace")
+
     def lose_memory(self) -> None:
         """Forget the disk key and the id of the running kernel, as a machine does that is switched off."""
         shutil.rmtree(self._key_memory, ignore_errors=True)

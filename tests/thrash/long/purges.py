@@ -1,7 +1,6 @@
 """Somebody who stores files and purges them, and the search for their names on the full nodes."""
 
 import asyncio
-import json
 from random import Random
 
 from tests.thrash.long.cluster import Cluster
@@ -9,7 +8,7 @@ from tests.thrash.long.documents import new_content, new_name
 from tests.thrash.long.ledger import REMOVED, Ledger, Record, digest_of
 from tests.thrash.long.machine import Machine
 from tests.thrash.long.name_search import files_naming
-from tests.thrash.long.report import repeated, say, until
+from tests.thrash.long.report import repeated
 
 _NOT_FOUND = 3  # the exit code
 _FOLDER = "letters"
@@ -70,16 +69,3 @@ async def _unless_gone(machine: Machine, *arguments: str) -> None:
     done = await machine.attempt("dfs-core", *arguments)
     if done.returncode != _NOT_FOUND:
         machine.output_of(done)
-
-
-async def erase(machine: Machine) -> None:
-    """Repeat `free` until it names no node that has yet to erase the purged files."""
-
-    async def is_done() -> bool:
-        report = await repeated(lambda: machine.dfs("free", "--yes", "--json"))
-        unerased = json.loads(report)["unerased"]
-        for note in unerased:
-            say(note)
-        return not unerased
-
-    await until("all nodes have erased the purged files", is_done)

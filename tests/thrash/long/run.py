@@ -3,7 +3,7 @@
 import signal
 from pathlib import Path
 
-from tests.thrash.long import disaster
+from tests.thrash.long import disaster, owner
 from tests.thrash.long.cluster import Cluster, until_healthy
 from tests.thrash.long.ledger import Ledger
 from tests.thrash.long.life import Life, Plan
@@ -44,11 +44,13 @@ class LongRun:
             "create": cluster.create,
             "live": self._life.run,
             "check": self._check_old_cluster,
+            "problems": self._clear_old_problems,
             "destroy": self._destroy_full_nodes,
             "restore": lambda: disaster.restore(cluster),
             "check-again": lambda: self._check_files(cluster.spare[0]),
             "rebuild": lambda: disaster.rebuild(cluster, self._life.backups),
             "search-again": lambda: self._search_purged_names(cluster.spare),
+            "problems-again": self._clear_new_problems,
         }
         for name, step in steps.items():
             mark = self._root / f"{name}.done"
@@ -75,6 +77,16 @@ class LongRun:
             say(f"right: {await self._life.links.verify()}")
         with self._recorded("restic's repository"):
             say(f"right: {await self._life.restic.verify()}")
+
+    async def _clear_old_problems(self) -> None:
+        with self._recorded("the problems before the disaster"):
+            await owner.attend_to_old_cluster(self._cluster)
+            say(f"right: {await owner.until_no_problems(self._cluster.full)}")
+
+    async def _clear_new_problems(self) -> None:
+        with self._recorded("the problems at the end"):
+            await owner.attend_to_restored_cluster(self._cluster)
+            say(f"right: {await owner.until_no_problems(self._cluster.spare)}")
 
     async def _destroy_full_nodes(self) -> None:
         await disaster.until_receipt_is_current(self._cluster.desk)

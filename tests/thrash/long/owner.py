@@ -1,0 +1,63 @@
+"""An owner who works through the list of problems until it is empty on every full node.
+
+The owner attends only to the problems that the run has caused on purpose, and to each of them once. Any other must end
+by itself, because a remedy could hide a fault.
+"""
+
+import asyncio
+
+from dfs_core.problems.node_kinds import DAMAGED_COPIES
+from dfs_core.problems.problem import Problem
+from dfs_core.problems.suggestion_kinds import NO_ALERTS, NO_AUTOLOCK
+from tests.thrash.long.cluster import Cluster
+from tests.thrash.long.machine import Machine
+from tests.thrash.long.report import say, until
+from tests.thrash.long.switches import turn_on_autolock
+
+
+async def attend_to_old_cluster(cluster: Cluster) -> None:
+    """Decide against alerts, and scrub the nodes that have found damage once more."""
+    await cluster.desk.type(f"dfs-core dismiss {NO_ALERTS.name}")
+    damaged = await _named_by(DAMAGED_COPIES.name, cluster.members)
+    await asyncio.gather(*(machine.dfs("scrub", "--now") for machine in damaged))
+    say(f"a second scrub has found no damage on {len(damaged)} nodes")
+
+
+async def attend_to_restored_cluster(cluster: Cluster) -> None:
+    """Decide against alerts again, because vaults keep no dismissals, and turn autolock on."""
+    await cluster.spare[0].type(f"dfs-core dismiss {NO_ALERTS.name}")
+    for machine in await _named_by(NO_AUTOLOCK.name, cluster.spare):
+        await turn_on_autolock(machine, cluster)
+
+
+async def until_no_problems(machines: list[Machine]) -> str:
+    """Return a summary once none of these full nodes lists a problem or suggestion. Raises AssertionError otherwise."""
+    shown: set[str] = set()
+
+    async def are_lists_empty() -> bool:
+        listed = {f"{each.kind}: {each.text}" for machine in machines for each in await _problems(machine)}
+        for text in sorted(listed - shown):
+            say(f"still listed: {text}")
+        shown.update(listed)
+        return not listed
+
+    async def is_restorable() -> bool:
+        return (await machines[0].status()).vaults.restorable
+
+    await until("the vault could restore everything", is_restorable)  # the list would show this only after ten minutes
+    await until("no full node lists a problem", are_lists_empty)
+    return f"the list of problems is empty on {len(machines)} full nodes"
+
+
+async def _named_by(kind: str, machines: list[Machine]) -> list[Machine]:
+    """Return the machines for which the first one lists a problem of this kind. Raises AssertionError if none."""
+    short_ids = tuple(node for each in await _problems(machines[0]) if each.kind == kind for node in each.nodes)
+    named = [machine for machine in machines if (await machine.status()).node.startswith(short_ids)]
+    assert named, f"{machines[0].name} does not list {kind}"
+    return named
+
+
+async def _problems(machine: Machine) -> list[Problem]:
+    problems = (await machine.status()).problems
+    assert problems is not None, f"{machine.name} has no list of problems"
+    return problems
