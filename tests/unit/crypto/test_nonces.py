@@ -62,11 +62,13 @@ async def test_the_spools_of_a_gateway_repeat_no_nonce(tmp_path, monkeypatch):
 def test_an_encrypted_file_repeats_no_nonce_when_a_block_is_written_again():
     stored = io.BytesIO()
     written = []
-    first = EncryptedFile(stored, bytes(32))
-    header_bytes = stored.tell()
-    stored.seek(0)
-    reopened = EncryptedFile(stored, bytes(32))
-    for file in (first, first, reopened):
-        file.write_at(0, 17 * ZEROS)  # more than one block
-        written.append(stored.getvalue()[header_bytes:])
+    with EncryptedFile(stored, bytes(32)) as first:
+        header = stored.getvalue()
+        for _ in range(2):
+            first.write_at(0, 17 * ZEROS)  # more than one block
+            written.append(stored.getvalue().removeprefix(header))
+    stored = io.BytesIO(header + written[-1])
+    with EncryptedFile(stored, bytes(32)) as reopened:
+        reopened.write_at(0, 17 * ZEROS)
+        written.append(stored.getvalue().removeprefix(header))
     assert_no_repetition(written, pieces=3 * 17)

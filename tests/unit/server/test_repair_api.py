@@ -196,7 +196,7 @@ async def test_a_node_requests_a_long_repair_in_parts_and_shows_all_of_it_while_
     own_world.resume("resync")
     await advance_until(lambda: queue.postponed)
     await advance(10)
-    assert queue.postponed == 6
+    assert 6 <= queue.postponed < 12  # a batch is larger if its chunks happen to share a partition
     assert (await client.status()).resync_length == (await client.health()).report.repair.left == len(wanted)
 
     store.set_capacity(GIB)

@@ -204,8 +204,7 @@ class World:
     def __init__(self):
         self.clock, self.kept = ManualClock(), {}
         self.listeners: list = []
-        self.placed = [SimpleNamespace(node=NAS)]
-        self.layout = SimpleNamespace(members=[], storing=lambda: self.placed)
+        self.layout = SimpleNamespace(members=[], storing_nodes=frozenset([NAS]))
         self.returns = self.start()
 
     def start(self):
@@ -233,9 +232,9 @@ async def test_surplus_copies_stay_for_some_time_after_a_return_where_there_is_s
     await world.night()
     assert world.spares() == {NAS}
     assert world.spares(free=10) == frozenset()
-    placed, world.placed = world.placed, []
+    world.layout.storing_nodes = frozenset()
     assert world.spares() == frozenset(), "a draining node is emptied all the same"
-    world.placed = placed
+    world.layout.storing_nodes = frozenset([NAS])
     world.returns = world.start()
     assert world.spares() == {NAS}, "also after a restart"
     world.clock.advance(DAY_S)
