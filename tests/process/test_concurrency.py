@@ -12,7 +12,13 @@ from pathlib import Path
 import pytest
 
 from dfs_core.encoding.control_messages import RetrieveFile, StoreFile
-from dfs_core.limits import MIB
+from dfs_core.limits import (
+    DOWNLOADS_HELD_BYTES,
+    DOWNLOADS_WORKING_BYTES,
+    MIB,
+    UPLOADS_HELD_BYTES,
+    UPLOADS_WORKING_BYTES,
+)
 from dfs_core.local import LocalCluster
 from dfs_core.transport.link import connect_local
 
@@ -46,25 +52,30 @@ def memory_peaks(cluster: LocalCluster) -> dict[str, int]:
     return {name: int(text.partition("VmHWM:")[2].split()[0]) * 1024 for name, text in statuses.items()}
 
 
-async def test_stalled_clients_do_not_block_others(cluster):
+async def test_stalled_clients_do_not_block_others(make_cluster):
     """One node has many uploads that stop sending, and many downloads that are never read."""
+    clients = 60  # their buffers would fill each budget twice or more
+    cluster = await asyncio.to_thread(make_cluster)  # its peak would hide those of later tests
+    idle = memory_peaks(cluster)["n1"]
     data = content("not read", 40 * MIB)
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(await client_of(cluster, "n1"))
         await client.store("stall/read", data)
-        for number in range(20):
+        for number in range(clients):
             link = await connect_local(cluster.node("n1").control)
             stack.push_async_callback(link.close)
             request = StoreFile(f"stall/{number}", secrets.token_bytes(16), 40 * MIB, 0, 0)
             storing = await link.open(request, timeout_s=60)
-            await storing.send(memoryview(data)[: (number % 4) * MIB + 5])
+            await storing.send(memoryview(data)[: 4 * MIB - 5])  # the worst case: an almost full buffer
             retrieving = await link.open(RetrieveFile("stall/read"), timeout_s=60)
             await retrieving.reply(timeout_s=60)
         other = content("passes them", 30 * MIB)
         await client.store("stall/passes", other)
         assert await client.retrieve("stall/passes") == other
         assert await client.retrieve("stall/read") == data
-    assert memory_peaks(cluster)["n1"] < 300 * MIB
+    budgets = UPLOADS_HELD_BYTES + UPLOADS_WORKING_BYTES + DOWNLOADS_HELD_BYTES + DOWNLOADS_WORKING_BYTES
+    transfers = 2 * clients
+    assert memory_peaks(cluster)["n1"] - idle < budgets + transfers * MIB
     async with await client_of(cluster, "n1") as client:
         assert await keys_of(client, "stall/") == {"stall/read", "stall/passes"}
 
@@ -89,7 +100,7 @@ def peak_of(command: list[str], environment: dict[str, str]) -> int:
 
 def test_memory_of_nodes_and_clients_is_bounded_and_does_not_grow_with_the_file(cluster, cli, tmp_path):
     peaks: list[dict[str, int]] = []
-    for size in (40 * MIB, 80 * MIB):  # more than all buffers together
+    for size in (40 * MIB, 200 * MIB):
         source, target = tmp_path / f"{size}", tmp_path / f"{size}.back"
         source.write_bytes(os.urandom(size))
         storing = peak_of(cli.command("store", source, "--key", f"large/{size}", node="n1"), cli.environment)
@@ -101,4 +112,5 @@ def test_memory_of_nodes_and_clients_is_bounded_and_does_not_grow_with_the_file(
     smaller, larger = peaks
     for who, peak in larger.items():
         assert peak < MEMORY_MAX, f"{who}: {peaks}"
-        assert peak < smaller[who] + 24 * MIB, f"{who} grew with the file: {peaks}"
+        # How much of its window of 48 MiB an upload fills depends on the speed of the other nodes.
+        assert peak < smaller[who] + 80 * MIB, f"{who} grew with the file: {peaks}"
