@@ -35,7 +35,7 @@ def register_checks(
         out_s = full.settings.out_s if full else SETTINGS["out_ms"].default / 1000
         reports = info.all_reports()
         yield from absent_members(context, reports, out_s, add_command, info.names.is_joining)
-        yield from link_problems(context)
+        yield from link_problems(context, reports)
         if full is None:  # a vault is not told about the disks of others
             reports = {node: report for node, report in reports.items() if node == context.node}
         yield from full_members(context, reports, was_alerted)

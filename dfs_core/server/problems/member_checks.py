@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 
 from dfs_core.encoding.peer_messages import NodeReport
-from dfs_core.limits import DOWN_AFTER_S
+from dfs_core.limits import DIAL_BACKOFF_S_MAX, DOWN_AFTER_S, REPORT_LAG_S
 from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.fullness import is_full
 from dfs_core.model.health import rejected_node, space_reasons
@@ -24,6 +24,7 @@ from dfs_core.util.format import escaped, format_duration
 
 NEARLY_FULL_FRACTION = 0.1  # of the capacity is free
 RESOLVED_FRACTION = 0.15  # after an alert, so that a node at the limit does not cause one after the other
+CONNECTING_S = DIAL_BACKOFF_S_MAX + REPORT_LAG_S  # after a node's start, until all have dialed it and reported that
 
 Reports = Mapping[NodeId, NodeReport]
 
@@ -57,9 +58,11 @@ def _is_overdue(member: Member, silent_s: float, out_s: float) -> bool:
     return silent_s >= max(member.away_ms / 1000, out_s) + DOWN_AFTER_S
 
 
-def link_problems(context: NodeContext) -> Iterator[Problem]:
+def link_problems(context: NodeContext, reports: Reports) -> Iterator[Problem]:
+    settled = {node for node, report in reports.items() if report.started_s >= CONNECTING_S}
     for link in find_broken_links(context):
-        yield LINK_BROKEN(str(link), nodes=[link.receiver, link.sender])
+        if link.receiver in settled and link.sender in settled:
+            yield LINK_BROKEN(str(link), nodes=[link.receiver, link.sender])
 
 
 def full_members(context: NodeContext, reports: Reports, was_alerted: Callable[[NodeId], bool]) -> Iterator[Problem]:

@@ -6,13 +6,24 @@ import msgspec
 
 from dfs_core.problems.problem import Problem, Remedy
 from dfs_core.server.problems.problem_list import ProblemList
-from tests.cluster.problems.cluster_setup import fill_disk, join_voters
+from tests.cluster.problems.cluster_setup import fill_disk, join_voters, start_again
 from tests.cluster.problems.table import listed_on
 from tests.support.virtual_time import advance, advance_until
 
 
 async def kinds_on(node):
     return {each.kind for each in (await node.status()).problems}
+
+
+async def test_a_node_that_is_still_connecting_has_no_broken_link(own_world):
+    _, third = await join_voters(own_world, "full", "full")
+    await own_world.end(third)
+    await advance(20)
+    await start_again(own_world, third)
+    for _ in range(150):
+        for node in own_world.nodes.values():
+            assert await listed_on(node, "link_broken") == []
+        await advance(0.1)
 
 
 async def test_a_vault_learns_no_name(own_world):
