@@ -112,8 +112,9 @@ class _WatchedTable:
                     self._changes.register(os.open(TABLE, os.O_RDONLY), select.POLLPRI)
             elif not self._changes.poll(0):
                 return
-            self._dfs_paths = frozenset(mount.path for mount in dfs_mounts())
-            self._kinds = {mount.device: mount.kind for mount in mount_table()}
+            table = mount_table()
+            self._dfs_paths = frozenset(mount.path for mount in table if mount.kind == DFS_KIND)
+            self._kinds = {mount.device: mount.kind for mount in table}
 
 
 watched_table = _WatchedTable()
