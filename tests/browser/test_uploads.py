@@ -137,6 +137,15 @@ async def test_an_interrupted_upload_leaves_the_old_file_and_continues_with_the_
     assert await is_stored(world, file)
 
 
+async def test_an_upload_gives_up_its_connection_when_the_device_goes_offline(world, page, link, tmp_path):
+    link.silent_at = MIB
+    await page.choose(file := local_file(tmp_path / "film.bin", bytes(3 * MIB)))
+    await link.silenced.wait()
+    await page.value("dispatchEvent(new Event('offline'))")
+    await page.shows("1 file uploaded")
+    assert await is_stored(world, file)
+
+
 async def test_an_upload_waits_for_a_new_login(world, page, key, link, tmp_path):
     await world.put("a.txt")
     await page.choose(file := local_file(tmp_path / "a.txt", b"new"))

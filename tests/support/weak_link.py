@@ -19,6 +19,8 @@ class WeakLink:
         self.received = 0
         self.limit = math.inf  # it is down once `sent` has reached this
         self.fatal_answer = b""  # it goes down instead of delivering an answer that starts so
+        self.silent_at = math.inf  # the connection with which `sent` reaches this stays open, but forwards no more
+        self.silenced = asyncio.Event()
         self.writers: list[asyncio.StreamWriter] = []
 
     @property
@@ -52,6 +54,11 @@ class WeakLink:
             while data := await reader.read(_PIECE_BYTES):
                 note(data)
                 if self.is_down:
+                    break
+                if self.sent >= self.silent_at and not self.silenced.is_set():
+                    self.silenced.set()
+                    writer.transport.pause_reading()  # or the timeout of the target would arrive
+                    await reader.read()
                     break
                 writer.write(data)
                 await writer.drain()
