@@ -177,6 +177,17 @@ async def test_a_page_on_another_port_of_the_host_cannot_use_the_login(world, pa
     assert await page.value("document.images[0].naturalWidth") == 40
 
 
+async def test_closing_a_preview_does_not_undo_the_next_step(world, page, key):
+    await world.put("trip/a.txt", data=b"arrived")
+    await page.load(login_link(page.url, key))
+    await page.click("trip", "a.txt")
+    await page.shows("arrived")
+    await page.value("front().close(), document.getElementById('up').click()")  # as on a busy phone
+    await page.lists("trip")
+    await page.value("history.back()")
+    await page.lists("a.txt")
+
+
 async def test_awkward_names_stay_text_and_name_their_own_files(world, page, key, tmp_path):
     await page.load(login_link(page.url, key))
     await page.click("New folder")

@@ -48,9 +48,7 @@ async def test_two_links_open_beside_a_login_until_one_is_ended(world, page, key
         await page.expect(PICTURE_WIDTH, 60)
         await page.load(await page.value("location.href"))
         await page.expect(PICTURE_WIDTH, 60)
-        await page.click("Close")
-        await page.expect("location.hash.endsWith('/')")  # closing goes back in the history, which would undo a click
-        await page.click("Back to the enclosing folder", "Actions for day two")
+        await page.click("Close", "Back to the enclosing folder", "Actions for day two")
         assert (await page.value("front().innerText")).split("\n") == ["day two", "Select", "Download"]
         await page.press("Escape")
         await page.click("Download")

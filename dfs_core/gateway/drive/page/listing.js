@@ -202,9 +202,22 @@ function showRowMenu(entry, anchor) {
   return showMenu(printable(entry.label), [select, ...commands].filter(Boolean), anchor);
 }
 
-async function open(entry) {
-  await preview?.closed; // a click can arrive before the event of a closed preview, which would undo it
+/** Wait until a closed preview has left the history, which would undo a step that is taken before. */
+async function historySettled() {
+  await preview?.closed; // a click can arrive before the event
   await goingBack;
+}
+
+async function goUp(event) {
+  const link = event.target.closest("a");
+  if (!link || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
+  event.preventDefault();
+  await historySettled();
+  location.hash = link.hash;
+}
+
+async function open(entry) {
+  await historySettled();
   if (isFolder(entry.path)) {
     location.hash = entry.link;
   } else {
@@ -276,6 +289,7 @@ export async function clearFilter() {
   grid.reveal(current);
 }
 
+byId("up").onclick = byId("trail").onclick = goUp;
 filter.oninput = () => {
   view.isDeep &&= Boolean(filter.value.trim());
   view.pages = 1;
