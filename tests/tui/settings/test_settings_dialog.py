@@ -3,6 +3,7 @@
 import pytest
 
 from dfs_core.model.settings import SETTINGS
+from tests.support.virtual_time import advance
 from tests.tui.real_node import dashboard_of, dialog_text
 
 
@@ -31,6 +32,7 @@ async def test_a_loss_has_the_preview_of_the_command_and_needs_consent(own_world
     await own_world.join()
     await own_world.client.store("a", b"old")
     await own_world.client.store("a", b"new")
+    await advance(2)  # the estimate of the capacity changes with the first reports
     _, output = await own_world.run("settings", name, "1", given="n\n")
     *preview, refusal = [line.removeprefix("dfs-core: ") for line in output.splitlines()]
     assert preview
