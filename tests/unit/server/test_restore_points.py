@@ -1,6 +1,7 @@
 """A vault completes a restore point only with all its chunks, and keeps it whatever the full nodes do."""
 
 import asyncio
+from itertools import count
 from random import Random
 from unittest.mock import AsyncMock
 
@@ -13,6 +14,7 @@ from dfs_core.encoding.peer_messages import AskReceipts, OfferRestorePoint, Repl
 from dfs_core.errors import Refused, StoreFull
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import Address
+from dfs_core.model.placement import holders
 from dfs_core.model.receipt import Receipt
 from dfs_core.replication import restore_point_offer
 from dfs_core.replication.restore_point_offer import RestorePointOffers
@@ -247,8 +249,12 @@ async def test_vaults_that_share_the_chunks_supersede_a_restore_point_only_toget
         each.node_id.digest for each in (cluster.vault, other)
     )
     cluster.fill_vault()
-    for number in range(12):
-        await cluster.full.store(f"{number}", Random(-number - 1).randbytes(5000))
+    layout = cluster.full.context.members.layout
+    for number in count():  # placement is random, and the full vault must miss a chunk
+        await cluster.full.store(f"{number}", Random(f"new {number}").randbytes(5000))
+        (chunk,) = chunks_of(cluster, f"{number}")
+        if cluster.vault.node_id in holders(chunk.digest, layout):
+            break
     await worker.take()
     await advance_until(lambda: points(other) == [3, 2])
     await advance(5)
