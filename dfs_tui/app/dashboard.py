@@ -28,7 +28,7 @@ from dfs_tui.app.error_reports import ErrorReports
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.app.frame_pacer import FramePacer
 from dfs_tui.app.home_view import ClusterPane
-from dfs_tui.app.key_queue import KeyQueue
+from dfs_tui.app.key_queue import KeyQueue, Typed
 from dfs_tui.app.list_actions import ListActions
 from dfs_tui.app.nodes_view import NodesPane
 from dfs_tui.app.preferences import THEMES, Preferences
@@ -509,19 +509,21 @@ class DfsApp(BaseApp):
     # -- events from Textual and the widgets
 
     async def on_event(self, event: events.Event) -> None:
-        """Queue key presses from the terminal, so that each waits for the effect of the one before it."""
-        if isinstance(event, events.Key) and not event.is_forwarded:
+        """Queue keys and pastes from the terminal, so that each waits for the effect of the one before it."""
+        if isinstance(event, Typed) and not event.is_forwarded:
             await self.key_queue.add(event)
         else:
             await super().on_event(event)
 
-    def accept_key(self, event: events.Key) -> None:
+    def accept_key(self, event: Typed) -> None:
         """Pass a key press to the drop handler, because some terminals send a dropped file's path as key presses.
 
         Key presses are ignored while the app exits. They are also ignored just after a background task has opened a
-        dialog, so that they do not answer it by accident.
+        dialog, so that they do not answer it by accident. A paste cannot answer one.
         """
-        if self.return_code is None and event.time >= self.ignore_keys_until:
+        if isinstance(event, events.Paste):
+            self.drops.handle_key(event)
+        elif self.return_code is None and event.time >= self.ignore_keys_until:
             self.last_key_at = event.time
             self.drops.handle_key(event)
 
@@ -540,8 +542,11 @@ class DfsApp(BaseApp):
         self.perform(action.id, key)
         return True
 
-    async def handle_key(self, event: events.Key) -> None:
+    async def handle_key(self, event: Typed) -> None:
         """Process a key press normally, once the drop handler has found that it is not part of a dropped path."""
+        if isinstance(event, events.Paste):
+            await super().on_event(event)
+            return
         self.last_key = event.key
         if self.return_code is not None or self.drops.opens_field(event.key):
             return

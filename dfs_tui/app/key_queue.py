@@ -5,7 +5,7 @@ dialog, comes later, because it passes through the message queues of several wid
 therefore still go into the field that enter has confirmed.
 
 So a key waits here until a callback has followed the previous key through the same queues. Unlike a delay, that
-keeps the order on a machine of any speed.
+keeps the order on a machine of any speed. A paste waits in the same queue, and counts as one key.
 """
 
 from __future__ import annotations
@@ -20,12 +20,15 @@ from textual.dom import DOMNode
 from textual.widgets import Input
 
 from dfs_tui.widgets.dialog import Dialog
+from dfs_tui.widgets.fields import PASTE_CHECKS
 
 if TYPE_CHECKING:
     from dfs_tui.app.dashboard import DfsApp
 
+Typed = events.Key | events.Paste
+
 _PASSES = 2  # one behind the key, and one behind the message that its binding posts
-_CONFIRMING_POLL_S = 0.05
+_CHECK_POLL_S = 0.05
 _CANCEL_KEYS = ("escape", "ctrl+c", "ctrl+q")
 
 
@@ -34,9 +37,9 @@ class KeyQueue:
 
     def __init__(self, app: DfsApp) -> None:
         self._app = app
-        self._arrived: deque[events.Key] = deque()  # not yet seen by the drop handler
-        self._released: deque[events.Key] = deque()  # older keys, which the drop handler has let through
-        self._pending: events.Key | None = None  # the last key, until it has had its effect
+        self._arrived: deque[Typed] = deque()  # not yet seen by the drop handler
+        self._released: deque[Typed] = deque()  # older keys, which the drop handler has let through
+        self._pending: Typed | None = None  # the last key, until it has had its effect
         self._pending_is_text = False
         self._has_started = False
 
@@ -50,12 +53,12 @@ class KeyQueue:
         """Whether keys have arrived that the drop handler has not seen yet."""
         return bool(self._arrived)
 
-    async def add(self, key: events.Key) -> None:
+    async def add(self, key: Typed) -> None:
         """Handle a key from the terminal, now or as soon as all earlier keys have had their effect."""
         self._arrived.append(key)
         await self._advance()
 
-    def release(self, keys: Iterable[events.Key]) -> None:
+    def release(self, keys: Iterable[Typed]) -> None:
         """Queue keys that are not part of a dropped path, ahead of those that arrived after them."""
         self._released.extend(keys)
         self._app.call_next(self._advance)
@@ -66,7 +69,7 @@ class KeyQueue:
             if keys is self._arrived:
                 self._app.accept_key(key)
                 continue
-            if self._app.switch_view(key.key):
+            if isinstance(key, events.Key) and self._app.switch_view(key.key):
                 continue
             self._pending, self._pending_is_text = key, self._is_text(key)
             route = self._route()
@@ -74,18 +77,23 @@ class KeyQueue:
                 await self._app.handle_key(key)
             self._follow(key, route, 0, _PASSES)
 
-    def _may_pass(self, key: events.Key) -> bool:
-        """Characters for one field need not wait for each other, so a filter is applied once for all of them."""
+    def _may_pass(self, key: Typed) -> bool:
+        """Characters for one field need not wait for each other, so a filter is applied once for all of them.
+
+        Nor do pastes, which may be the files of one drop.
+        """
+        if isinstance(self._pending, events.Paste):
+            return isinstance(key, events.Paste)
         return self._pending is None or (self._pending_is_text and self._is_text(key))
 
-    def _is_text(self, key: events.Key) -> bool:
-        return key.is_printable and isinstance(self._app.focused, Input)
+    def _is_text(self, key: Typed) -> bool:
+        return isinstance(key, events.Key) and key.is_printable and isinstance(self._app.focused, Input)
 
     def _route(self) -> Sequence[DOMNode]:
         """Return the widgets through which a key bubbles, ending with the app."""
         return (self._app.focused or self._app.screen).ancestors_with_self if self._app.screen_stack else ()
 
-    def _follow(self, key: events.Key, route: Sequence[DOMNode], start: int, passes: int) -> None:
+    def _follow(self, key: Typed, route: Sequence[DOMNode], start: int, passes: int) -> None:
         """Queue a callback behind the messages of each widget of `route` in turn. Closed widgets are skipped."""
         if key is not self._pending:
             return
@@ -94,21 +102,24 @@ class KeyQueue:
                 return
         self._app.call_later(self._end_pass, key, route, passes)
 
-    async def _end_pass(self, key: events.Key, route: Sequence[DOMNode], passes: int) -> None:
+    async def _end_pass(self, key: Typed, route: Sequence[DOMNode], passes: int) -> None:
         if key is not self._pending:
             return
         if (now := self._route()) != route:  # a dialog that has just opened may not have focused its field yet
             self._follow(key, now, 0, _PASSES)
         elif passes > 1:
             self._follow(key, route, 0, passes - 1)
-        elif self._awaits_dialog():
-            self._app.set_timer(_CONFIRMING_POLL_S, partial(self._end_pass, key, route, passes))
+        elif self._awaits_check():
+            self._app.set_timer(_CHECK_POLL_S, partial(self._end_pass, key, route, passes))
         else:
             self._pending = None
             await self._advance()
 
-    def _awaits_dialog(self) -> bool:
-        """Return whether the open dialog is about to close, unless the user has given up waiting for that."""
-        cancelled = any(key.key in _CANCEL_KEYS for key in (*self._released, *self._arrived))
+    def _awaits_check(self) -> bool:
+        """Return whether a dialog's fields or a paste are being checked, unless the user has given up waiting."""
+        if any(isinstance(key, events.Key) and key.key in _CANCEL_KEYS for key in (*self._released, *self._arrived)):
+            return False
+        if isinstance(self._pending, events.Paste):
+            return any(worker.group == PASTE_CHECKS and not worker.is_finished for worker in self._app.workers)
         dialog = self._app.screen
-        return isinstance(dialog, Dialog) and dialog.is_confirming and not cancelled
+        return isinstance(dialog, Dialog) and dialog.is_confirming

@@ -29,7 +29,7 @@ from dfs_tui.transfers.upload_plan import Plan
 from dfs_tui.transfers.upload_preview import INSTANT_BYTES_MAX, Preview
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.dialog import Dialog
-from dfs_tui.widgets.fields import DropInput
+from dfs_tui.widgets.fields import PASTE_CHECKS, DropInput
 
 INSTANT = frozenset("jk:@123456789tu")  # the default keys for the cursor, the command line and the views
 FIELD_KEYS = ("colon", "slash")  # these keys open a text field, which must receive the characters after them
@@ -49,9 +49,9 @@ class DropHandler(Controller):
         self._pending_undo: set[str] = set()  # keys to remove as soon as their upload completes
         self._just_stored: set[str] = set()  # keys that are stored but not yet on the undo stack
 
-    def handle_key(self, event: events.Key) -> None:
-        """Pass a key press through the guard that detects dropped paths, unless a text field is taking input."""
-        if self._takes_text():
+    def handle_key(self, event: events.Key | events.Paste) -> None:
+        """Pass a key press through the guard that detects dropped paths, unless it is known to be text."""
+        if isinstance(event, events.Paste) or self._takes_text():
             self.flush_keys()
             self.app.key_queue.release([event])
             return
@@ -116,14 +116,14 @@ class DropHandler(Controller):
         """Handle all pastes that arrived within PASTE_S as one drop."""
         text, self._pasted = "\n".join(self._pasted), []
         if text:
-            self.handle_text(text, None)
+            self.run(self._offer(text, None), "drop", "drop")
 
-    def handle_text(self, text: str, field: DropInput | None) -> None:
+    def handle_text(self, text: str, field: DropInput) -> None:
         """Offer to upload the files whose paths are in the pasted `text`.
 
         If it contains no such paths, insert it into `field`, the text field that it was pasted into.
         """
-        self.run(self._offer(text, field), "drop", "drop")
+        self.run(self._offer(text, field), "drop", PASTE_CHECKS)
 
     async def _offer(self, text: str, field: DropInput | None, typed: Sequence[events.Key] = ()) -> None:
         from dfs_tui.transfers.store_dialog import StoreDialog

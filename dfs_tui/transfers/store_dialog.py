@@ -32,7 +32,7 @@ from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell
 from dfs_tui.widgets.dialog import LINE_WIDTH, MARGIN, Dialog
-from dfs_tui.widgets.fields import DropInput, ListDirectory, PathInput
+from dfs_tui.widgets.fields import PASTE_CHECKS, DropInput, ListDirectory, PathInput
 from dfs_tui.widgets.path_completion import key_folders, split, split_path, user_home
 from dfs_tui.widgets.path_dialogs import BrowseDialog, choice_lines
 from dfs_tui.widgets.text_lines import Lines
@@ -291,7 +291,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
     def on_drop_input_text_pasted(self, message: DropInput.TextPasted) -> None:
         message.stop()
-        self.run_worker(self._offer(message.field, message.text), group="drop", exit_on_error=False)
+        self.run_worker(self._offer(message.field, message.text), group=PASTE_CHECKS, exit_on_error=False)
 
     async def _offer(self, field: DropInput, text: str) -> None:
         paths = await self._dropped(text)

@@ -19,6 +19,8 @@ from dfs_tui.textual_internals.lazy_styles import LazyStyles
 from dfs_tui.widgets.input_events import FilterTyped
 from dfs_tui.widgets.path_completion import complete, split_path
 
+PASTE_CHECKS = "paste"  # the group of workers that look for files in text pasted into a field; later keys wait for them
+
 
 class Field(LazyStyles, Input):  # type: ignore[misc]  # a class method of Textual
     """A text field that handles key presses in order, even if many arrive together over a slow connection.
