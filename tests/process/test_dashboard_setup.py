@@ -94,6 +94,8 @@ def test_a_pasted_command_joins_and_its_invitation_is_kept_nowhere(dashboard, ma
     else:
         terminal.press(f"\t\t\t\t127.0.0.1:0{ENTER}")
         terminal.sees("nodes 2/2")
+        practice = LocalCluster(tmp_path / "second/local")  # while it still runs, q asks whether to stop it
+        terminal.until(lambda: not any(node.pid for node in practice.nodes()), "the end of the practice cluster")
     terminal.press("q")
     assert terminal.leaves() == 0
 
