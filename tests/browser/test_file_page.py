@@ -186,6 +186,13 @@ async def test_closing_a_preview_does_not_undo_the_next_step(world, page, key):
     await page.lists("trip")
     await page.value("history.back()")
     await page.lists("a.txt")
+    await page.click("a.txt")
+    await page.shows("arrived")
+    deleted = "[...document.querySelectorAll('button')].find(button => button.textContent.includes('Deleted files'))"
+    await page.value(f"front().close(), {deleted}.click()")
+    await page.shows("Back to the files")
+    await page.value("history.back()")
+    await page.lists("a.txt")
 
 
 async def test_awkward_names_stay_text_and_name_their_own_files(world, page, key, tmp_path):

@@ -40,8 +40,8 @@ const chooseFolder = { label: "A folder", icon: "folder", run: () => byId("choos
 const upload = (anchor) =>
   (matchMedia("(pointer: coarse)").matches ? chooseFiles.run() : showMenu("Upload", [chooseFiles, chooseFolder], anchor ?? byId("tools")));
 
-export function placeCommands(view) {
-  const go = (deleted) => () => (location.hash = linkTo(view.origin, deleted));
+export function placeCommands(view, goTo) {
+  const go = (deleted) => () => goTo(linkTo(view.origin, deleted));
   if (view.deleted) return [{ label: "Back to the files", icon: "folder", key: "t", run: go(false) }];
   const hasArchive = view.folder && view.entries?.length && !view.searched;
   return [

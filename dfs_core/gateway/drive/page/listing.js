@@ -177,7 +177,7 @@ function drawTools() {
   tools.inert = view.folder !== undefined && !view.entries && !view.error;
   if (tools.inert) return;
   const { selection } = grid;
-  const commands = view.folder === undefined ? [] : selection.length ? commandsFor(selection, view) : placeCommands(view);
+  const commands = view.folder === undefined ? [] : selection.length ? commandsFor(selection, view) : placeCommands(view, goTo);
   // Unchanged buttons stay, so that they keep the focus and a refresh does not swallow a click.
   const state = JSON.stringify([selection.length, commands.map(({ label }) => label)]);
   tools.commands = commands;
@@ -208,23 +208,24 @@ async function historySettled() {
   await goingBack;
 }
 
-async function goUp(event) {
+export async function goTo(link) {
+  await historySettled();
+  location.hash = link;
+}
+
+function goUp(event) {
   const link = event.target.closest("a");
   if (!link || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
   event.preventDefault();
-  await historySettled();
-  location.hash = link.hash;
+  goTo(link.hash);
 }
 
 async function open(entry) {
+  if (isFolder(entry.path)) return goTo(entry.link);
   await historySettled();
-  if (isFolder(entry.path)) {
-    location.hash = entry.link;
-  } else {
-    // With its own place in the history, the preview closes on a phone's Back.
-    history.pushState({ fromListing: true }, "", entry.link);
-    showFile(entry);
-  }
+  // With its own place in the history, the preview closes on a phone's Back.
+  history.pushState({ fromListing: true }, "", entry.link);
+  showFile(entry);
 }
 
 /** Return the files among which a preview steps, if it begins with the file `path`. */
