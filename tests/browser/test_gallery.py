@@ -25,6 +25,9 @@ __all__ = ["key", "page", "shared_page"]
 pytestmark = [pytest.mark.needs("chromium"), pytest.mark.timeout(TEST_TIMEOUT_S), pytest.mark.xdist_group("gallery")]
 
 PICTURED = "[...document.querySelectorAll('#rows :is(img, canvas) + * + a')].map(link => link.title)"
+FRAMES = """Object.fromEntries([...document.querySelectorAll('#rows canvas')].map(canvas => [
+    canvas.parentElement.textContent, [canvas.width, canvas.getContext('2d').getImageData(9, 9, 1, 1).data[0] > 200]
+]))"""
 REQUESTED = "performance.getEntriesByType('resource').map(each => each.name).filter(url => url.includes('.jpg'))"
 TITLE = "document.querySelector('.preview h2')?.textContent"
 SAVE_DATA = "void Object.defineProperty(navigator, 'connection', {value: {saveData: true}})"
@@ -163,9 +166,6 @@ async def test_a_mouse_zooms_and_moves_the_original(world, page, key):
 
 
 async def test_videos_get_their_first_frame_from_a_few_ranges(world, page, key):
-    frames = """Object.fromEntries([...document.querySelectorAll('#rows canvas')].map(canvas => [
-        canvas.parentElement.textContent, [canvas.width, canvas.getContext('2d').getImageData(9, 9, 1, 1).data[0] > 200]
-    ]))"""
     padding = (8 * MIB).to_bytes(4) + b"free" + bytes(8 * MIB - 8)
     index = VIDEOS["upright.mov"].rindex(b"moov") - 4
     for name, data in VIDEOS.items():
@@ -176,8 +176,23 @@ async def test_videos_get_their_first_frame_from_a_few_ranges(world, page, key):
     async with weak_link(page.url) as link:
         await page.load(login_link(link.url, key))
         await page.shows_tiles()
-    assert await page.value(frames) == {name: [180 if name == "upright.mov" else 320, True] for name in VIDEOS}
+    assert await page.value(FRAMES) == {name: [180 if name == "upright.mov" else 320, True] for name in VIDEOS}
     assert link.received < 2 * MIB
+
+
+async def test_a_tile_waits_for_a_frame_that_comes_after_the_end_of_the_seek(world, page, key):
+    # A busy Chromium does this by itself, but only for about one video in fifty.
+    draw_nothing_at_first = """{
+        const context = CanvasRenderingContext2D.prototype, draw = context.drawImage;
+        let calls = 0;
+        context.drawImage = function (...values) { if (++calls > 3) draw.apply(this, values); };
+    }"""
+    await world.put("trip/day.mov", data=VIDEOS["upright.mov"])
+    await page.load(login_link(page.url, key))
+    await page.browser.value(draw_nothing_at_first)
+    await page.click("trip")
+    await page.expect(PICTURED, ["day.mov"])
+    assert await page.value(FRAMES) == {"day.mov": [180, True]}
 
 
 async def test_swipes_pass_videos_and_leave_out_sidecars(world, page, key):

@@ -10,6 +10,7 @@ const KEPT_MAX = 100;
 const READ_BYTES_MIN = 32 * 1024;
 const BEGINNINGS_BYTES = [256, 512, 768, 1024, 2048].map((kib) => kib * 1024);
 const PATIENCE_MS = 60_000;
+const COPY_PAUSES_MS = [10, 30, 100, 300, 1000, 3000];
 const kept = new Map(); // by URL, the oldest first, so that scrolling back loads nothing
 
 /** Return a canvas, or undefined if the browser cannot decode the video. Throws the error of a failed request. */
@@ -72,12 +73,19 @@ async function draw(blob) {
   }
 }
 
-function copyOf(video) {
+async function copyOf(video) {
   const scale = Math.min(1, SHORTER_SIDE / Math.min(video.videoWidth, video.videoHeight));
   const [width, height] = [video.videoWidth, video.videoHeight].map((side) => Math.round(side * scale));
   const canvas = make("canvas", { width, height });
   const context = canvas.getContext("2d");
   context.imageSmoothingQuality = "high";
   context.drawImage(video, 0, 0, width, height);
+  // A busy browser ends the seek before it has the frame, and draws nothing. The attempts are limited, because a frame
+  // can also be transparent.
+  for (const pauseMs of COPY_PAUSES_MS) {
+    if (context.getImageData(0, 0, width, height).data.some(Boolean)) break;
+    await new Promise((resolve) => setTimeout(resolve, pauseMs));
+    context.drawImage(video, 0, 0, width, height);
+  }
   return canvas;
 }
