@@ -247,7 +247,7 @@ async def test_an_upload_replaces_a_file_only_if_the_user_has_agreed(world, page
     assert await contents(world) == expected
 
     await page.drop(tmp_path / "trip/day/a.txt")
-    await page.shows("is already here")
+    await page.shows("A different “a.txt” is already here")
     await world.put("trip/day/a.txt", data=b"changed meanwhile")
     await page.click("Replace")
     await page.shows("1 file not uploaded")
@@ -348,7 +348,9 @@ async def test_a_search_shows_paths_and_its_results_can_be_used(world, page, key
     await page.value("history.back()")
     await page.click(f"Select {results[1]}", f"Select {results[2]}", "Move", "Back to the enclosing folder", "b")
     await page.shows("deep")
-    await page.click("Move here", "Undo")
+    await page.click("Move here")
+    await page.lists("b/Ärzte", "b/Ärzte 1.txt", "b/Ärzte 2.txt")
+    await page.click("Undo")
     await page.shows("Moved 2 items back.")
     await page.lists(*results)
     assert await contents(world) == before

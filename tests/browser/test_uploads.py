@@ -149,7 +149,7 @@ async def test_an_upload_gives_up_its_connection_when_the_device_goes_offline(wo
 async def test_an_upload_waits_for_a_new_login(world, page, key, link, tmp_path):
     await world.put("a.txt")
     await page.choose(file := local_file(tmp_path / "a.txt", b"new"))
-    await page.shows("is already here")
+    await page.shows("A different “a.txt” is already here")
     await page.browser.call("Network.clearBrowserCookies")
     await page.click("Replace")
     await page.sign_in(key.name, key.secret_access_key)
