@@ -356,6 +356,7 @@ async def test_the_state_waits_for_its_objects(world, run, a, b, command, monkey
     assert on_disk(b) == before
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("command", ["store", "sync up"])
 async def test_a_commit_during_the_upload_is_stored_with_its_objects(run, a, b, command, monkeypatch):
     upload, commits = FolderUploader.run, [NEW]
