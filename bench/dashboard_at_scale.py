@@ -27,7 +27,7 @@ from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.client import Client
 from dfs_core.local import LocalCluster, LocalNode
-from dfs_core.server.db_repair import CATALOG_NAME, LOG_NAME
+from dfs_core.server.databases.db_repair import CATALOG_NAME, LOG_NAME
 from dfs_tui.app.dashboard import QUIET_S
 from dfs_tui.keymap import VIEWS
 from tests.support.cli import draw_base_port

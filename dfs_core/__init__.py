@@ -77,8 +77,10 @@ _MOVED = {
     "dfs_core.released_texts": "dfs_core.problems.released_texts",
     "dfs_core.cli.mount_report": "dfs_core.doctor.mount_report",
     "dfs_core.places": "dfs_core.paths",
-    "dfs_core.server.founding": "dfs_core.server.cluster_init",
-    "dfs_core.server.joining": "dfs_core.server.cluster_join",
+    "dfs_core.server.cluster_init": "dfs_core.server.creation.cluster_init",
+    "dfs_core.server.cluster_join": "dfs_core.server.creation.cluster_join",
+    "dfs_core.server.founding": "dfs_core.server.creation.cluster_init",
+    "dfs_core.server.joining": "dfs_core.server.creation.cluster_join",
 }
 # Old path -> the modules into which it was split.
 _SPLIT = {

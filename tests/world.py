@@ -37,8 +37,8 @@ from dfs_core.replication.event_bus import Subscription
 from dfs_core.replication.workers import worker
 from dfs_core.replication.workers.worker import WorkerRunner
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.cluster_init import InitResult, init
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_init import InitResult, init
+from dfs_core.server.creation.cluster_join import join
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.store.base import ChunkStore, Durability
 from dfs_core.store.durable_io import DiskReserve

@@ -1,6 +1,6 @@
 """Record the quotas of folders, and keep their use exact with every change of a current version.
 
-Applying never refuses a version because of a quota. Its node has checked that before (`server/api/quota_check.py`).
+Applying never refuses a version because of a quota. Its node has checked that before (`server/space/quota_check.py`).
 """
 
 from __future__ import annotations

@@ -607,14 +607,14 @@ class NodeReport(msgspec.Struct, frozen=True):
     load: Load = Load()
     disk: str = ""  # equal for nodes that share free space (`mounts.disk_id`); empty if unknown
     disk_free: int = 0  # space for chunks on this disk, including space beyond the node's capacity
-    coming: int = 0  # bytes reserved for uploads that have not arrived yet (`server/api/reservations.py`)
+    coming: int = 0  # bytes reserved for uploads that have not arrived yet (`server/space/reservations.py`)
     # Bytes of its failed uploads (one copy), which are deleted when space is needed; 1 while the last are deleted.
     left_over: int = 0
     held: int = 0  # bytes in this vault's deletion hold
     waiting: list[str] = []  # client machines on which a synced folder waits for the user's confirmation
     abandoned_files: int = 0  # files that were lost in a forced recovery, but that one of its old catalogs lists
     awaited: list[RawId] = []  # nodes that it must reach before it votes, because its log may lack entries
-    moving: list[str] = []  # folder moves that its clients are carrying out (`server/api/unfinished_moves.py`)
+    moving: list[str] = []  # folder moves that its clients are carrying out (`server/files/unfinished_moves.py`)
     dead: int = 0  # bytes of deleted chunks that are still inside its packs; not included in `bytes`
     metadata: int = 0  # disk space of its log and catalog
     reserve: int = 0  # disk space that its chunks must leave free; 0 if unknown, or if they are in object storage

@@ -364,7 +364,7 @@ class ChooseCopies(ClientRequest, frozen=True, tag="choose_copies"):
 class AnswerForClient(Message, frozen=True, tag="answer_for_client"):
     """A client's request, in MessagePack, from a node that cannot follow the log because its disk is full.
 
-    The response is that to `request`. `server/api/forwarding.py` lists the kinds of requests.
+    The response is that to `request`. `server/forwarding.py` lists the kinds of requests.
     """
 
     request: bytes

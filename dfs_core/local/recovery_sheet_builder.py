@@ -77,7 +77,7 @@ def recovery_sheet_of(data_dir: Path) -> str:
     Raises StoreError if the node is running or the directory has no cluster secrets.
     """
     from dfs_core.crypto.recovery import RecoverySheet
-    from dfs_core.server.db_upgrade import upgrade_databases
+    from dfs_core.server.databases.db_upgrade import upgrade_databases
     from dfs_core.server.recovery.keyring import stored_secrets
     from dfs_core.store.data_dir import DataDir
 

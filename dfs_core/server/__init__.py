@@ -11,14 +11,14 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from dfs_core.server.cluster_init import init
-    from dfs_core.server.cluster_join import join
     from dfs_core.server.config import NodeConfig
+    from dfs_core.server.creation.cluster_init import init
+    from dfs_core.server.creation.cluster_join import join
     from dfs_core.server.node import Node
 
 __all__ = ["Node", "NodeConfig", "init", "join"]
 
-_MODULES = {"Node": "node", "NodeConfig": "config", "init": "cluster_init", "join": "cluster_join"}
+_MODULES = {"Node": "node", "NodeConfig": "config", "init": "creation.cluster_init", "join": "creation.cluster_join"}
 
 
 def __getattr__(name: str) -> Any:

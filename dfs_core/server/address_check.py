@@ -15,7 +15,7 @@ from contextlib import suppress
 
 from dfs_core.model.address_holding import HOLDER, PREFERRED, SERVES, STANDBY, check_socket
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.node_info import NodeInfo
 
 _INTERVAL_S = 1.0
 _ASKED_WITHIN_S = 10.0  # or keepalived does not run

@@ -30,12 +30,12 @@ from dfs_core.replication.log.snapshots import SnapshotFetcher, SnapshotSource
 from dfs_core.replication.log.space_admission import LogAdmission
 from dfs_core.replication.log.waiting_voters import why_voters_wait
 from dfs_core.replication.log.witness import EntrySealer
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.catalog_migration import migrate_catalog
-from dfs_core.server.db_repair import open_log_and_catalog
-from dfs_core.server.log_space import LogSpace
+from dfs_core.server.databases.catalog_migration import migrate_catalog
+from dfs_core.server.databases.db_repair import open_log_and_catalog
+from dfs_core.server.dispatch import answers
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.recovery.keyring import Keyring
+from dfs_core.server.space.log_space import LogSpace
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 

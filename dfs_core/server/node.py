@@ -30,27 +30,27 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.witness import Witness
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.address_check import AddressCheck
-from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.autolock.switch_api import AutolockSwitchApi
 from dfs_core.server.config import (
     NodeConfig,
 )
-from dfs_core.server.db_repair import watch_for_damage
-from dfs_core.server.full_node_parts import FullParts
-from dfs_core.server.handler_registration import build_dispatcher
-from dfs_core.server.machine_load import LoadMeter
+from dfs_core.server.databases.db_repair import watch_for_damage
+from dfs_core.server.dispatch import Dispatcher
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.addresses import LanDiscovery, uses_mdns
 from dfs_core.server.members.port_mapping import PortMapping, check_mapping, find_router
 from dfs_core.server.node_dependencies import Environment
-from dfs_core.server.node_parts import NodeParts, build_node_parts
-from dfs_core.server.open_data_dir import open_local_state
 from dfs_core.server.peer_api import PeerApi
 from dfs_core.server.problems.gateway_reach import GatewayReach
 from dfs_core.server.problems.gateway_watch import GatewayWatch
 from dfs_core.server.s3_process import GatewayProcess
 from dfs_core.server.shared_socket import listen_for_members, own_record
+from dfs_core.server.startup.full_node_parts import FullParts
+from dfs_core.server.startup.handler_registration import build_dispatcher
+from dfs_core.server.startup.node_parts import NodeParts, build_node_parts
+from dfs_core.server.startup.open_data_dir import open_local_state
+from dfs_core.server.status.machine_load import LoadMeter
 from dfs_core.transport.control_socket import control_socket_path
 from dfs_core.transport.exchange import Handler
 from dfs_core.transport.listener import ControlListener

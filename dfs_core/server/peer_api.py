@@ -64,7 +64,7 @@ from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.repair_requests import RepairRequests, check_revision
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.dispatch import answers
 from dfs_core.store.base import Buffer, ChunkStore
 from dfs_core.store.snapshot_copies import SnapshotCopies
 from dfs_core.transport.exchange import Exchange

@@ -1,12 +1,13 @@
 """Routes events from peers (connections, disconnections and one-way messages) to the parts of a node.
 
 The events come from the mesh, which manages the connections to all other nodes. Requests, which have a response, go
-through `api/dispatch.py` instead.
+through `dispatch.py` instead.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -30,7 +31,7 @@ from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.witness import Witness
 from dfs_core.replication.snapshot_pointers import PointerRegistry
-from dfs_core.server.db_repair import CatalogRenewal
+from dfs_core.server.databases.db_repair import CatalogRenewal
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.members.activity_sharing import ActivitySharing
@@ -38,10 +39,12 @@ from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
 from dfs_core.server.members.report_deltas import ReportReceiver, has_news
 from dfs_core.server.members.rollback_check import RollbackCheck
-from dfs_core.server.open_data_dir import LocalState
 from dfs_core.server.witness_role import WitnessRole
 from dfs_core.transport.hello import HelloFields
 from dfs_core.transport.link import Link
+
+if TYPE_CHECKING:
+    from dfs_core.server.startup.open_data_dir import LocalState
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -21,7 +21,7 @@ from dfs_core.limits import FULL_WAIT_S
 from dfs_core.rejection_mark import rejection_message
 from dfs_core.replication import event_bus
 from dfs_core.server.config import NodeConfig
-from dfs_core.server.db_repair import DatabaseRepairs, RestartRequired, restart_cause
+from dfs_core.server.databases.db_repair import DatabaseRepairs, RestartRequired, restart_cause
 from dfs_core.server.node import Node
 from dfs_core.server.s3_process import GatewayProcess
 from dfs_core.store.durable_io import DiskReserve, using_reserve
@@ -158,7 +158,7 @@ async def _start_node(config: NodeConfig, gateway: GatewayProcess, stop_requeste
 
 async def _run_with_metrics(node: Node, address: str, stop_requested: asyncio.Event) -> None:
     """Run the node as `_run_until_stopped` does, and serve Prometheus metrics at `address` while it runs."""
-    from dfs_core.server.api.metrics import MetricsServer  # most nodes need no Prometheus
+    from dfs_core.server.status.metrics import MetricsServer  # most nodes need no Prometheus
 
     async with MetricsServer(node.status, node.chunk_service.worker_pool.listing).listening(address) as bound:
         _log.info("serving metrics at http://%s/metrics", bound)

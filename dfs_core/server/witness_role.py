@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack, suppress
+from typing import TYPE_CHECKING
 
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.model.ids import NodeId
@@ -16,7 +17,9 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.witness import UnusableLog, Witness, has_voted, stopped_witness
 from dfs_core.server.members.rollback_check import OwnLog
 from dfs_core.server.node_dependencies import Environment
-from dfs_core.server.open_data_dir import LocalState
+
+if TYPE_CHECKING:
+    from dfs_core.server.startup.open_data_dir import LocalState
 
 POLL_INTERVAL_S = 1.0
 

@@ -9,7 +9,7 @@ import pytest
 
 from dfs_core.cli.habits import SYNONYMS
 from dfs_core.cli.main import VERBS, dfs_core_command
-from dfs_core.server.api.metrics import METRICS
+from dfs_core.server.status.metrics import METRICS
 
 from .source_tree import ROOT, sources, sources_with
 

@@ -70,7 +70,7 @@ def test_the_command_line_loads_node_code_only_on_demand():
 
 
 def test_a_node_on_loopback_loads_no_multicast():
-    assert not within(loaded_by("dfs_core.server.node", "dfs_core.server.cluster_join"), ("zeroconf",))
+    assert not within(loaded_by("dfs_core.server.node", "dfs_core.server.creation.cluster_join"), ("zeroconf",))
 
 
 def test_asking_for_the_version_loads_no_command_line():

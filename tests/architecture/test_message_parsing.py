@@ -21,7 +21,7 @@ EXCEPTIONS = {
     "dfs_core/util/typed_toml.py": 4,
     # names and ids
     "dfs_core/client/folders/name_mapping.py": 1,
-    "dfs_core/server/machine_load.py": 1,
+    "dfs_core/server/status/machine_load.py": 1,
     # they add a word to a text that is being displayed: a node's name, a file's name, or sudo
     "dfs_core/doctor/diagnosis.py": 1,
     "dfs_core/client/tree.py": 1,

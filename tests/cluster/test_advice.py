@@ -48,10 +48,12 @@ from dfs_core.rejection_mark import REJOINING_NAME, mark_rejected, why_rejected
 from dfs_core.replication.log import consensus, rollback_detection
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.workers import catalog_snapshots, scrub
-from dfs_core.server import Node, db_repair, open_data_dir
-from dfs_core.server.api import status
+from dfs_core.server import Node
 from dfs_core.server.config import NodeConfig
+from dfs_core.server.databases import db_repair
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
+from dfs_core.server.startup import open_data_dir
+from dfs_core.server.status import status_source
 from dfs_core.store.base import Usage
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_tui.cluster import events
@@ -897,11 +899,11 @@ async def test_a_node_recovers_when_a_temporary_problem_ends(own_world, monkeypa
         patch.setattr(Consensus, "leader", None)
         await until_advice(own_world, advice.AWAIT_LEADER)
     with monkeypatch.context() as patch:
-        patch.setattr(status, "FEATURE_LEVEL", 0)  # as if the other node ran an older dfs
+        patch.setattr(status_source, "FEATURE_LEVEL", 0)  # as if the other node ran an older dfs
         await until_output(own_world, "2 of 2 voters up", "status")
         await advance_until(lambda: reported_levels() == [0])
         await until_advice(own_world, advice.UPGRADE, "invite", "--role", "witness")
-    await advance_until(lambda: reported_levels() == [status.FEATURE_LEVEL])
+    await advance_until(lambda: reported_levels() == [status_source.FEATURE_LEVEL])
     await run_command(own_world, "dfs-core invite --role witness")
     await run_command(own_world, "dfs-core settings copies 2")
     await own_world.put("a", data=FILES["file 1"])

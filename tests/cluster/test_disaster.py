@@ -13,7 +13,7 @@ from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES
 from dfs_core.replication.log.voters import VoterManager
 from dfs_core.replication.workers import snapshot_base
-from dfs_core.server.force_quorum import NEXT_LOG_NAME, force_quorum
+from dfs_core.server.quorum_recovery.force_quorum import NEXT_LOG_NAME, force_quorum
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
 from tests.simulation.simulation import restore_from, snapshot_catalog, storing_vaults
@@ -273,7 +273,10 @@ def test_an_interrupted_force_did_nothing_or_is_completed_by_the_next(tmp_path, 
         for node in (second, third, survivor):
             await cluster.kill(node, silently=False)
         with monkeypatch.context() as patch:
-            patch.setattr(f"dfs_core.server.force_quorum.{'_switch_to_next_log' if decided else 'move_catalog'}", cut)
+            patch.setattr(
+                f"dfs_core.server.quorum_recovery.force_quorum.{'_switch_to_next_log' if decided else 'move_catalog'}",
+                cut,
+            )
             with pytest.raises(InterruptedError):
                 await cluster.force_quorum(survivor, [second, third])
         assert (survivor.data_dir / NEXT_LOG_NAME).exists()

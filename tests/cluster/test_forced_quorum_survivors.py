@@ -18,9 +18,9 @@ from dfs_core.model.layout import LEVEL_LINKS
 from dfs_core.model.raft_types import NOOP, LogEntry
 from dfs_core.model.shared_links import LINK, link_id
 from dfs_core.replication.log.feature_level import FeatureLevels
-from dfs_core.server import force_quorum, quorum_survey
 from dfs_core.server.members import abandoned_log
-from dfs_core.server.quorum_survey import QuorumSurvey
+from dfs_core.server.quorum_recovery import force_quorum, quorum_survey
+from dfs_core.server.quorum_recovery.quorum_survey import QuorumSurvey
 from dfs_core.server.recovery.directory_catalogs import catalogs_in, copy_catalog
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.store.data_dir import ReadOnlyDataDir, marker_of

@@ -11,8 +11,8 @@ from dfs_core.autolock.slots import read_slots
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.errors import InvalidInput, NotAllowed, StoreError
 from dfs_core.limits import GIB
-from dfs_core.server import cluster_join
-from dfs_core.server.cluster_init import init
+from dfs_core.server.creation import cluster_join
+from dfs_core.server.creation.cluster_init import init
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.durable_io import Disk
 from tests.support.lost_cluster import LostCluster

@@ -13,8 +13,8 @@ from dfs_core.model import incarnation, raft
 from dfs_core.replication.log import lost_member_lists, rollback_detection, snapshots
 from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
-from dfs_core.server.api import status
 from dfs_core.server.maintenance.catalog_check import CatalogComparison
+from dfs_core.server.status import status_source
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.rollback import restore_files
 from tests.simulation.scenarios import run_scenario
@@ -114,7 +114,7 @@ def test_without_each_rule_a_version_number_is_used_twice(tmp_path, monkeypatch,
 def test_nothing_jumps_if_a_minority_was_restored_or_a_full_node_is_too_old(
     tmp_path, monkeypatch, restored, nodes, level
 ):
-    monkeypatch.setattr(status, "FEATURE_LEVEL", level)
+    monkeypatch.setattr(status_source, "FEATURE_LEVEL", level)
 
     async def scenario(cluster: SimCluster) -> None:
         one = cluster.nodes[0]

@@ -6,9 +6,9 @@ import pytest
 
 from dfs_core.model.layout import LEVEL_PLACEMENT_GROUPS
 from dfs_core.replication.log import feature_level
-from dfs_core.server import cluster_join
-from dfs_core.server.api import status
-from dfs_core.server.cluster_init import init
+from dfs_core.server.creation import cluster_join
+from dfs_core.server.creation.cluster_init import init
+from dfs_core.server.status import status_source
 from tests.support.lost_cluster import LostCluster
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World
@@ -56,7 +56,7 @@ async def test_a_new_cluster_gets_groups_before_it_is_large(world, monkeypatch):
 
 async def test_an_older_member_prevents_groups_and_its_upgrade_moves_no_large_cluster(world, monkeypatch):
     with monkeypatch.context() as older:
-        for module in (cluster_join, status):
+        for module in (cluster_join, status_source):
             older.setattr(module, "FEATURE_LEVEL", LEVEL_PLACEMENT_GROUPS - 1)
         await world.join()
         await world.client.set_copies("folder", 1)

@@ -16,8 +16,8 @@ from dfs_core.client import Client, NotEnoughCopies
 from dfs_core.gateway.run import serve
 from dfs_core.limits import MIB
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.cluster_init import init
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_init import init
+from dfs_core.server.creation.cluster_join import join
 from tests.process.gateways.conftest import Endpoint
 from tests.support.autolock import also_with_encrypted_nodes
 from tests.support.cli import Cli

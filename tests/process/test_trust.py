@@ -15,8 +15,8 @@ from dfs_core.errors import NotAllowed
 from dfs_core.limits import GIB
 from dfs_core.local import LocalCluster
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.cluster_init import init
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_init import init
+from dfs_core.server.creation.cluster_join import join
 from tests.support.virtual_time import advance_until
 from tests.support.waiting import eventually
 

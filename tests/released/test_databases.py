@@ -14,7 +14,7 @@ from dfs_core.catalog.schema import logical_rows, open_catalog, recompute
 from dfs_core.catalog.snapshot import install_snapshot
 from dfs_core.db import page_checksums
 from dfs_core.db.page_checksums import has_checksums
-from dfs_core.server.db_upgrade import upgrade_databases
+from dfs_core.server.databases.db_upgrade import upgrade_databases
 from dfs_core.store.node_state import NodeState
 from tests.support.crash_disk import Step, on_disk, power_cuts, recorded_sqlite
 

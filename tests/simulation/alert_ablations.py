@@ -15,7 +15,7 @@ from dfs_core.model import alerts as rules
 from dfs_core.server.alerts import receivers, records
 from dfs_core.server.alerts.courier import Courier
 from dfs_core.server.alerts.outbox import Outbox
-from dfs_core.server.api.record_store import RecordStore, Topic
+from dfs_core.server.records.record_store import RecordStore, Topic
 from tests.simulation.ablation_search import Replacement, print_first_failures
 
 

@@ -30,7 +30,7 @@ from dfs_core.replication.files.previous_version import REUSE_BYTES_MIN
 from dfs_core.replication.files.reader import OpenVersion
 from dfs_core.replication.files.version_operations import KeyRemover
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
-from dfs_core.server.full_node_parts import FullParts
+from dfs_core.server.startup.full_node_parts import FullParts
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
 from tests.simulation.contents import edited, new_content
 

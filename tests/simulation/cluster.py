@@ -31,14 +31,14 @@ from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import RaftSettings
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.log.member_admission import WITNESS
-from dfs_core.server import force_quorum
-from dfs_core.server.cluster_init import init
-from dfs_core.server.cluster_join import set_up_member
 from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, NodeConfig
-from dfs_core.server.db_repair import DatabaseRepairs, restart_cause
-from dfs_core.server.force_quorum import Plan
+from dfs_core.server.creation.cluster_init import init
+from dfs_core.server.creation.cluster_join import set_up_member
+from dfs_core.server.databases.db_repair import DatabaseRepairs, restart_cause
 from dfs_core.server.node import Node
 from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.quorum_recovery import force_quorum
+from dfs_core.server.quorum_recovery.force_quorum import Plan
 from dfs_core.server.recovery.rejoin import next_identity, replace_member
 from dfs_core.store import blocking_io
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage

@@ -19,7 +19,7 @@ from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.errors import DfsError, InvalidInput, Refused
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.files.previous_version import REUSE_BYTES_MIN
-from dfs_core.server import force_quorum
+from dfs_core.server.quorum_recovery import force_quorum
 from dfs_core.server.recovery import rejoin
 from tests.simulation.cluster import NodeDied, SimNode
 from tests.simulation.contents import edited, new_content

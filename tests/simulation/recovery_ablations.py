@@ -16,7 +16,7 @@ from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.voters import VoterManager
 from dfs_core.server.members import abandoned_log
 from dfs_core.server.members.peer_screening import PeerScreening
-from dfs_core.server.quorum_survey import QuorumSurvey
+from dfs_core.server.quorum_recovery.quorum_survey import QuorumSurvey
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.chunk_import import ChunkImportApi
 from tests.simulation.ablation_search import print_first_failures

@@ -35,7 +35,7 @@ from dfs_core.model.layout import LEVEL_COMPRESSION
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.files.reader import FileReader, OpenVersion
-from dfs_core.server.db_repair import POLL_INTERVAL_S as DAMAGE_POLL_S
+from dfs_core.server.databases.db_repair import POLL_INTERVAL_S as DAMAGE_POLL_S
 from dfs_core.server.recovery.restore import check_file, lost_versions, rescue_catalog
 from tests.simulation.clients import (
     DONE,

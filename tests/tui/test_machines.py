@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.client import LayoutPreviewed
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_join import join
 from dfs_tui.app.terminal_commands import TerminalCommands
 from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.core_command import Outcome

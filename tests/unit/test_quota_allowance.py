@@ -7,7 +7,7 @@ import pytest
 from dfs_core import quota_growth
 from dfs_core.client import QuotaExceeded
 from dfs_core.limits import KIB
-from dfs_core.server.api import quota_ceilings, quota_check
+from dfs_core.server.space import quota_ceilings, quota_check
 from tests.support.drive import visiting
 from tests.support.virtual_time import advance, settle
 from tests.world import own_world, world, world_of_file

@@ -9,7 +9,7 @@ import pytest
 from dfs_core.client import NotEnoughCopies, QuotaExceeded
 from dfs_core.limits import KIB, MIB
 from dfs_core.problems.kinds import without_names
-from dfs_core.server.api import quota_history, refused_uploads
+from dfs_core.server.space import quota_history, refused_uploads
 from tests.cluster.problems.table import listed_on
 from tests.support.drive import begun, visiting
 from tests.support.virtual_time import advance, advance_until

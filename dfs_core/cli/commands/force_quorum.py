@@ -24,7 +24,7 @@ from dfs_core.util.format import counted, short_id
 if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_core.model.ids import NodeId
-    from dfs_core.server.force_quorum import ForceResult, Plan
+    from dfs_core.server.quorum_recovery.force_quorum import ForceResult, Plan
 
 REPEAT_REVOCATIONS = (
     "warning: the lost changes may include revocations. Check 'dfs-core access list' and 'dfs-core peers', and repeat"
@@ -51,7 +51,7 @@ def force_majority(
     Garbage collection and expiry are paused until 'dfs-core recovery lift'. If a majority may return, start those nodes
     instead.
     """
-    from dfs_core.server.force_quorum import force_quorum
+    from dfs_core.server.quorum_recovery.force_quorum import force_quorum
 
     forced = force_quorum(
         enter_stopped_node(data_dir),

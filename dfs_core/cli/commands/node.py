@@ -121,7 +121,7 @@ def init(
     """
     from dfs_core.cli.new_node import place_for_node
     from dfs_core.local.run_modes import listen_error
-    from dfs_core.server.cluster_init import init as init_cluster
+    from dfs_core.server.creation.cluster_init import init as init_cluster
 
     place = place_for_node(data_dir, system=system, chunks=chunks)
     directory = place.directory
@@ -212,7 +212,7 @@ def join(
     """
     from dfs_core.cli.new_node import NodePlace, place_for_node
     from dfs_core.crypto.invitation import Invitation
-    from dfs_core.server.cluster_join import join as join_cluster
+    from dfs_core.server.creation.cluster_join import join as join_cluster
 
     line = invitation_line(invitation)
     operator = Invitation.parse(line).role == "operator"
@@ -344,7 +344,7 @@ def _feature_level_of(data_dir: Path) -> int:
     Older releases refuse a feature level that they do not know.
     """
     from dfs_core.catalog.query import CatalogReader
-    from dfs_core.server.db_repair import CATALOG_NAME
+    from dfs_core.server.databases.db_repair import CATALOG_NAME
 
     if not presence.exists(data_dir / CATALOG_NAME):
         return 0
@@ -421,8 +421,8 @@ def _checked_capacity(data_dir: Path, capacity: int | None, chunks: str | None) 
 
     On a terminal, the user must first agree to the default. Raises InvalidInput if they decline.
     """
-    from dfs_core.server.cluster_init import disk_usage_for
     from dfs_core.server.config import NodeConfig
+    from dfs_core.server.creation.cluster_init import disk_usage_for
 
     if capacity is None or NodeConfig.load(data_dir, {"chunks": chunks}).chunks:
         return capacity

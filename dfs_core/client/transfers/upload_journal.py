@@ -1,4 +1,4 @@
-"""The receipts that a remote client has received for its upload to one key (`server/api/upload_receipts.py`).
+"""The receipts that a remote client has received for its upload to one key (`server/files/upload_receipts.py`).
 
 They are appended to a file as they arrive, so that they survive a killed client. The file is only a shortcut: each
 receipt is used only for bytes that have its hash, and errors of the file are ignored. Methods do blocking I/O.

@@ -3,7 +3,7 @@
 Invariant: nothing reaches the disk in plaintext. The file has no name, and its key exists only in memory.
 
 A full or failing disk fails no write: the piece then stays in memory, and the node admits fewer transfers
-(`server/api/transfer_places.py`).
+(`server/files/transfer_places.py`).
 """
 
 from __future__ import annotations

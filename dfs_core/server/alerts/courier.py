@@ -10,7 +10,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.alerts import delivery
 from dfs_core.server.alerts.receivers import MAIL, Receivers
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.dispatch import answers
 from dfs_core.transport.exchange import Exchange
 
 Send = Callable[..., Awaitable[str]]  # like `delivery.send`

@@ -19,10 +19,10 @@ from dfs_core.errors import InvalidInput, NotFound
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.alerts.delivery import checked_address, without_secrets
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.record_store import RecordStore, Topic
-from dfs_core.server.api.shared_state import MERGE_TIMEOUT_S, SharedState, checksum, latest
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.dispatch import answers
+from dfs_core.server.node_info import NodeInfo
+from dfs_core.server.records.record_store import RecordStore, Topic
+from dfs_core.server.records.shared_state import MERGE_TIMEOUT_S, SharedState, checksum, latest
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 

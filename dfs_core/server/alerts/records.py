@@ -12,8 +12,8 @@ from dfs_core.model.alerts import Alert, Notice
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incidents import Incident
 from dfs_core.server.alerts.receivers import SENT_MAX
-from dfs_core.server.api.record_store import RecordStore, Topic
 from dfs_core.server.problems.alert_conditions import HEALTH_NAMES
+from dfs_core.server.records.record_store import RecordStore, Topic
 
 OLDER_NODES = "older-nodes"  # in place of a receiver's id, for what the nodes of 0.14.0 were told
 

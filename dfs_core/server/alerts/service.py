@@ -32,10 +32,10 @@ from dfs_core.server.alerts.outbox import NO_MACHINE, Outbox
 from dfs_core.server.alerts.receivers import MAIL, Receivers
 from dfs_core.server.alerts.records import OLDER_NODES, AlertRecords
 from dfs_core.server.alerts.requests import AlertRequests
-from dfs_core.server.api.record_store import RecordStore
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.problems.alert_conditions import Observer, is_removed, why_void
 from dfs_core.server.problems.problem_list import ProblemList
+from dfs_core.server.records.record_store import RecordStore
 from dfs_core.store.node_state import NodeState
 
 CHECK_INTERVAL_S = 2.0

@@ -1,1 +1,1 @@
-"""Handlers for the requests of clients: files, keys, settings and status. `dispatch` routes requests to them."""
+"""Handlers for the requests of clients: files, keys, settings and status. `server/dispatch.py` routes to them."""

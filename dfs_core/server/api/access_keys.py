@@ -49,9 +49,9 @@ from dfs_core.model.layout import (
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.bucket_settings import BucketSettings
-from dfs_core.server.api.catching_up import catch_up_or_fail
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.catching_up import catch_up_or_fail
+from dfs_core.server.dispatch import answers
+from dfs_core.server.files.bucket_settings import BucketSettings
 from dfs_core.transport.exchange import Exchange
 
 

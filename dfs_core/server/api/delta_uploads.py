@@ -41,10 +41,10 @@ from dfs_core.replication.files.batch_writer import BATCHED_FILE_BYTES_MAX
 from dfs_core.replication.files.client_memory import Section
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.writer import BytesSource
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.key_lookup import Lookup
-from dfs_core.server.api.transfer_places import TransferPlaces
-from dfs_core.server.api.upload_receipts import Receipts
+from dfs_core.server.dispatch import answers
+from dfs_core.server.files.key_lookup import Lookup
+from dfs_core.server.files.transfer_places import TransferPlaces
+from dfs_core.server.files.upload_receipts import Receipts
 from dfs_core.transport.delta_stream import DeltaDecoder
 from dfs_core.transport.exchange import Exchange
 

@@ -6,8 +6,8 @@ from dfs_core.encoding.choice_messages import DismissedListed, DismissSuggestion
 from dfs_core.errors import InvalidInput
 from dfs_core.problems.kinds import KINDS
 from dfs_core.problems.problem import SUGGESTION
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.record_store import RecordStore
+from dfs_core.server.dispatch import answers
+from dfs_core.server.records.record_store import RecordStore
 from dfs_core.transport.exchange import Exchange
 
 _TOPIC = "dismissed"  # saved, and sent to other nodes

@@ -24,8 +24,8 @@ from dfs_core.problems.advice import CHECK_BACKUP, SET_CLOCK
 from dfs_core.problems.cluster_kinds import BACKUP_OVERDUE
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.record_store import RecordStore
+from dfs_core.server.dispatch import answers
+from dfs_core.server.records.record_store import RecordStore
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.format import escaped, format_wall, shell_word
 from dfs_core.util.last_known import LastKnown

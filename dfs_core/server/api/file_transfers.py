@@ -74,15 +74,15 @@ from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.writer import Confirm, FileWriter, UploadRequest
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.delta_downloads import DeltaTarget, encode_batch
 from dfs_core.server.api.delta_uploads import BatchRebuilder, DeltaSource
-from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.jobs import Jobs, Origin
-from dfs_core.server.api.key_describer import KeyDescriber
-from dfs_core.server.api.key_lookup import Lookup
-from dfs_core.server.api.transfer_places import TransferPlaces
-from dfs_core.server.api.upload_receipts import Receipts
-from dfs_core.server.api.version_admission import VersionAdmission, is_older_client
+from dfs_core.server.dispatch import answers
+from dfs_core.server.files.delta_downloads import DeltaTarget, encode_batch
+from dfs_core.server.files.key_describer import KeyDescriber
+from dfs_core.server.files.key_lookup import Lookup
+from dfs_core.server.files.transfer_places import TransferPlaces
+from dfs_core.server.files.upload_receipts import Receipts
+from dfs_core.server.files.version_admission import VersionAdmission, is_older_client
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.fd_passing import OFFSET_BYTES, TOKEN_BYTES, PassedFile, PassedFiles
 from dfs_core.transport.link import Link

@@ -23,13 +23,13 @@ from dfs_core.model.layout import LEVEL_FOLDER_MOVES
 from dfs_core.replication.files.writer import FileWriter, refusal_error
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.bucket_renames import BucketRenames
-from dfs_core.server.api.bucket_settings import BucketSettings
-from dfs_core.server.api.catching_up import catch_up_or_fail
-from dfs_core.server.api.copy_space import CopySpace
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.quota_moves import QuotaMoves
-from dfs_core.server.api.unfinished_moves import MOVES_MAX, move_id
+from dfs_core.server.catching_up import catch_up_or_fail
+from dfs_core.server.dispatch import answers
+from dfs_core.server.files.bucket_renames import BucketRenames
+from dfs_core.server.files.bucket_settings import BucketSettings
+from dfs_core.server.files.unfinished_moves import MOVES_MAX, move_id
+from dfs_core.server.space.copy_space import CopySpace
+from dfs_core.server.space.quota_moves import QuotaMoves
 from dfs_core.transport.exchange import Exchange
 
 

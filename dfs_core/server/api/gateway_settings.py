@@ -11,9 +11,9 @@ import os
 from dfs_core.encoding.admin_messages import DriveSet, SetDrive
 from dfs_core.encoding.gateway_messages import GetS3, S3Setting, SetDriveUrl, SetS3
 from dfs_core.errors import ConfigError, DfsError
-from dfs_core.server.api.dispatch import answers
 from dfs_core.server.config import CONFIG_NAME, edited_config
 from dfs_core.server.config_file import save_config
+from dfs_core.server.dispatch import answers
 from dfs_core.server.s3_process import GatewayProcess
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.exchange import Exchange

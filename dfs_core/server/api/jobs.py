@@ -27,7 +27,7 @@ from dfs_core.encoding.job_messages import (
 )
 from dfs_core.errors import InvalidInput
 from dfs_core.replication.event_bus import EventBus
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.dispatch import answers
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.link import Link
 

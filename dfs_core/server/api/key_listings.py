@@ -52,11 +52,11 @@ from dfs_core.model.ids import (
     is_hidden,
     known_normal_form,
 )
-from dfs_core.server.api.catching_up import LogProgress
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.key_describer import KeyDescriber, ListedHead
-from dfs_core.server.api.key_lookup import Lookup
-from dfs_core.server.api.prepared_pages import PreparedPages, next_request
+from dfs_core.server.catching_up import LogProgress
+from dfs_core.server.dispatch import answers
+from dfs_core.server.files.key_describer import KeyDescriber, ListedHead
+from dfs_core.server.files.key_lookup import Lookup
+from dfs_core.server.files.prepared_pages import PreparedPages, next_request
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.exchange import Exchange
 

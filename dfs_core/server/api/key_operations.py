@@ -34,13 +34,13 @@ from dfs_core.model.object_acl import has_public_acl
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.bucket_renames import BucketRenames
-from dfs_core.server.api.bucket_settings import BucketSettings
-from dfs_core.server.api.catching_up import catch_up_or_fail
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.key_describer import KeyDescriber
 from dfs_core.server.api.key_listings import PAGE_BYTES_MAX, KeyListings
-from dfs_core.server.api.key_lookup import Lookup
+from dfs_core.server.catching_up import catch_up_or_fail
+from dfs_core.server.dispatch import answers
+from dfs_core.server.files.bucket_renames import BucketRenames
+from dfs_core.server.files.bucket_settings import BucketSettings
+from dfs_core.server.files.key_describer import KeyDescriber
+from dfs_core.server.files.key_lookup import Lookup
 from dfs_core.transport.exchange import Exchange
 
 RETRY_WINDOW_S = 600  # a client retries an unanswered request for a few minutes at most

@@ -11,7 +11,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.wordings import banned_peer
 from dfs_core.replication.log.node_context import FullContext, NodeContext
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.dispatch import answers
 from dfs_core.transport.exchange import Exchange
 
 BAN_S_MIN = 1.0

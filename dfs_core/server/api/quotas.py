@@ -19,10 +19,10 @@ from dfs_core.model.layout import LEVEL_QUOTAS
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.catching_up import catch_up_or_fail
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.quota_check import QuotaCheck
-from dfs_core.server.api.refused_uploads import RefusedUploads
+from dfs_core.server.catching_up import catch_up_or_fail
+from dfs_core.server.dispatch import answers
+from dfs_core.server.space.quota_check import QuotaCheck
+from dfs_core.server.space.refused_uploads import RefusedUploads
 from dfs_core.transport.exchange import Exchange
 
 

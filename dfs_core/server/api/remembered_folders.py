@@ -19,9 +19,9 @@ from dfs_core.errors import InvalidInput, NoMajority, NotFound
 from dfs_core.model.folder_records import FAILING, WAITING, FolderRecord
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.node_names import NameRegistry
-from dfs_core.server.api.record_store import RecordStore, Topic
+from dfs_core.server.dispatch import answers
+from dfs_core.server.node_names import NameRegistry
+from dfs_core.server.records.record_store import RecordStore, Topic
 from dfs_core.transport.exchange import Exchange
 
 # All records travel in one message.

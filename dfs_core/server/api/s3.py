@@ -26,13 +26,13 @@ from dfs_core.replication.files.version_operations import FileCopier
 from dfs_core.replication.files.writer import FileWriter, UploadRequest
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.bucket_renames import BucketRenames
-from dfs_core.server.api.bucket_settings import BucketSettings
-from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.file_transfers import Transfers
-from dfs_core.server.api.key_lookup import Lookup
-from dfs_core.server.api.object_lock import ObjectLockApi
-from dfs_core.server.api.version_admission import is_older_client
+from dfs_core.server.dispatch import answers
+from dfs_core.server.files.bucket_renames import BucketRenames
+from dfs_core.server.files.bucket_settings import BucketSettings
+from dfs_core.server.files.key_lookup import Lookup
+from dfs_core.server.files.object_lock import ObjectLockApi
+from dfs_core.server.files.version_admission import is_older_client
 from dfs_core.transport.exchange import Exchange
 
 

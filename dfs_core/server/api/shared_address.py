@@ -37,10 +37,10 @@ from dfs_core.paths import certificates_directory
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.catching_up import catch_up_or_fail
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.shared_state import checksum
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.catching_up import catch_up_or_fail
+from dfs_core.server.dispatch import answers
+from dfs_core.server.node_info import NodeInfo
+from dfs_core.server.records.shared_state import checksum
 from dfs_core.server.shared_certificates import KeptAuthority, from_new_authority, from_own_authorities
 from dfs_core.transport.exchange import Exchange
 

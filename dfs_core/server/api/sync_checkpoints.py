@@ -13,7 +13,7 @@ import msgspec
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.sync_checkpoint_messages import BASE_ID_BYTES, GetSyncCheckpoint, SyncCheckpointFound
 from dfs_core.errors import InvalidInput
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.dispatch import answers
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 

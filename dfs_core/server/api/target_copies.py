@@ -18,10 +18,10 @@ from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_QUORUM_AFTER_PURGE
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.actual_copies import FolderUsage, with_actual_bytes
-from dfs_core.server.api.catching_up import catch_up_or_fail
-from dfs_core.server.api.copy_space import CopySpace
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.catching_up import catch_up_or_fail
+from dfs_core.server.dispatch import answers
+from dfs_core.server.files.actual_copies import FolderUsage, with_actual_bytes
+from dfs_core.server.space.copy_space import CopySpace
 from dfs_core.transport.exchange import Exchange
 
 ID_BYTES = 16

@@ -23,8 +23,8 @@ from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import FileDamaged, InvalidInput, StoreError
 from dfs_core.limits import MIB
 from dfs_core.server.config_file import back_up_config, decrypt_config
-from dfs_core.server.db_repair import LOG_NAME, STATE_NAME
-from dfs_core.server.db_upgrade import upgrade_databases
+from dfs_core.server.databases.db_repair import LOG_NAME, STATE_NAME
+from dfs_core.server.databases.db_upgrade import upgrade_databases
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.durable_io import Disk
 

@@ -38,10 +38,10 @@ from dfs_core.errors import DfsError, NotAllowed, Refused, RemoteProtocolError, 
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import split_host_port
 from dfs_core.replication.log.node_context import FullContext, NodeContext
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.autolock.kept_keys import KeptKey, KeptKeys, rules_in, save_kept_keys
 from dfs_core.server.autolock.key_request import REPLY_TIMEOUT_S, ticket_digest
+from dfs_core.server.dispatch import answers
+from dfs_core.server.node_names import NameRegistry
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.shield import finish_future

@@ -25,10 +25,10 @@ from dfs_core.encoding.autolock_messages import DropUnlockKey, OfferUnlockKey, U
 from dfs_core.errors import DfsError, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.autolock.keeper import read_rules
 from dfs_core.server.autolock.keeper_choice import choose_keepers
 from dfs_core.server.autolock.key_request import REPLY_TIMEOUT_S, ask_keeper, reason_of, ticket_digest
+from dfs_core.server.node_names import NameRegistry
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.link import Link
 from dfs_core.util.task_record import TaskRecord

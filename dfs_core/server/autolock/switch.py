@@ -26,9 +26,9 @@ from dfs_core.errors import InvalidInput
 from dfs_core.server.autolock.conversion import turn_off, turn_on
 from dfs_core.server.config import CONFIG_NAME, edited_config, has_setting
 from dfs_core.server.config_file import save_config
-from dfs_core.server.db_repair import STATE_NAME
-from dfs_core.server.db_upgrade import upgrade_databases
-from dfs_core.server.locked_creation import ONLY_FULL_NODES
+from dfs_core.server.creation.locked_creation import ONLY_FULL_NODES
+from dfs_core.server.databases.db_repair import STATE_NAME
+from dfs_core.server.databases.db_upgrade import upgrade_databases
 from dfs_core.server.members.heartbeat import load_members
 from dfs_core.store.data_dir import DataDir, Marker
 from dfs_core.store.node_state import NodeState

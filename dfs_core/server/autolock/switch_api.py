@@ -9,20 +9,23 @@ from __future__ import annotations
 import asyncio
 import logging
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.autolock_switch_messages import AutolockSwitched, PreviewAutolock, SwitchAutolock
 from dfs_core.errors import ConfigError, DfsError
 from dfs_core.replication.log.member_list import record_of
-from dfs_core.server.api.dispatch import answers
 from dfs_core.server.autolock.key_file_check import KeyFileCheck
 from dfs_core.server.autolock.switch import AutolockChange, check_role, check_sheet, preview
-from dfs_core.server.db_repair import RestartRequired
-from dfs_core.server.open_data_dir import LocalState
+from dfs_core.server.databases.db_repair import RestartRequired
+from dfs_core.server.dispatch import answers
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.service_manager import notify_status
+
+if TYPE_CHECKING:
+    from dfs_core.server.startup.open_data_dir import LocalState
 
 _log = logging.getLogger(__name__)
 _failures: dict[bytes, DfsError] = {}  # by the id of the request; they must outlast the node's parts

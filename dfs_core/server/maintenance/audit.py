@@ -23,8 +23,8 @@ from dfs_core.replication.files.under_replicated import under_replicated_version
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.audit import Audit
 from dfs_core.replication.workers.repair_backlog import RepairBacklog
-from dfs_core.server.api.catching_up import catch_up_or_fail
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.catching_up import catch_up_or_fail
+from dfs_core.server.dispatch import answers
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.follower_lag import FollowerLag
 from dfs_core.server.maintenance.health import HealthSharer

@@ -33,15 +33,15 @@ from dfs_core.replication.workers.repair_requests import RepairRequests
 from dfs_core.replication.workers.resync import ChunkMover, Rebalance, Resync, SurplusCopies
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
-from dfs_core.server.api.locked_nodes import locked_nodes
-from dfs_core.server.api.lost_disks import lost_disks
 from dfs_core.server.api.settings import SharedSettings
-from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.disk_space import DiskSpaceMonitor
 from dfs_core.server.maintenance.health import HealthBoard
 from dfs_core.server.maintenance.repair_api import WorkersApi
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.peer_api import CopiesApi
+from dfs_core.server.status.locked_nodes import locked_nodes
+from dfs_core.server.status.lost_disks import lost_disks
 from dfs_core.store.durable_io import DiskReserve
 from dfs_core.store.node_state import NodeState
 

@@ -10,8 +10,8 @@ from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.fullness import is_full
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.settings import SharedSettings
-from dfs_core.server.api.status import NodeInfo
-from dfs_core.server.log_space import LogSpace
+from dfs_core.server.node_info import NodeInfo
+from dfs_core.server.space.log_space import LogSpace
 from dfs_core.store.base import ChunkStore, Usage
 from dfs_core.store.durable_io import DiskReserve
 from dfs_core.util.task_record import TaskRecord

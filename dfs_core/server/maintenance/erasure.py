@@ -43,8 +43,8 @@ from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
 from dfs_core.replication.workers.expiry import forget_purged_keys
 from dfs_core.replication.workers.worker import WorkerPool, WorkerStats
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.db_repair import LOG_NAME, quarantined_databases
+from dfs_core.server.databases.db_repair import LOG_NAME, quarantined_databases
+from dfs_core.server.dispatch import answers
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.purge_record import PurgeRecord
 from dfs_core.server.recovery.directory_catalogs import catalogs_in

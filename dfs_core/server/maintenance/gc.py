@@ -24,7 +24,7 @@ from dfs_core.replication.chunks.pins import PIN_QUERY_CHUNKS_MAX, approve_local
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.audit import Audit
 from dfs_core.replication.workers.gc import GcWorker
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.dispatch import answers
 from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
 from dfs_core.server.maintenance.pack_compaction import PackCompaction
 from dfs_core.server.peer_api import addresses_in

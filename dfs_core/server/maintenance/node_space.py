@@ -11,9 +11,9 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import AskNodeSpace, NodeSpaceKnown
 from dfs_core.errors import StoreError
 from dfs_core.model.space_account import DEAD, HELD, METADATA, OTHER, UNLISTED, UNUSED_PAGES, SpaceAccount, in_order
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.status import NodeInfo
-from dfs_core.server.log_space import LogSpace
+from dfs_core.server.dispatch import answers
+from dfs_core.server.node_info import NodeInfo
+from dfs_core.server.space.log_space import LogSpace
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.directory_usage import DirectoryWalk
 from dfs_core.store.node_disk import NodeDisk

@@ -1,7 +1,7 @@
 """Compact the packs of all nodes on request, so that the space of deleted chunks becomes free now.
 
 Left alone, a node compacts a pack only when a good part of it is deleted (`store/packs.py`). A node of a release that
-does not know the request keeps to that rule. A full node also shrinks its log and its catalog (`server/log_space.py`).
+does not know the request keeps to that rule. A full node also shrinks its log and its catalog (`space/log_space.py`).
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from dfs_core.encoding.space_messages import CompactPacks
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.log_space import LogSpace
+from dfs_core.server.dispatch import answers
+from dfs_core.server.space.log_space import LogSpace
 from dfs_core.transport.exchange import Exchange
 
 WAIT_S = 3.0  # a node responds after this time, even if it is still compacting

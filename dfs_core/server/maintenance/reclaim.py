@@ -21,7 +21,7 @@ from dfs_core.replication.chunks.condemnation import ID_BYTES
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.dispatch import answers
 from dfs_core.server.maintenance.erasure_requests import ErasureRequests
 from dfs_core.server.maintenance.gc import GcService
 from dfs_core.server.maintenance.reclaimable import Reclaimable

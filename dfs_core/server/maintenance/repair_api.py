@@ -30,10 +30,10 @@ from dfs_core.replication.files.version_operations import FileRepairer
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
-from dfs_core.server.api.catching_up import catch_up_or_fail
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.key_describer import KeyDescriber
-from dfs_core.server.api.key_lookup import Lookup
+from dfs_core.server.catching_up import catch_up_or_fail
+from dfs_core.server.dispatch import answers
+from dfs_core.server.files.key_describer import KeyDescriber
+from dfs_core.server.files.key_lookup import Lookup
 from dfs_core.transport.exchange import Exchange
 
 HURRY_TIMEOUT_S = 5.0

@@ -29,8 +29,8 @@ from dfs_core.model.address_prefixes import sums_of_children
 from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_of, split_addresses
 from dfs_core.model.receipt import Receipt
 from dfs_core.replication.chunks.local_copies import reread
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.dispatch import answers
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.restore_point_index import PENDING_MAX, RestorePointIndex

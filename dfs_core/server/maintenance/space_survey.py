@@ -53,12 +53,12 @@ from dfs_core.replication.chunks.pins import PIN_QUERY_CHUNKS_MAX, PIN_QUERY_TIM
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.gc import leftovers_kept_ms
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.dispatch import answers
 from dfs_core.server.maintenance.chunk_census import ChunkCensus
 from dfs_core.server.maintenance.erasure_requests import ErasureRequests
 from dfs_core.server.maintenance.node_space import NodeSpaceMeter, as_reported
 from dfs_core.server.maintenance.reclaimable import Reclaimable
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.peer_api import addresses_in
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.progress import WorkProgress, reporting_progress

@@ -16,7 +16,7 @@ from dfs_core.limits import KIB
 from dfs_core.model.fullness import is_full, why_full
 from dfs_core.model.storage_state import FAILED, FAILED_CHUNKS, SLOW, TICK_S
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.store.watched_store import WatchedStore
 

@@ -24,10 +24,10 @@ from dfs_core.problems.suggestion_kinds import NO_HOLD
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.catalog_snapshots import BYTES_S
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.config import NodeConfig
+from dfs_core.server.dispatch import answers
 from dfs_core.server.maintenance.restore_points import RestorePoints
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.deletion_hold import DeletionHoldStore

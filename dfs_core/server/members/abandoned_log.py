@@ -37,7 +37,14 @@ from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.snapshots import INCOMING_NAME, PART_NAME
-from dfs_core.server.db_repair import CATALOG_NAME, LOG_NAME, RETRY_S, STATE_NAME, CatalogRenewal, RestartRequired
+from dfs_core.server.databases.db_repair import (
+    CATALOG_NAME,
+    LOG_NAME,
+    RETRY_S,
+    STATE_NAME,
+    CatalogRenewal,
+    RestartRequired,
+)
 from dfs_core.server.members.heartbeat import load_members, save_members
 from dfs_core.store.node_state import NodeState
 

@@ -17,8 +17,8 @@ from dfs_core.limits import ADDRESSES_MAX
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import check_listen, split_host_port
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.config import NodeConfig
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.transport.discovery import Announcement, Discovery, cluster_tag, interfaces_of, node_tag
 from dfs_core.transport.listener import check_tcp, describe_listen_error
 from dfs_core.util.machine_addresses import machine_addresses

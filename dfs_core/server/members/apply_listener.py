@@ -18,7 +18,7 @@ from dfs_core.model.file_version import Version
 from dfs_core.model.ids import is_hidden
 from dfs_core.replication.log.member_list import members_in
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.key_describer import KeyDescriber
+from dfs_core.server.files.key_describer import KeyDescriber
 
 _MISSED_PAGE_ROWS = 256
 

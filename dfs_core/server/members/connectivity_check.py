@@ -16,8 +16,8 @@ from dfs_core.encoding.peer_messages import AskVisit, Visited
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.node_names import NameRegistry
+from dfs_core.server.dispatch import answers
+from dfs_core.server.node_names import NameRegistry
 from dfs_core.transport.exchange import Exchange
 
 DIAL_TIMEOUT_S = 6.0

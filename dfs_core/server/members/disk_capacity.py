@@ -5,7 +5,7 @@ from __future__ import annotations
 from dfs_core.encoding.commands import SetMember
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.util.format import format_size
 from dfs_core.util.task_record import TaskRecord
 

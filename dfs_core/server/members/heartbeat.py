@@ -31,10 +31,10 @@ from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import NodeId
 from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.server.api.node_names import NAMES_NAME, NameRegistry
 from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.report_deltas import ReportSender, has_news
+from dfs_core.server.node_names import NAMES_NAME, NameRegistry
 from dfs_core.store.node_state import NodeState
 
 ASK_MEMBERS_TIMEOUT_S = 5.0

@@ -31,11 +31,11 @@ from dfs_core.model.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, ed
 from dfs_core.model.member import Member, check_state
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.catching_up import catch_up_or_fail
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.status import NodeInfo
-from dfs_core.server.cluster_space import cluster_capacity, lacking_bytes, spaces_if_empty
+from dfs_core.server.catching_up import catch_up_or_fail
+from dfs_core.server.dispatch import answers
 from dfs_core.server.members.membership import RemovalCheck
+from dfs_core.server.node_info import NodeInfo
+from dfs_core.server.space.cluster_space import cluster_capacity, lacking_bytes, spaces_if_empty
 from dfs_core.transport.exchange import Exchange
 
 HeldBy = Callable[[NodeId], int]

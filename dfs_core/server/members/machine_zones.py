@@ -11,7 +11,7 @@ from dfs_core.model.machine_zones import ZoneChange, zone_changes
 from dfs_core.model.member import split_host_port
 from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext, NodeContext
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.task_record import TaskRecord
 

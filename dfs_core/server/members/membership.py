@@ -22,10 +22,10 @@ from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_admission import WITNESS, Admission
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.node_names import NameRegistry
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.dispatch import answers
 from dfs_core.server.members.addresses import own_addresses
+from dfs_core.server.node_info import NodeInfo
+from dfs_core.server.node_names import NameRegistry
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.format import escaped
 

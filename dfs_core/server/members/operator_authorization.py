@@ -19,7 +19,7 @@ from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import require_permission
 from dfs_core.replication.log.member_list import MemberList
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 

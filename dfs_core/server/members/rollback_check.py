@@ -42,9 +42,9 @@ from dfs_core.problems.released_texts import (
     reworded,
 )
 from dfs_core.replication.log.member_list import MemberList
-from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.abandoned_log import LogAbandoned, is_rejoining
 from dfs_core.server.members.addresses import SEQUENCES_PER_INCARNATION
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.mesh import Mesh

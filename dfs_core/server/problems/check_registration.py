@@ -13,7 +13,7 @@ from dfs_core.problems.node_kinds import GATEWAY_DOWN
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.wordings import relaxed_durability, unconfirmed_sheet
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.problems.alert_conditions import full_condition_name, offline_condition_name
 from dfs_core.server.problems.folder_checks import registered_problems, remembered_problems
 from dfs_core.server.problems.member_checks import absent_members, full_members, link_problems
@@ -24,8 +24,8 @@ from dfs_core.server.problems.task_check import TaskCheck
 from dfs_core.server.problems.vault_checks import vault_problems
 
 if TYPE_CHECKING:
-    from dfs_core.server.full_node_parts import FullParts
     from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
+    from dfs_core.server.startup.full_node_parts import FullParts
 
 
 def register_checks(

@@ -18,7 +18,7 @@ from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import FOLDER_SILENT
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.remembered_folders import RememberedFolders
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.util.format import escaped, format_wall
 
 

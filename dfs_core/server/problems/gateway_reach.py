@@ -27,7 +27,7 @@ from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import LONE_GATEWAY
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.s3_process import TITLES
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.format import escaped

@@ -23,7 +23,7 @@ from dfs_core.problems.advice import KILL_GATEWAY
 from dfs_core.problems.node_kinds import GATEWAY_FROZEN
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.dispatch import answers
 from dfs_core.server.s3_process import TITLES, GatewayProcess
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange

@@ -19,8 +19,8 @@ from dfs_core.problems.released_texts import decode_refusal
 from dfs_core.problems.wordings import unreachable_node
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import FullContext, NodeContext
-from dfs_core.server.api.broken_links import find_broken_links
-from dfs_core.server.api.locked_nodes import locked_nodes
+from dfs_core.server.status.broken_links import find_broken_links
+from dfs_core.server.status.locked_nodes import locked_nodes
 from dfs_core.util.format import format_duration
 
 NEARLY_FULL_FRACTION = 0.1  # of the capacity is free

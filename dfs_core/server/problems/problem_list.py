@@ -19,14 +19,14 @@ from dfs_core.problems import cluster_kinds, health_kinds, node_kinds
 from dfs_core.problems.kinds import CLUSTER_KINDS, gravest_first, is_lasting, without_names
 from dfs_core.problems.problem import ERROR, SUGGESTION, Problem, earliest_start
 from dfs_core.replication.log.node_context import FullContext, NodeContext
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.dispatch import answers
 from dfs_core.server.problems.problem_starts import ProblemStarts
 from dfs_core.server.problems.reported_problems import attributed, for_report, reported_by_peers
 from dfs_core.transport.exchange import Exchange
 
 if TYPE_CHECKING:
-    from dfs_core.server.api.status import NodeInfo
     from dfs_core.server.maintenance.health import HealthBoard
+    from dfs_core.server.node_info import NodeInfo
 
 Check = Callable[[], Iterable[Problem]]
 

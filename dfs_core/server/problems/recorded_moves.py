@@ -10,8 +10,8 @@ from dfs_core.encoding.control_messages import UnfinishedMove
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.wordings import interrupted_move
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.status import NodeInfo
-from dfs_core.server.api.unfinished_moves import MOVES_MAX, is_running
+from dfs_core.server.files.unfinished_moves import MOVES_MAX, is_running
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.util.last_known import LastKnown
 
 

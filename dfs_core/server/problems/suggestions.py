@@ -13,8 +13,8 @@ from dfs_core.problems import suggestion_kinds as kinds
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.machine_zones import due_zone_changes
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.util.format import escaped, shell_word
 
 GROUPS_FROM_NODES = 12  # without placement groups, the summaries of partitions become too large from here on

@@ -13,7 +13,7 @@ from dfs_core.model.storage_state import FAILED, MISSING, SLOW
 from dfs_core.problems.node_kinds import TASK_FAILING, TASK_OVERDUE, WORKER_PAUSED
 from dfs_core.problems.problem import ERROR, WARNING, Problem
 from dfs_core.replication.log.node_context import FullContext, NodeContext
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.util.task_record import TaskRecord
 
 GAP_S_MAX = 10.0  # between two checks; after a longer one, the machine has slept

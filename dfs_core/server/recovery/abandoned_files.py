@@ -30,7 +30,7 @@ from dfs_core.problems.advice import RECOVER_FILES
 from dfs_core.problems.cluster_kinds import FILES_ABANDONED
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.db_repair import CATALOG_NAME, RETRY_S, STATE_NAME
+from dfs_core.server.databases.db_repair import CATALOG_NAME, RETRY_S, STATE_NAME
 from dfs_core.server.recovery.directory_catalogs import catalogs_in
 from dfs_core.server.recovery.rejoin import former_directories
 from dfs_core.store.node_state import NodeState

@@ -17,8 +17,8 @@ from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.outgoing_chunks import OutgoingChunk
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.catching_up import catch_up_or_fail
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.catching_up import catch_up_or_fail
+from dfs_core.server.dispatch import answers
 from dfs_core.transport.exchange import Exchange
 
 

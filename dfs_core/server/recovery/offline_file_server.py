@@ -19,11 +19,11 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.replication.log.member_list import MemberList
-from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.file_transfers import DownloadApi, Transfers
-from dfs_core.server.api.key_describer import KeyDescriber
 from dfs_core.server.api.key_listings import KeyListings
-from dfs_core.server.api.key_lookup import Lookup
+from dfs_core.server.dispatch import Dispatcher
+from dfs_core.server.files.key_describer import KeyDescriber
+from dfs_core.server.files.key_lookup import Lookup
 from dfs_core.transport.listener import ControlListener
 
 

@@ -37,12 +37,12 @@ from dfs_core.model.node_names import check_name
 from dfs_core.paths import expand_path
 from dfs_core.problems.released_texts import decode_refusal
 from dfs_core.rejection_mark import REJOINING_NAME, rejection_reason
-from dfs_core.server.api.node_names import name_at_start
-from dfs_core.server.cluster_join import JoinAttempt, check_away, join_request, redeem, write_member_files
 from dfs_core.server.config import IDENTITY_NAME, OBJECTS_NAME, NodeConfig
-from dfs_core.server.db_repair import STATE_NAME
+from dfs_core.server.creation.cluster_join import JoinAttempt, check_away, join_request, redeem, write_member_files
+from dfs_core.server.databases.db_repair import STATE_NAME
 from dfs_core.server.members.addresses import check_listening
 from dfs_core.server.members.heartbeat import load_members
+from dfs_core.server.node_names import name_at_start
 from dfs_core.store.data_dir import MARKER_NAME, DataDir, marker_of
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.open import check_objects_owner, take_over_objects

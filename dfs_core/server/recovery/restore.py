@@ -86,9 +86,9 @@ from dfs_core.replication.files.under_replicated import under_replicated_version
 from dfs_core.replication.log.member_list import record_of
 from dfs_core.replication.snapshot_content import Root, open_snapshot_root, unpack_snapshot
 from dfs_core.replication.workers.catalog_snapshots import pages_from_root
-from dfs_core.server.cluster_init import capacity_to_offer, load_or_create_identity
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config
-from dfs_core.server.locked_creation import begin_locked, give_sheet_slot
+from dfs_core.server.creation.cluster_init import capacity_to_offer, load_or_create_identity
+from dfs_core.server.creation.locked_creation import begin_locked, give_sheet_slot
 from dfs_core.server.members.addresses import check_listening, own_addresses
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.recovery.directory_catalogs import catalogs_in

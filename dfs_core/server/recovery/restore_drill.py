@@ -31,7 +31,7 @@ from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import DRILL_IMPOSSIBLE
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats
-from dfs_core.server.api.dispatch import answers
+from dfs_core.server.dispatch import answers
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.restore import drill_in
 from dfs_core.store.node_state import NodeState

@@ -62,8 +62,8 @@ from dfs_core.replication.vault_backup import VaultBackup
 from dfs_core.replication.vault_receipts import VaultReceipts
 from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker, SnapshotWorker
 from dfs_core.replication.workers.snapshot_base import SegmentMaker
-from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.dispatch import answers
+from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.secret_rotation import Rotation

@@ -8,9 +8,9 @@ from dfs_core.client import QuotaExceeded
 from dfs_core.limits import KIB, MIB
 from dfs_core.problems import advice
 from dfs_core.problems.kinds import KINDS
-from dfs_core.server.api import refused_uploads
 from dfs_core.server.problems import vault_checks
 from dfs_core.server.recovery import restore_drill
+from dfs_core.server.space import refused_uploads
 from tests.cluster.problems.cluster_setup import (
     back_up,
     fill_disk,

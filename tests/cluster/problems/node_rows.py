@@ -19,8 +19,9 @@ from dfs_core.limits import KIB
 from dfs_core.problems import advice
 from dfs_core.replication.log import witness
 from dfs_core.replication.workers import scrub
-from dfs_core.server import Node, NodeConfig, db_repair
+from dfs_core.server import Node, NodeConfig
 from dfs_core.server.alerts import delivery
+from dfs_core.server.databases import db_repair
 from dfs_core.server.maintenance import vault_hold
 from dfs_core.server.problems import gateway_watch
 from dfs_core.server.s3_process import GatewayProcess

@@ -16,11 +16,11 @@ from dfs_core.local import disk_checks
 from dfs_core.model import folder_records
 from dfs_core.model.ids import ClusterId
 from dfs_core.problems import advice
-from dfs_core.server import open_data_dir
-from dfs_core.server.api import status
 from dfs_core.server.members import surplus_copy_grace
 from dfs_core.server.members.port_mapping import PortMapping
 from dfs_core.server.problems import suggestions
+from dfs_core.server.startup import open_data_dir
+from dfs_core.server.status import status_source
 from tests.cluster.problems.machine_setup import (
     Systemd,
     add_synced_folder,
@@ -121,7 +121,7 @@ async def vault_of_an_older_release(world, monkeypatch):
             fields["version"] = "0.12.0"
         return NodeReport(**fields)
 
-    with patch.object(status, "NodeReport", report):
+    with patch.object(status_source, "NodeReport", report):
         await world.join("vault")
         yield Caused()
 

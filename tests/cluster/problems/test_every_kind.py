@@ -11,7 +11,7 @@ import pytest
 
 from dfs_core.problems.kinds import DASHBOARD_KINDS, HEALTH_KINDS, KINDS, MACHINE_KINDS, NODE_KINDS
 from dfs_core.problems.problem import ERROR, REMARK, Problem
-from dfs_core.server.api.metrics import Scrape, render_metrics
+from dfs_core.server.status.metrics import Scrape, render_metrics
 from tests.cluster.problems.table import ADVICE, MARKS, ROWS, listed_on
 from tests.support.advice_patterns import pattern_of
 from tests.support.virtual_time import advance_until

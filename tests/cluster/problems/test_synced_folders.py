@@ -18,7 +18,7 @@ from dfs_core.errors import InvalidInput, NoMajority, NotAllowed
 from dfs_core.model import folder_records
 from dfs_core.problems.kinds import without_names
 from dfs_core.server.api import remembered_folders
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_join import join
 from tests.cluster.problems.cluster_setup import start_again
 from tests.cluster.problems.table import listed_on, until_gone
 from tests.support.damaged_files import unlistable

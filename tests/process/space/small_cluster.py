@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dfs_core.client import Client
-from dfs_core.server.cluster_init import init
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_init import init
+from dfs_core.server.creation.cluster_join import join
 from tests.support.cli import Cli, draw_base_port
 from tests.support.fork_server import forked
 from tests.support.waiting import DEADLINE_S, POLL_S, eventually

@@ -10,7 +10,7 @@ from dfs_core.client import Client
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.encoding.control_messages import ListKeys, SmallFile
 from dfs_core.limits import INLINE_BYTES_MAX
-from dfs_core.server.api.key_describer import KeyDescriber
+from dfs_core.server.files.key_describer import KeyDescriber
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import SystemClock

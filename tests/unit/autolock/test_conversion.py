@@ -24,7 +24,7 @@ from dfs_core.db.portable import portable_path
 from dfs_core.disk import fsync
 from dfs_core.errors import NodeLocked, StoreError
 from dfs_core.server.autolock.conversion import turn_off, turn_on
-from dfs_core.server.cluster_init import init
+from dfs_core.server.creation.cluster_init import init
 from dfs_core.store.data_dir import DataDir, marker_of
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.node_state import NodeState, saved_incarnation

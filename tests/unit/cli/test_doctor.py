@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from dfs_core.encoding.admin_messages import ClusterExamined, ExamineCluster, MemberExamined
 from dfs_core.encoding.control_messages import GetStatus, VaultCover
 from dfs_core.local.state import ClusterRecord, NodeRecord, save
-from dfs_core.server.cluster_init import init
+from dfs_core.server.creation.cluster_init import init
 
 ATTIC = MemberExamined("cd" * 32, "attic", ahead_ms=40, asked=True)
 

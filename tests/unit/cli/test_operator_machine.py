@@ -12,8 +12,8 @@ from dfs_core.client.sync_service.connections import connect
 from dfs_core.local import folder_service
 from dfs_core.paths import CLUSTER_NAME, local_root, operator_dir
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.cluster_init import init
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_init import init
+from dfs_core.server.creation.cluster_join import join
 from dfs_tui.__main__ import clusters_of, options_of
 from dfs_tui.cluster.connect import dial
 from tests.support.sync_machines import Machine

@@ -14,10 +14,10 @@ from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.admin_messages import GetSecretEpochs, SecretEpochEntry, SecretEpochsListed
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.server import force_quorum
-from dfs_core.server.cluster_init import init
-from dfs_core.server.force_quorum import ForceResult, Plan
-from dfs_core.server.quorum_survey import UnreadableFile
+from dfs_core.server.creation.cluster_init import init
+from dfs_core.server.quorum_recovery import force_quorum
+from dfs_core.server.quorum_recovery.force_quorum import ForceResult, Plan
+from dfs_core.server.quorum_recovery.quorum_survey import UnreadableFile
 from dfs_core.server.recovery.restore import DrillResult, LostVersion, RestoreResult, SnapshotSummary
 
 

@@ -17,7 +17,7 @@ from dfs_core.encoding.delta_messages import FindBases
 from dfs_core.encoding.message_base import protocol_of
 from dfs_core.limits import KIB, MIB
 from dfs_core.paths import home
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_join import join
 from dfs_core.transport.link import Link
 from tests.support.edits import edited, text
 from tests.support.virtual_time import advance

@@ -13,8 +13,8 @@ from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME, decode_operator, encode_operator
 from dfs_core.model.ids import NodeId
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.cluster_init import init
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_init import init
+from dfs_core.server.creation.cluster_join import join
 from tests.support.virtual_time import advance_until
 
 

@@ -28,7 +28,7 @@ from dfs_core.local.unit_file import package_unit_text
 from dfs_core.mount import mount_point
 from dfs_core.paths import meant_node, record_node
 from dfs_core.rejection_mark import rejection_message
-from dfs_core.server.cluster_init import init
+from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.recovery.restore import RestoreResult, SnapshotSummary
 from dfs_core.system_node import system_node
 from dfs_tui.own_node.commands import default_service_command

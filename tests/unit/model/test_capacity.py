@@ -13,7 +13,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.model.placement import ranked
-from dfs_core.server.cluster_space import cluster_capacity
+from dfs_core.server.space.cluster_space import cluster_capacity
 
 
 def member(number: int, capacity: int = 10 * GIB, *, zone: str = "", role: str = "full") -> Member:

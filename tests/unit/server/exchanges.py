@@ -6,7 +6,7 @@ import msgspec
 
 from dfs_core.encoding.message_base import Done, Message
 from dfs_core.model.ids import NodeId
-from dfs_core.server.api.dispatch import handlers_of
+from dfs_core.server.dispatch import handlers_of
 from dfs_core.transport.hello import Hello
 
 

@@ -17,8 +17,8 @@ from dfs_core.model.member import Member, check_addresses
 from dfs_core.model.shared_address import SharedAddress
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.cluster_init import init
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_init import init
+from dfs_core.server.creation.cluster_join import join
 from dfs_core.server.members import addresses as addresses_module
 from dfs_core.server.members.addresses import (
     RECORDS_SHARED_MAX,

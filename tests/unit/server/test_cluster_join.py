@@ -31,10 +31,11 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import GIB, MIB
 from dfs_core.model.ids import NodeId
-from dfs_core.server import Node, NodeConfig, cluster_init, cluster_join
-from dfs_core.server.cluster_init import CAPACITY_STEP, capacity_to_offer, init
-from dfs_core.server.cluster_join import join
+from dfs_core.server import Node, NodeConfig
 from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, MEMBERS_NAME, SECRETS_NAME
+from dfs_core.server.creation import cluster_init, cluster_join
+from dfs_core.server.creation.cluster_init import CAPACITY_STEP, capacity_to_offer, init
+from dfs_core.server.creation.cluster_join import join
 from dfs_core.server.members import addresses
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState

@@ -25,7 +25,7 @@ from dfs_core.errors import FileDamaged, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, TERM_JUMP_MAX, Configuration, HardState, LogEntry
 from dfs_core.replication.log.rollback_detection import StartCounter
-from dfs_core.server.db_repair import (
+from dfs_core.server.databases.db_repair import (
     NEXT_LOG_NAME,
     REPAIRS_MAX,
     REPAIRS_WINDOW_S,

@@ -22,8 +22,8 @@ from dfs_core.encoding.peer_messages import (
 from dfs_core.errors import NotAllowed, StaleLayout
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.member_list import MemberList
-from dfs_core.server.api.dispatch import ALLOWED_BEHIND, CATCH_UP_TIMEOUT_S, Dispatcher, answers
-from dfs_core.server.api.status import redirect_to_full_node
+from dfs_core.server.dispatch import ALLOWED_BEHIND, CATCH_UP_TIMEOUT_S, Dispatcher, answers
+from dfs_core.server.redirection import redirect_to_full_node
 from dfs_core.transport.hello import Hello
 from tests.support.clock import ManualClock
 

@@ -16,9 +16,9 @@ from dfs_core.limits import COPIES_DEFAULT, PING_INTERVAL_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.replication.log.member_list import MemberList, known_members
-from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import IDLE_RECIPIENTS, ROUTINE_RECIPIENTS, Heartbeat, PeerRecords, load_members
+from dfs_core.server.node_names import NameRegistry
 from tests.support.clock import ManualClock
 from tests.support.context import context
 from tests.support.virtual_time import advance_until, settle

@@ -24,8 +24,9 @@ from dfs_core.limits import (
 )
 from dfs_core.replication.log.read_barrier import CHECK_S
 from dfs_core.server.api import file_transfers as files_api
-from dfs_core.server.api import key_describer, key_listings, key_operations, prepared_pages
-from dfs_core.server.api.key_describer import CHUNKS_LISTED_MAX, HISTORY_MAX, UNKNOWN
+from dfs_core.server.api import key_listings, key_operations
+from dfs_core.server.files import key_describer, prepared_pages
+from dfs_core.server.files.key_describer import CHUNKS_LISTED_MAX, HISTORY_MAX, UNKNOWN
 from dfs_core.transport.hello import PROTOCOL_MAX
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK

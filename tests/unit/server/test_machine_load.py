@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from dfs_core.encoding.control_messages import Load
-from dfs_core.server import machine_load
-from dfs_core.server.machine_load import LoadMeter, with_hysteresis
+from dfs_core.server.status import machine_load
+from dfs_core.server.status.machine_load import LoadMeter, with_hysteresis
 from tests.support.clock import ManualClock
 
 MIB = 1 << 20

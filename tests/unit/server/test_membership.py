@@ -20,8 +20,8 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.replication.log.member_admission import TimedInvitations
 from dfs_core.replication.log.member_list import MemberList
-from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.members.membership import NAMED_MAX, ClusterApi, RemovalCheck
+from dfs_core.server.node_names import NameRegistry
 from tests.support.context import context
 from tests.support.virtual_time import advance_until, settle
 from tests.world import CHUNK, recorded

@@ -9,7 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from dfs_core.encoding.admin_messages import Repair, WorkerStatus
 from dfs_core.encoding.control_messages import NodeStatus
 from dfs_core.errors import DfsError, StoreError
-from dfs_core.server.api.metrics import METRICS, MetricsServer, Scrape, render_metrics
+from dfs_core.server.status.metrics import METRICS, MetricsServer, Scrape, render_metrics
 
 DOCUMENT = Path(__file__).parents[3] / "docs/reference/metrics.md"
 WORKERS = [WorkerStatus("resync", "busy", False, 0.0, 7, -1.0, 5, 0, 0.0, 0.0)]

@@ -13,8 +13,8 @@ from dfs_core.encoding.peer_messages import AskLane, Relay
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, KeyNotFound, StoreError
 from dfs_core.limits import GIB
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.cluster_init import init
 from dfs_core.server.config import OBJECTS_NAME
+from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.maintenance.restore_points import RestorePoints
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.store.object_backend import OWNER_NAME

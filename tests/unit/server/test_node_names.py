@@ -7,8 +7,8 @@ from dfs_core.crypto.signed_node_names import NameRecord
 from dfs_core.errors import InvalidInput, Refused
 from dfs_core.model.member import Member
 from dfs_core.replication.log.member_list import MemberList, known_members
-from dfs_core.server.api import node_names
-from dfs_core.server.api.node_names import NameRegistry, choose_name, name_at_start, saved_name_records
+from dfs_core.server import node_names
+from dfs_core.server.node_names import NameRegistry, choose_name, name_at_start, saved_name_records
 from tests.support.virtual_time import advance_until
 
 ANNA, BERT, STRANGER = (Identity.from_seed(bytes([number]) * 32) for number in (1, 2, 3))

@@ -7,7 +7,7 @@ from unittest.mock import patch
 from dfs_core.encoding.space_messages import DataSize, MeasureFolders
 from dfs_core.errors import PeerTooOld
 from dfs_core.limits import SEAL_OVERHEAD_BYTES
-from dfs_core.server.api import data_size
+from dfs_core.server.status import data_size
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK
 

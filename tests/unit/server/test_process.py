@@ -9,7 +9,7 @@ import pytest
 from dfs_core.errors import StoreFull
 from dfs_core.limits import GIB
 from dfs_core.server import Node, NodeConfig, process
-from dfs_core.server.cluster_init import init
+from dfs_core.server.creation.cluster_init import init
 from dfs_core.store.durable_io import RESERVE_NAME
 from tests.support.autolock import also_with_encrypted_nodes
 from tests.support.cli import Cli

@@ -15,8 +15,8 @@ from dfs_core.limits import SEAL_OVERHEAD_BYTES
 from dfs_core.problems.cluster_kinds import GC_PAUSED
 from dfs_core.replication.workers import gc
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.cluster_init import init
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_init import init
+from dfs_core.server.creation.cluster_join import join
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World
 

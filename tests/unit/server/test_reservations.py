@@ -20,9 +20,9 @@ from dfs_core.model.ids import UPLOADS
 from dfs_core.replication.files import writer
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.workers import gc_candidates
-from dfs_core.server.api import reservations, reserved_source
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_join import join
 from dfs_core.server.maintenance import reclaimable
+from dfs_core.server.space import reservations, reserved_source
 from dfs_core.transport.mesh import Mesh
 from tests.support.virtual_time import advance, advance_until
 from tests.world import CHUNK

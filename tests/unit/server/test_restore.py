@@ -22,8 +22,8 @@ from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.replication.workers import snapshot_base
-from dfs_core.server.cluster_init import init
 from dfs_core.server.config import IDENTITY_NAME
+from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.recovery import restore_drill
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.restore import ClusterAlive, drill, restore, restore_secrets

@@ -18,9 +18,9 @@ from dfs_core.model.placement import holders
 from dfs_core.model.receipt import Receipt
 from dfs_core.replication import restore_point_offer
 from dfs_core.replication.restore_point_offer import RestorePointOffers
-from dfs_core.server.api import status
 from dfs_core.server.maintenance import restore_points
 from dfs_core.server.recovery.restore import drill
+from dfs_core.server.status import status_source
 from dfs_core.store.deletion_hold import CHECK_INTERVAL_S
 from dfs_core.store.deletion_hold_index import HELD_NAME
 from dfs_core.store.restore_point_index import read_receipts
@@ -88,7 +88,7 @@ async def test_status_and_doctor_quote_the_receipt_and_its_age(cluster):
 
 @pytest.mark.real_time  # the description is built in a thread
 async def test_a_vault_of_an_older_release_counts_as_complete_without_a_receipt(tmp_path, monkeypatch):
-    monkeypatch.setattr(status, "FEATURE_LEVEL", 9)
+    monkeypatch.setattr(status_source, "FEATURE_LEVEL", 9)
     monkeypatch.setattr(AskReceipts, "protocol", 99)
     async with World.running(tmp_path) as world:
         world.resume("resync", "rebalance")

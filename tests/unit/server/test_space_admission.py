@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, patch
 import pytest
 
 from dfs_core.errors import NotEnoughCopies, StoreFull
-from dfs_core.server.log_space import LogSpace
+from dfs_core.server.space.log_space import LogSpace
 from tests.support.virtual_time import advance_until
 from tests.unit.gateway.conftest import answer
 from tests.world import CHUNK

@@ -37,7 +37,7 @@ from dfs_core.limits import KIB, MIB, SPOOL_PIECE_BYTES, STALLED_AFTER_S
 from dfs_core.model.block_matching import Copy
 from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.files import recent_content, spool
-from dfs_core.server.api import transfer_places
+from dfs_core.server.files import transfer_places
 from dfs_core.transport.delta_stream import encode
 from dfs_core.transport.link import connect_local
 from tests.support.drive import basic, serving

@@ -22,7 +22,7 @@ from dfs_core.errors import InvalidInput, NotFound, Refused
 from dfs_core.limits import BAN_S_MAX, GIB
 from dfs_core.server.api import status as status_module
 from dfs_core.server.api.status import WATCH_INTERVAL_S_MIN, comparable
-from dfs_core.server.cluster_join import join
+from dfs_core.server.creation.cluster_join import join
 from tests.support.virtual_time import advance, advance_until
 from tests.world import CHUNK, recorded
 

@@ -18,7 +18,7 @@ from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.replication.log.stamp_file import StampFile
-from dfs_core.server.locked_creation import begin_locked, give_sheet_slot
+from dfs_core.server.creation.locked_creation import begin_locked, give_sheet_slot
 from dfs_core.store import data_dir as module
 from dfs_core.store.data_dir import DataDir, Marker
 from tests.support.autolock import also_with_autolock, reboot

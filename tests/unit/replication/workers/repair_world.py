@@ -27,7 +27,7 @@ from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.replication.workers.repair_queue import PendingCopies
 from dfs_core.replication.workers.repair_requests import RepairRequests
 from dfs_core.replication.workers.resync import ChunkMover, Rebalance, Resync, SurplusCopies
-from dfs_core.server.api.dispatch import handlers_of
+from dfs_core.server.dispatch import handlers_of
 from dfs_core.server.peer_api import CopiesApi, addresses_in
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.memory import MemoryChunkStore

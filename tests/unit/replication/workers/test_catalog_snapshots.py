@@ -34,7 +34,7 @@ from dfs_core.replication.workers.catalog_snapshots import (
     snapshot_interval_ms,
 )
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.cluster_init import init
+from dfs_core.server.creation.cluster_init import init
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.clock import ManualClock
 from tests.support.context import context

@@ -1,0 +1,1 @@
+"""Create the data directory of a new node, for `init` and `join`."""

@@ -1,0 +1,226 @@
+"""The owner of the settings of S3 buckets on a node (`model/bucket_settings.py`).
+
+Settings change in only four ways, and each needs the right `manage`, because a gateway carries them out with full
+permissions:
+
+- A client stores the bucket's folder entry with other settings. The gateways of all releases do that.
+- A bucket is renamed: the new name gets the settings before the first file arrives.
+- A bucket is removed: its entry stays for as long as it has other keys, so that no file outlasts the rules for it.
+- A removed bucket is restored: its settings return before its first key, unless a new file has taken its folder.
+
+Every other version of the entry is a file operation, and has no settings.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+
+import msgspec
+
+from dfs_core.encoding.admin_messages import MarkKeyRemoved
+from dfs_core.encoding.control_messages import (
+    ComposeFile,
+    CopyKey,
+    DescribeStore,
+    RemoveKeys,
+    StoreFiles,
+    StoreFileWith,
+)
+from dfs_core.encoding.folder_move_messages import EndFolderMove, PrepareFolderCopy
+from dfs_core.errors import Refused
+from dfs_core.limits import LIST_PAGE_MAX
+from dfs_core.model.bucket_settings import (
+    PUBLIC_MARKER,
+    FormerName,
+    bucket_of_entry,
+    carried_over,
+    has_configuration,
+    is_setting,
+    settings_in,
+)
+from dfs_core.model.file_version import Version
+from dfs_core.model.ids import FOLDER_PART, is_hidden
+from dfs_core.model.locked_version import LockedVersion
+from dfs_core.model.s3_versioning import CREATED, DOCUMENT
+from dfs_core.replication.files.reader import FileReader
+from dfs_core.replication.files.stored_buckets import StoredBuckets, StoredSettings
+from dfs_core.server.catching_up import LogProgress, catch_up_or_fail
+from dfs_core.util.format import command_line
+
+
+class BucketSettings:
+    """Decides what a request does to the settings of buckets. Methods that are not coroutines do blocking I/O."""
+
+    def __init__(self, log: LogProgress, reader: FileReader) -> None:
+        self._log, self._reader, self._catalog = log, reader, reader.catalog
+
+    def _of(self, bucket: str) -> StoredSettings:
+        return StoredBuckets(self._reader).settings(bucket)
+
+    def no_longer_public(self, buckets: Iterable[str]) -> set[str]:
+        """Return those of `buckets` for whose name no public permission is valid."""
+        return {name for name in buckets if self._of(name).attributes.get(DOCUMENT + PUBLIC_MARKER) != name}
+
+    # -- new versions of a folder entry
+
+    def entry_attributes(self, key: str, given: Mapping[str, str], source: Version | None) -> dict[str, str]:
+        """Return the attributes for a new version of the folder entry `key`, which may be a copy of `source`."""
+        bucket = bucket_of_entry(key)
+        if bucket and source is None and self._replaces_settings(bucket, given):
+            return dict(given)
+        others = {name: text for name, text in given.items() if not is_setting(name)}
+        return others | (self._restored(key) if bucket and source is not None and source.key == key else {})
+
+    def _replaces_settings(self, bucket: str, given: Mapping[str, str]) -> bool:
+        # A program that only adds an attribute of its own sends the present ones along.
+        return CREATED in given and settings_in(given) != self._of(bucket).attributes
+
+    def _restored(self, entry: str, after: int = 0) -> dict[str, str]:
+        """Return the last settings of a bucket that was removed after the version `after`, and has no files; or {}."""
+        removal, bucket = self._catalog.newest(entry), bucket_of_entry(entry)
+        if removal is None or not removal.removed or removal.number < after or any(self._files(bucket)):
+            return {}
+        last = StoredBuckets(self._reader).settings_before(entry, removal.number)
+        return carried_over(last.attributes, last.entry, bucket)
+
+    def returning_with(self, key: str, number: int) -> dict[str, str]:
+        """Return the settings that must be back before version `number` of the file `key` is restored, or {}."""
+        bucket, slash, _ = key.partition("/")
+        if not slash or is_hidden(key) or bucket_of_entry(key):
+            return {}
+        settings = self._restored(f"{bucket}/{FOLDER_PART}", number)
+        return settings if has_configuration(settings) else {}
+
+    def _files(self, bucket: str) -> Iterator[Version]:
+        """Yield the current versions in a bucket, except that of its entry."""
+        after, limit = "", 2
+        while page := self._catalog.list(f"{bucket}/", after, limit):
+            yield from (each for each in page if not bucket_of_entry(each.key))
+            after, limit = page[-1].key, LIST_PAGE_MAX
+
+    # -- removing
+
+    async def removable(self, keys: Sequence[str]) -> list[str]:
+        """Return `keys` without the entries of buckets that would still have other keys. Other entries come last.
+
+        Raises Refused if a bucket would end although it has locked versions.
+        """
+        entries = {key for key in keys if bucket_of_entry(key)}
+        if not entries:
+            return list(keys)
+        await catch_up_or_fail(self._log)
+        ending = await asyncio.to_thread(self._ending, keys)
+        for entry in ending:
+            await self.check_unlocked(bucket_of_entry(entry))
+        return [key for key in keys if key not in entries] + ending
+
+    def _ending(self, keys: Collection[str]) -> list[str]:
+        """Return those entries among `keys` that have no settings, or whose buckets have no keys but `keys`."""
+        removed = set(keys)
+        return [
+            key
+            for key in keys
+            if (bucket := bucket_of_entry(key))
+            and (not self._of(bucket).entry or all(each.key in removed for each in self._files(bucket)))
+        ]
+
+    async def check_deletion(self, key: str, number: int) -> None:
+        """Raise Refused if version `number` of `key` holds the settings of a bucket that has files."""
+        bucket = bucket_of_entry(key)
+        if bucket and (await asyncio.to_thread(self._of, bucket)).entry == number and not await self.removable([key]):
+            raise Refused("settings", f"version {number} holds the settings of the S3 bucket {bucket!r}")
+
+    async def check_unlocked(self, folder: str, *, new_name: str = "") -> None:
+        """Raise Refused if `folder` is a bucket with locked versions, which S3 would no longer show if it ended.
+
+        `new_name` is the target if the folder is to be moved.
+        """
+        if "/" in folder or (locked := await asyncio.to_thread(self._locked_version, folder)) is None:
+            return
+        advice = f"to remove only its files: {command_line(['rm', '-r'], f'{folder}/*')}"
+        if new_name:
+            advice = f"to copy its files instead: {command_line(['cp', '-r', '-T'], folder, new_name)}"
+        problem = (
+            f"the S3 bucket {folder!r} has locked versions, so it cannot be {'moved' if new_name else 'removed'} yet"
+        )
+        raise Refused("locked", f"{problem} ({locked.text}); {advice}")
+
+    def _locked_version(self, bucket: str) -> LockedVersion | None:
+        settings = self._of(bucket)
+        names = (FormerName(bucket, 0), *settings.former_names) if settings.spans else ()
+        return next(filter(None, (self._catalog.last_locked(f"{name}/", until) for name, until in names)), None)
+
+    # -- renaming
+
+    def for_new_name(self, source: str, target: str) -> dict[str, str]:
+        """Return the settings for `target` if moving the folder `source` there renames a bucket, and otherwise {}."""
+        if "/" in source + target or is_hidden(f"{target}/") or self._catalog.names(f"{target}/", "", 1):
+            return {}
+        settings = self._of(source)
+        if not settings.attributes:
+            return {}
+        until = self._catalog.last_version() if settings.spans else 0
+        return carried_over(settings.attributes, settings.entry, target, FormerName(source, until))
+
+    # -- the right `manage`
+
+    async def are_changed_by(self, request: msgspec.Struct) -> bool:
+        """Return whether `request` would set, replace, move or end the settings of a bucket."""
+        if isinstance(request, DescribeStore):
+            return any(map(is_setting, request.attributes))  # the request does not name its key
+        if not (_restore_in(request) or any(map(bucket_of_entry, _keys_in(request)))):
+            return False
+        await catch_up_or_fail(self._log)
+        return await asyncio.to_thread(self._changes, request)
+
+    def _changes(self, request: msgspec.Struct) -> bool:
+        keys, restore = _keys_in(request), _restore_in(request)
+        if restore and self.returning_with(*restore):
+            return True
+        if not any(map(bucket_of_entry, keys)):
+            return False
+        if isinstance(request, StoreFiles):
+            return any(self._sets(file.key, file.attributes) for file in request.files)
+        if isinstance(request, StoreFileWith):
+            return self._sets(request.key, request.attributes)
+        if isinstance(request, ComposeFile):
+            return self._sets(request.key, request.attributes) or has_configuration(self._restored(request.key))
+        if isinstance(request, CopyKey) and not request.move:
+            return has_configuration(self._restored(request.target))
+        if isinstance(request, MarkKeyRemoved) or (isinstance(request, RemoveKeys) and not request.prefix):
+            keys = self._ending(keys)
+        buckets = filter(None, map(bucket_of_entry, keys))
+        return any(each.is_damaged or has_configuration(each.attributes) for each in map(self._of, buckets))
+
+    def _sets(self, key: str, given: Mapping[str, str]) -> bool:
+        """Return whether storing `key` with the attributes `given` does more than create a bucket without settings."""
+        bucket = bucket_of_entry(key)
+        if not bucket or not self._replaces_settings(bucket, given):
+            return False
+        present = self._of(bucket)
+        return present.is_damaged or bool({*settings_in(given), *present.attributes} - {CREATED})
+
+
+def _restore_in(request: msgspec.Struct) -> tuple[str, int] | None:
+    """Return the key and the number of the version that `request` may make current again, or None."""
+    if isinstance(request, CopyKey) and request.source == request.target:
+        return request.target, request.version
+    if isinstance(request, ComposeFile) and [part.key for part in request.parts] == [request.key]:
+        return request.key, request.parts[0].version
+    return None
+
+
+def _keys_in(request: msgspec.Struct) -> list[str]:
+    """Return the keys that `request` writes with attributes, restores, moves away or removes."""
+    if isinstance(request, StoreFiles):
+        return [file.key for file in request.files if file.attributes]
+    if isinstance(request, StoreFileWith | ComposeFile | MarkKeyRemoved):
+        return [request.key]
+    if isinstance(request, CopyKey):
+        return [request.source if request.move else request.target]
+    if isinstance(request, RemoveKeys):
+        return [f"{key.rstrip('/')}/{FOLDER_PART}" for key in request.keys] if request.prefix else request.keys
+    if isinstance(request, EndFolderMove) or (isinstance(request, PrepareFolderCopy) and request.move):
+        return [f"{request.source}/{FOLDER_PART}"]
+    return []

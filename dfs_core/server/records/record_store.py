@@ -1,0 +1,162 @@
+"""Store small records by topic and name, and share them among the full nodes. The later change of a record wins.
+
+They are not in the log, because they must change without a majority, and beside older nodes. Nodes of 0.14.0 know only
+the owner's choices (`Choice`), so those keep their format and their own checksum, and such a node gets nothing else.
+Records name keys and folders, so a vault gets neither them nor their checksums.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from typing import Generic, TypeVar
+
+import msgspec
+from blake3 import blake3
+from msgspec.structs import astuple
+
+from dfs_core.encoding.choice_messages import Choice, ChoicesMerged, MergeChoices, MergeRecords, Record, Records
+from dfs_core.encoding.peer_messages import NodeReport
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.dispatch import answers
+from dfs_core.server.node_info import NodeInfo
+from dfs_core.server.records.shared_state import MERGE_TIMEOUT_S, SharedState, checksum, latest
+from dfs_core.store.node_state import NodeState
+from dfs_core.transport.exchange import Exchange
+
+CHOICES, RECORDS = "choices", "records"  # documents in `NodeState`
+WITHDRAWN_MAX = 1000  # for each topic; a node that has missed more withdrawals brings the oldest of those records back
+
+R = TypeVar("R", Choice, Record)
+V = TypeVar("V")
+
+
+def _latest(records: Iterable[R]) -> list[R]:
+    """Return the latest version of each record, in the order that nodes of 0.14.0 use for the checksum of choices."""
+    in_effect: list[R] = []
+    withdrawn: dict[str, list[R]] = defaultdict(list)
+    for each in latest(records, key=lambda each: each.id, order=astuple):
+        (in_effect if each.name else withdrawn[each.topic]).append(each)
+    for topic in sorted(withdrawn):
+        in_effect += sorted(withdrawn[topic], key=lambda each: each.changed)[-WITHDRAWN_MAX:]
+    return in_effect
+
+
+def _id(topic: str, name: str) -> bytes:
+    return blake3(f"{topic} {name}".encode()).digest(16)
+
+
+class RecordStore(SharedState[Records]):
+    """This full node's copy of the choices and records. A change raises StoreError if this node cannot save it."""
+
+    def __init__(self, context: FullContext, info: NodeInfo, state: NodeState) -> None:
+        """Load the saved records. Does blocking I/O."""
+        self._info = info
+        self._state = state
+        choices, records = state.get(CHOICES), state.get(RECORDS)
+        saved = Records(
+            msgspec.msgpack.decode(choices, type=list[Choice]) if choices else [],
+            msgspec.msgpack.decode(records, type=list[Record]) if records else [],
+        )
+        super().__init__(context, "choices", "share dismissals, expected backups and other records", saved)
+
+    def of_topic(self, topic: str) -> dict[str, Choice]:
+        """Return the choices of `topic` by name."""
+        return {each.name: each for each in self.value.choices if each.topic == topic}
+
+    async def put(self, topic: str, names: Iterable[str], *, every_ms: int = 0, since_ms: int = 0) -> list[Choice]:
+        """Add or replace a choice for each of `names`, and return them."""
+        changed = self.next_change()
+        choices = [Choice(_id(topic, name), changed, topic, name, every_ms, since_ms) for name in names]
+        await self.change(Records(choices))
+        return choices
+
+    async def withdraw(self, topic: str, names: Iterable[str]) -> None:
+        changed = self.next_change()
+        await self.change(Records([Choice(_id(topic, name), changed) for name in names]))
+
+    def next_change(self) -> int:
+        """Return a value of `changed` that wins against all records that this node knows."""
+        known = [each.changed for each in self.value.choices] + [each.changed for each in self.value.records]
+        return max(int(self._context.clock.wall() * 1000), max(known, default=0) + 1)
+
+    def _merged(self, one: Records, other: Records) -> Records:
+        return Records(_latest([*one.choices, *other.choices]), _latest([*one.records, *other.records]))
+
+    def _write(self, value: Records) -> None:
+        if value.choices != self._saved.choices:
+            self._state.put(CHOICES, msgspec.msgpack.encode(value.choices))
+        if value.records != self._saved.records:
+            self._state.put(RECORDS, msgspec.msgpack.encode(value.records))
+
+    def _changed(self) -> None:
+        self._info.choices = checksum(self.value.choices) if self.value.choices else ""
+        self._info.records = checksum(self.value.records) if self.value.records else ""
+
+    def _differs(self, node: NodeId, report: NodeReport) -> bool:
+        peers = self._context.peers
+        if report.choices != self._info.choices:
+            return peers.supports(node, MergeChoices)
+        return report.records != self._info.records and peers.supports(node, MergeRecords)
+
+    async def _exchange(self, node: NodeId) -> Records:
+        peers = self._context.peers
+        if peers.supports(node, MergeRecords):
+            answer = await peers.call(node, MergeRecords(self.value), timeout_s=MERGE_TIMEOUT_S)
+            assert isinstance(answer, Records)
+            return answer
+        answer = await peers.call(node, MergeChoices(self.value.choices), timeout_s=MERGE_TIMEOUT_S)
+        assert isinstance(answer, ChoicesMerged)
+        return Records(answer.choices)
+
+    @answers(MergeRecords)
+    async def _merge_records(self, exchange: Exchange, request: MergeRecords) -> None:
+        await self._accept(request.records)
+        await exchange.respond(self.value)
+
+    @answers(MergeChoices)
+    async def _merge_choices(self, exchange: Exchange, request: MergeChoices) -> None:
+        await self._accept(Records(request.choices))
+        await exchange.respond(ChoicesMerged(self.value.choices))
+
+
+class Topic(Generic[V]):
+    """The records of one topic, as values of one type by name. A name must not be empty."""
+
+    def __init__(self, store: RecordStore, topic: str, value_type: type[V]) -> None:
+        """`topic` is saved and sent to other nodes. Give each field that `value_type` gains later a default."""
+        self._store = store
+        self._topic = topic
+        self._decoder = msgspec.msgpack.Decoder(value_type)
+        self._decoded_from: Records | None = None
+        self._values: dict[str, V] = {}
+
+    def all(self) -> Mapping[str, V]:
+        """Return the values by name. This is quick, and does no I/O."""
+        if self._decoded_from is not self._store.value:
+            self._decoded_from = self._store.value
+            records = (each for each in self._decoded_from.records if each.topic == self._topic and each.name)
+            self._values = {each.name: self._decoder.decode(each.value) for each in records}
+        return self._values
+
+    async def change(self, values: Mapping[str, V | None]) -> None:
+        """Save and share `values`, where None withdraws a record. Raises StoreError if this node cannot save them."""
+        if records := self._records(values):
+            await self._store.change(Records(records=records))
+
+    def note(self, values: Mapping[str, V | None]) -> None:
+        """Apply `values` at once, as `change` would, but save and share them in the background."""
+        if records := self._records(values):
+            self._store.note(Records(records=records))
+
+    def _records(self, values: Mapping[str, V | None]) -> list[Record]:
+        known = self.all()
+        news = {name: value for name, value in values.items() if value != known.get(name)}
+        changed = self._store.next_change() if news else 0
+        return [
+            Record(_id(self._topic, name), changed, self._topic)
+            if value is None
+            else Record(_id(self._topic, name), changed, self._topic, name, msgspec.msgpack.encode(value))
+            for name, value in news.items()
+        ]

@@ -1,0 +1,244 @@
+"""The third stage of starting a node: build the handlers of all requests from its parts, and register them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+from functools import partial
+
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.chunks.inventory_checksums import InventoryReports
+from dfs_core.replication.files.version_operations import FileRepairer, KeyRemover
+from dfs_core.server.api.access_keys import AccessApi
+from dfs_core.server.api.delta_uploads import BasesApi
+from dfs_core.server.api.file_transfers import FilesApi
+from dfs_core.server.api.folder_moves import FolderMovesApi
+from dfs_core.server.api.gateway_settings import GatewaySettingsApi
+from dfs_core.server.api.key_operations import KeysApi
+from dfs_core.server.api.quotas import QuotasApi
+from dfs_core.server.api.s3 import S3Api
+from dfs_core.server.api.settings import SettingsApi
+from dfs_core.server.api.shared_links import LinksApi
+from dfs_core.server.api.status import StatusApi
+from dfs_core.server.api.sync_checkpoints import SyncCheckpointsApi
+from dfs_core.server.api.target_copies import FolderCopiesApi
+from dfs_core.server.databases.db_repair import CatalogRenewal
+from dfs_core.server.dispatch import Dispatcher
+from dfs_core.server.files.bucket_renames import BucketRenames
+from dfs_core.server.forwarding import Forwarding
+from dfs_core.server.maintenance.erasure_requests import ErasureRequests
+from dfs_core.server.maintenance.node_space import NodeSpaceMeter
+from dfs_core.server.maintenance.reclaim import ReclaimApi
+from dfs_core.server.maintenance.repair_api import VersionRepairApi
+from dfs_core.server.maintenance.space_survey import SpaceSurvey
+from dfs_core.server.maintenance.vault_hold import HoldApi
+from dfs_core.server.members.connectivity_check import ConnectivityApi
+from dfs_core.server.members.layout import LayoutApi
+from dfs_core.server.members.membership import ClusterApi
+from dfs_core.server.members.operator_authorization import Operators
+from dfs_core.server.node_names import NamesApi
+from dfs_core.server.recovery.chunk_import import ChunkImportApi
+from dfs_core.server.recovery.secret_and_snapshot_upkeep import PointersApi
+from dfs_core.server.redirection import redirect_to_full_node
+from dfs_core.server.s3_process import GatewayProcess
+from dfs_core.server.space.quota_moves import QuotaMoves
+from dfs_core.server.startup.full_node_parts import FullParts
+from dfs_core.server.startup.node_parts import NodeParts
+from dfs_core.server.startup.open_data_dir import LocalState
+
+
+async def build_dispatcher(
+    parts: NodeParts, forwarded: Callable[[], tuple[str, ...]], gateway: GatewayProcess | None = None
+) -> Dispatcher:
+    """Return a dispatcher with every handler of this node. `forwarded` is as for `build_node_parts`."""
+    local, context, full, info = parts.local, parts.context, parts.full, parts.local.info
+    operators = await asyncio.to_thread(
+        Operators,
+        members=local.members,
+        info=info,
+        state=local.state,
+        clock=context.clock,
+        changes_rules=full.bucket_settings.are_changed_by if full else None,
+    )
+    dispatcher = Dispatcher(
+        applied=lambda: local.members.revision,
+        clock=context.clock,
+        redirection=partial(_redirection, local, parts.renewal, context.peers.alive),
+        with_names=info.names.in_text,
+        authorize=operators.check,
+        forwarding=Forwarding(full.context, full.replica.is_stalled) if full else None,
+    )
+    meter = NodeSpaceMeter(info, local.chunk_store, parts.full.replica.space if parts.full else None)
+    for handler in (
+        meter,
+        parts.bans,
+        parts.problems,
+        parts.transfers.jobs,
+        parts.peer_api,
+        PointersApi(context, parts.pointers, arrivals=parts.hold is not None, disks=info.disks),
+        StatusApi(
+            status=parts.status.status,
+            events=context.events,
+            transfers=parts.transfers,
+            info=info,
+            operators=operators.listing,
+            traffic=parts.activity.traffic,
+            missed=full.apply_listener.missed if full else None,
+        ),
+        NamesApi(
+            context,
+            identity=local.identity,
+            names=info.names,
+            state=local.state,
+            config=info.config,
+            boot=info.boot,
+            broadcast=parts.peer_events.broadcast_name,
+        ),
+        ConnectivityApi(context, info.names, full.returns.is_often_offline if full else lambda node: False, forwarded),
+        HoldApi(local.backend, local.data_dir, context.events),
+        *([parts.hold.points] if parts.hold else []),
+        parts.compaction,
+        *([GatewaySettingsApi(local.data_dir, gateway)] if full else []),
+        parts.disks,
+        parts.keeper,
+        *parts.chunk_service.handlers,
+        *(_file_handlers(parts, full) + _cluster_handlers(parts, full, meter) if full else ()),
+    ):
+        dispatcher.add(handler)
+    return dispatcher
+
+
+def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
+    """Return a full node's handlers for files, keys and versions."""
+    context, writer, reader, lookup, levels = full.context, full.writer, full.reader, full.lookup, full.levels
+    buckets = full.bucket_settings
+    renames = BucketRenames(context, reader=reader, writer=writer, copier=full.copier, levels=levels, settings=buckets)
+    folder_moves = FolderMovesApi(
+        context,
+        writer=writer,
+        levels=levels,
+        space=full.copy_space,
+        running=parts.local.info.moving,
+        buckets=buckets,
+        renames=renames,
+        quotas=QuotaMoves(context.catalog, full.quota_check, writer.command_id),
+    )
+    return [
+        folder_moves,
+        QuotasApi(context, writer, levels, full.quota_check, full.refused_uploads),
+        SyncCheckpointsApi(context.catalog, parts.local.state),
+        BasesApi(lookup, reader, parts.transfers.places),
+        FilesApi(
+            context,
+            writer=writer,
+            reader=reader,
+            lookup=lookup,
+            describer=full.describer,
+            transfers=parts.transfers,
+            count_bytes=parts.local.info.count_bytes,
+            levels=levels,
+            admission=full.version_admission,
+        ),
+        KeysApi(
+            context,
+            lookup=lookup,
+            copier=full.copier,
+            remover=KeyRemover(context, writer),
+            describer=full.describer,
+            moving_file=folder_moves.moving_file,
+            levels=levels,
+            buckets=buckets,
+            renames=renames,
+        ),
+        S3Api(
+            context,
+            lookup=lookup,
+            copier=full.copier,
+            writer=writer,
+            transfers=parts.transfers,
+            levels=levels,
+            object_lock=full.object_lock,
+            buckets=buckets,
+            renames=renames,
+        ),
+        VersionRepairApi(
+            context,
+            lookup=lookup,
+            describer=full.describer,
+            verifier=parts.chunk_service.verifier,
+            repairer=FileRepairer(context, reader, writer),
+        ),
+    ]
+
+
+def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) -> list[object]:
+    """Return a full node's handlers for members, settings, space and recovery."""
+    context, levels = full.context, full.levels
+    erasures = ErasureRequests(context, full.eraser)
+    survey = SpaceSurvey(
+        context,
+        info=parts.local.info,
+        meter=meter,
+        reader=full.reader,
+        interrupted_uploads=full.gc.interrupted_uploads,
+        summaries=full.replica.expected,
+        inventories=InventoryReports(
+            node=context.node, inventory=parts.local.inventory, store=parts.local.chunk_store, peers=context.peers
+        ),
+        pins=parts.chunk_service.chunks.pins,
+        erasures=erasures,
+        surplus_kept_s=full.returns.left_s,
+        forbidden=lambda: full.recovery.gc_pause_reason,
+    )
+    board = parts.chunk_service.health_board
+    return [
+        survey,
+        LinksApi(context, writer=full.writer, secrets=lambda: full.replica.keyring.secrets, levels=levels),
+        AccessApi(
+            context,
+            writer=full.writer,
+            secrets=lambda: full.replica.keyring.secrets,
+            levels=levels,
+            buckets=full.bucket_settings,
+        ),
+        SettingsApi(context, full.writer, full.apply_listener.reload, levels),
+        ClusterApi(context, admission=full.admission, removal=full.removal, levels=levels),
+        LayoutApi(
+            context,
+            parts.local.info,
+            full.audit.audit.held_by,
+            full.audit.only_on,
+            full.removal,
+            levels,
+            parts.local.chunk_store.which,
+        ),
+        ReclaimApi(
+            context,
+            reader=full.reader,
+            levels=levels,
+            gc=full.gc,
+            return_grace=full.returns,
+            survey=survey,
+            erasures=erasures,
+            forbidden=lambda: full.recovery.gc_pause_reason,
+        ),
+        FolderCopiesApi(
+            context, full.copy_space, levels, parts.chunk_service.chunks, board.current, board.expect_missing_copies
+        ),
+        ChunkImportApi(context, parts.chunk_service.chunks),
+        *(full.reservations, full.gc, full.eraser, full.recovery, full.audit, full.replica),
+        *(full.records, full.dismissals, full.expected_backups, full.folders),
+        full.shared_address,
+        *(full.alerts.handlers() if full.alerts else []),
+        *([full.drill] if full.drill else []),
+    ]
+
+
+def _redirection(local: LocalState, renewal: CatalogRenewal | None, alive: Callable[[], Collection[NodeId]]) -> str:
+    """Return an error text that says why this node cannot serve requests about files, and which nodes can.
+
+    Returns "" if this node can serve them.
+    """
+    reasons = [each.text for each in renewal.problems()] if renewal is not None else []
+    advice = redirect_to_full_node(local.info, local.members, bool(reasons), alive())
+    return local.info.names.in_text("; ".join(filter(None, [*reasons, advice])))
