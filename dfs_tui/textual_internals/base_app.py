@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 from textual.app import App
 from textual.filter import LineFilter
+from textual.timer import Timer, TimerCallback
 
 from dfs_tui.textual_internals import error_guards
 
@@ -19,6 +20,14 @@ class BaseApp(App[None]):
     def add_line_filter(self, line_filter: LineFilter) -> None:
         """Pass every line through `line_filter` before it is written to the terminal."""
         self._filters.append(line_filter)
+
+    def set_timer(
+        self, delay: float, callback: TimerCallback | None = None, *, name: str | None = None, pause: bool = False
+    ) -> Timer:
+        """Call `callback` after `delay`. Textual drops a timer if the process is held up that long as it starts."""
+        timer = super().set_timer(delay, callback, name=name, pause=pause)
+        timer._skip = False
+        return timer
 
     def report_error(self, error: Exception) -> None:
         """Report an unexpected error, after which the app continues."""
