@@ -278,7 +278,7 @@ class Clusters(Controller):
             text += ["", "If you quit now, the next start offers to continue, and sends only what is missing."]
         finish = partial(self._ask_about_nodes, self._finish_first)
         stop = partial(self._ask_about_nodes, self._leave)
-        answers = [Answer("Finish, then quit", finish, harmless=True), Answer("Quit now", stop)]
+        answers = [Answer("Finish, then quit", finish, harmless=True), Answer("Quit now", stop, key="x")]
         self.confirm("Quit?", text, *answers)
 
     def _ask_about_nodes(self, then: Callable[[bool], None]) -> None:
@@ -291,8 +291,8 @@ class Clusters(Controller):
         if self.bridge.view.connection is Connection.OPENING:
             verb = "is being" if len(nodes) == 1 else "are being"
         text = [f"{some_names(nodes)} {verb} started by this dashboard."]
-        answers = Answer("Keep running", partial(then, False), harmless=True), Answer("Stop them", partial(then, True))
-        self.confirm("Quit?", text, *answers)
+        keep = Answer("Keep running", partial(then, False), harmless=True, key="k")
+        self.confirm("Quit?", text, keep, Answer("Stop them", partial(then, True)))
 
     def _nodes_to_stop(self) -> list[str]:
         """Return the names of the running nodes that this dashboard started, in the current cluster and earlier

@@ -168,6 +168,7 @@ class Controller:
                 self.app.lists.end_filter_line()
                 main.set_focus(self.app.pane.main_table(), scroll_visible=False)
             dialog.opened_by = self.app.last_key
+            dialog.opened_at = time.monotonic()
             before = TASK_ORIGIN.set(None)  # or the dialog would count as part of the task, and could open no other
             try:
                 self.app.push_screen(dialog, closed)

@@ -201,7 +201,8 @@ class NodeActions(Controller):
         drain = Answer(
             f"Drain {it_or_them(found)} instead", partial(self.app.removal.ask_drain, found, undo=False), harmless=True
         )
-        self.confirm(f"Kill {names_of(found)}?", text, Answer(f"Kill {it_or_them(found)}", kill), drain, danger=True)
+        answer = Answer(f"Kill {it_or_them(found)}", kill, key="x")
+        self.confirm(f"Kill {names_of(found)}?", text, answer, drain, danger=True)
 
     def do_restart(self) -> None:
         found = self._selected_local("restart")

@@ -96,7 +96,10 @@ class PeerActions(Controller):
             if refusal := await bridge.result_or_error(checking):
                 self.show_message(f"{link.seen_by} to {link.name}: {refusal}", Level.WARNING)
                 return
-        answers = [Answer(label, partial(self._for_each, unbanned, partial(ban, length=BANS[label]))) for label in BANS]
+        answers = [
+            Answer(label, partial(self._for_each, unbanned, partial(ban, length=length)), key=key)
+            for key, (label, length) in zip("mhd", BANS.items(), strict=True)
+        ]
         title = (
             f"Make {unbanned[0].seen_by} ban {unbanned[0].name}?"
             if len(unbanned) == 1

@@ -74,13 +74,13 @@ class SheetDialog(Question[str]):
     def answers(self) -> list[Answer]:
         answers = []
         if self._read is None:
-            answers.append(Answer("Show it", partial(self.dismiss, "show")))
+            answers.append(Answer("Show it", partial(self.dismiss, "show"), key="v"))
         elif self._sheet is None:
-            answers.append(Answer("Show it", partial(self._begin_reading, self._read)))
+            answers.append(Answer("Show it", partial(self._begin_reading, self._read), key="v"))
         else:
-            answers.append(Answer("Hide it", self.hide_secrets, harmless=True))
+            answers.append(Answer("Hide it", self.hide_secrets, harmless=True, key="v"))
         if not self._confirmed:
-            answers.append(Answer("It is kept safe", partial(self.dismiss, "confirm")))
+            answers.append(Answer("It is kept safe", partial(self.dismiss, "confirm"), key="c"))
         return answers
 
     def _begin_reading(self, read: Callable[[], Awaitable[Sheet | str]]) -> None:
@@ -105,7 +105,7 @@ class SheetDialog(Question[str]):
             width = TEXT_WIDTH + (GAP + size_of(code)[0]) * beside
             why = "" if self.glyphs.box == "ascii" else "The window is too small for the QR code. "
             lines += [(), *self.paragraphs([_KEEP_SAFE, *([] if code else [why + _SAVE])], TEXT_WIDTH)]
-        below = self.answer_lines()
+        below = self.answer_lines(("s", "Save"))
         self._frame.styles.width = MARGIN + max(width, *(len(text_of(line)) for line in below))
         self._text.styles.width = TEXT_WIDTH + GAP if beside else "100%"
         self._sides.styles.layout = "horizontal" if beside else "vertical"
@@ -116,7 +116,7 @@ class SheetDialog(Question[str]):
     def _about(self) -> list[Cell]:
         """Return the explanation that the dialog shows while the sheet is hidden."""
         state = "The sheet is confirmed to be in a safe place." if self._confirmed else _KEEP_SAFE
-        text: list[str | Cell] = [_ABOUT, "", state, _SAVE]
+        text: list[str | Cell] = [_ABOUT, "", state]
         text += ["", cell(printable(self._error), "warn")] if self._error else []
         return self.paragraphs(text, CLOSED_WIDTH)
 

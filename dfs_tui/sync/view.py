@@ -123,11 +123,11 @@ class ConflictDialog(ListDialog[str], Question[str]):
 
     def answers(self) -> list[Answer]:
         answers = [
-            Answer("Keep both", partial(self.dismiss, "both"), harmless=True),
-            Answer("Keep left", partial(self.dismiss, "current")),
+            Answer("Keep both", partial(self.dismiss, "both"), harmless=True, key="b"),
+            Answer("Keep left", partial(self.dismiss, "current"), key="1"),
         ]
         if not self._only_downloads:
-            answers.append(Answer("Keep right", partial(self.dismiss, "copy")))
+            answers.append(Answer("Keep right", partial(self.dismiss, "copy"), key="2"))
         return answers
 
     def draw(self) -> None:

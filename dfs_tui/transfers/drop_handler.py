@@ -27,6 +27,7 @@ from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.upload_plan import Plan
 from dfs_tui.transfers.upload_preview import INSTANT_BYTES_MAX, Preview
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Question
 from dfs_tui.widgets.dialog import Dialog
 from dfs_tui.widgets.fields import PASTE_CHECKS, DropInput
 
@@ -102,9 +103,19 @@ class DropHandler(Controller):
 
     def _apply_decision(self, decision: KeyDecision[events.Key]) -> None:
         if decision.keys:
-            self.app.key_queue.release(decision.keys)
+            self.app.key_queue.release(self._without_stray_answers(decision.keys))
         if decision.pasted:  # no delay as for real pastes: the next key may belong to a filter that this opens
             self.run(self._offer(decision.pasted, None, decision.typed), "drop", "drop")
+
+    def _without_stray_answers(self, keys: Sequence[events.Key]) -> Sequence[events.Key]:
+        """Return `keys`, which arrived together, without those that would answer the open question.
+
+        They may be a pasted word that is too short to count as a drop. A `y` at the start is an answer typed ahead.
+        """
+        dialog = self.app.screen_stack[-1] if self.app.screen_stack else None
+        if len(keys) == 1 or keys[0].key == "y" or not isinstance(dialog, Question):
+            return keys
+        return [key for key in keys if not dialog.is_answered_by(key.key)]
 
     def handle_paste(self, text: str) -> None:
         """Handle pasted text that no text field has consumed. It may be the paths of dropped files."""

@@ -111,6 +111,7 @@ class Dialog(BaseModalScreen[Result], Generic[Result]):
     ]
     heading = ""  # the title
     opened_by = ""  # the last key before the dialog opened
+    opened_at = 0.0  # when it opened (monotonic)
     # Whether all typed characters belong to its field, even before that has the focus
     takes_text: ClassVar[bool] = False
     # A dialog looks the same at every window size. With breakpoints, it would be laid out and painted a second time.
@@ -188,5 +189,5 @@ class Dialog(BaseModalScreen[Result], Generic[Result]):
         gap = "    " if fits else "  "
         spans: list[Span] = []
         for key, label in choices:
-            spans += [(gap if spans else "", ""), (key, "accent"), (f" {label}", "")]
+            spans += [(gap if spans else "", ""), (key, "accent"), (" ", ""), (label, "")]
         return tuple(spans)

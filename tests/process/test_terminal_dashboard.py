@@ -112,10 +112,8 @@ def test_quitting_while_nodes_start_leaves_none_running(home, end):
     terminal.until(lambda: set(states(home).values()) & {"starting", "running"} != set(), "the first node")
     if end == "q":
         terminal.press("q")
-        terminal.sees("started by this dashboard")
-        terminal.press("\t")
-        terminal.sees("y Stop them")
-        terminal.press("y")
+        terminal.sees("s Stop them")
+        terminal.press("s")
         assert terminal.leaves() == 0
     else:
         terminal.child.ptyproc.fileobj.close()  # after os.close, pexpect would close the descriptor again

@@ -118,7 +118,7 @@ def create_despite_mistakes(first: Dashboard) -> None:
 
 
 def save_and_confirm_sheet(first: Dashboard) -> None:
-    first.at("It is kept safe", "y")
+    first.at("It is kept safe", "v")
     first.sudo()
     first.at("Hide it")
     first.at("dfsr1", "s")
@@ -126,7 +126,7 @@ def save_and_confirm_sheet(first: Dashboard) -> None:
     first.at("Run it", ENTER)
     first.sudo()
     first.returns_after("Done")
-    first.at("It is kept safe", "\ty")
+    first.at("It is kept safe", "c")
     first.machine.soon("""dfs-core status --json | grep '"recovery_confirmed": *true'""")
     first.machine.run("dfs-core recovery check recovery-sheet.txt", ADMIN)
 

@@ -5,6 +5,7 @@ the screen as text. Keys and frames take no time.
 """
 
 import asyncio
+import re
 import time
 from contextlib import asynccontextmanager, contextmanager, nullcontext
 from dataclasses import dataclass
@@ -21,6 +22,7 @@ from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import Clock
 from dfs_tui.cluster.state import Connection
+from dfs_tui.widgets.answers import Question
 from dfs_tui.widgets.cells import UNICODE
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
 from tests.support.virtual_time import WITHIN_S
@@ -39,6 +41,13 @@ def screen_lines(app):
     with app._context():
         update = app.screen._compositor.render_update(full=True, screen_stack=app._background_screens)
         return ["".join(strip.text for strip in line).rstrip() for line in update.strips]
+
+
+def shown_key(text, label):
+    """Return the key that the screen `text` shows for the answer `label`."""
+    keys = re.findall(rf"(?:  |enter/)(\w) {re.escape(label)}(?=  | *[│|]|$)", text, re.M)
+    assert keys, f"no answer {label!r} on the screen:\n{text}"
+    return keys[-1]
 
 
 @dataclass
@@ -63,8 +72,11 @@ class Drive:
         return list(self.app.screen._items.values()) if isinstance(self.app.screen, MenuDialog) else []
 
     async def choose(self, label):
-        """Choose the item `label` in the open menu."""
+        """Choose the item `label` in the open menu, or press the key that a question shows for this answer."""
         menu = self.app.screen
+        if isinstance(menu, Question):
+            await self.press(shown_key(self.text, label))
+            return
         assert isinstance(menu, MenuDialog), self.text
         menu.table.select({item.label: item.id for item in self.menu_items}[label])
         await self.press("enter")

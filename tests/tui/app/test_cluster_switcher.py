@@ -33,7 +33,7 @@ async def test_w_switches_to_the_other_cluster(drive):
 async def test_the_dashboard_quits_when_the_transfers_are_done(tmp_path, drive):
     await begin(drive, tmp_path)
     await drive.press("q")
-    assert "enter/y Finish, then quit" in drive.text
+    assert "enter/f Finish, then quit" in drive.text
     await drive.press("y")
     assert "Quitting when the transfers are done" in drive.message
     await left(drive)
@@ -47,7 +47,7 @@ async def test_quitting_asks_one_question_at_a_time_and_enter_loses_nothing(tmp_
     await drive.press("q")
     assert "Keep running" not in drive.text
     await drive.press("enter")
-    assert "enter/y Keep running" in drive.text and "Finish" not in drive.text
+    assert "enter/k Keep running" in drive.text and "Finish" not in drive.text
     await drive.press("enter")
     await left(drive)
     close.assert_awaited_once_with(stop_nodes=False)

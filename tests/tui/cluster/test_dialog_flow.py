@@ -16,7 +16,7 @@ async def test_the_lists_and_the_clock_go_on_behind_a_question(drive):
     await drive.press("j", "j", "ctrl+k")
     await drive.sees("Kill n3?")
     await drive.press("enter")
-    assert "Enter does not confirm this: press y" in drive.text
+    assert "Enter does not confirm this: press x" in drive.text
     drive.cluster.kill("n1")
     await drive.sees("nodes 4/5")
     drive.cluster.add()

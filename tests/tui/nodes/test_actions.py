@@ -41,7 +41,7 @@ async def test_the_question_about_killing_offers_to_drain_the_nodes_that_it_name
     drive.app.bridge.row_marks["nodes"].mark(("n2", "n3"))
     await drive.press("ctrl+k")
     assert "Kill n2?" in drive.text
-    assert "tab,y Drain it instead" in drive.text
+    assert "d Drain it instead" in drive.text
     await drive.press("tab", "enter")
     await drive.sees("Drain n2?")
     assert drive.cluster.nodes["n2"].state is ProcessState.RUNNING

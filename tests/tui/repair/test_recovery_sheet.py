@@ -36,7 +36,7 @@ async def test_text_and_code_are_shown_on_demand(size):
         for line in REAL.text().splitlines()[1:]:
             assert line.strip() in dialog.text
         assert RecoverySheet.parse(scanned(dialog.text)) == REAL
-        await dialog.press("tab", "y")
+        await dialog.press("c")
         assert dialog.app.answers == ["confirm"]
 
 
@@ -60,7 +60,7 @@ async def test_the_reason_is_shown_if_there_is_no_sheet():
         assert "this node lacks the secret of epoch 2" in dialog.text
 
 
-@pytest.mark.parametrize(("keys", "answer"), [("y", "show"), ("s", "save"), ("tab y", "confirm")])
+@pytest.mark.parametrize(("keys", "answer"), [("v", "show"), ("s", "save"), ("c", "confirm")])
 async def test_a_sheet_that_cannot_be_read_here_is_left_to_the_commands(keys, answer):
     async with shown(lambda: SheetDialog(None, UNICODE)) as dialog:
         await dialog.press(*keys.split())

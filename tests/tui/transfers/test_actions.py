@@ -40,7 +40,7 @@ async def test_an_upload_shows_durable_bytes_and_details_and_continues_after_a_p
     assert "retry transfers" not in drive.text and "clear the list" not in drive.text
     await drive.press("escape", "q")
     await drive.sees("1 transfer is paused")
-    assert "tab,y Quit now" in drive.text
+    assert "x Quit now" in drive.text
     await drive.press("escape")
     await drive.press("P")
     await drive.until(lambda: "✓ stored" in drive.text, seconds=0.5)

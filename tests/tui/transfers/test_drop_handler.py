@@ -3,9 +3,10 @@
 import asyncio
 import time
 from collections.abc import Callable
+from types import SimpleNamespace
 
 import pytest
-from textual import events
+from textual import events, timer
 from textual.widgets import Input
 
 from dfs_tui.app.command_prompt import PromptDialog
@@ -45,6 +46,35 @@ async def test_a_drop_on_home_goes_to_the_folder_that_is_open_in_files(tmp_path,
     await drive.press("1")
     await drive.paste(f"{make_tree(tmp_path)}/sub/c.raw")
     await drive.sees("file    album/c.raw")
+
+
+@pytest.mark.slow
+async def test_a_pasted_word_or_an_early_letter_answers_no_question(drive):
+    early = events.Key("x", "x")
+    await advance(0.1)
+    await drive.press("ctrl+k")
+    drive.app.post_message(early)
+    await drive.pass_time(1.0)
+    await drive.paste("x")
+    for word in ("xz", "copy", "a longer text, with x and y"):
+        await drive.burst(word)
+        await advance(1.0)
+        await drive.press("left", "right")
+    assert "Kill n1?" in drive.text
+    await drive.choose("Drain it instead")
+    await drive.sees("Drain n1?")
+
+
+@pytest.mark.slow
+async def test_a_key_is_not_lost_if_the_process_is_held_up_while_its_timer_starts(drive, monkeypatch):
+    def get_time():
+        time.sleep(0.02)
+        return time.monotonic()
+
+    await drive.press("ctrl+k")
+    monkeypatch.setattr(timer, "_time", SimpleNamespace(get_time=get_time))
+    drive.app.post_message(events.Key("n", "n"))
+    await drive.until(lambda: "Kill n1?" not in drive.text)
 
 
 async def test_a_path_typed_by_the_terminal_is_one_drop_and_no_command_even_if_the_program_is_busy(tmp_path, drive):

@@ -26,6 +26,11 @@ def question(text: str = "what now?") -> ConfirmDialog:
         ([KEEP, STOP], "y", "enter", [KEEP]),
         ([KEEP, STOP], "q", "tab enter escape", [None]),
         ([KEEP, STOP], "q", "tab y", [STOP]),
+        ([STOP], "y", "s", [STOP]),
+        ([KEEP, STOP], "q", "s", [STOP]),
+        ([KEEP, STOP], "q", "tab r", [KEEP]),
+        ([KEEP, STOP], "s", "s k j", []),
+        ([KEEP, STOP], "s", "t", [STOP]),
     ],
 )
 async def test_y_confirms_and_enter_or_the_opening_key_only_what_is_harmless(answers, opened_by, keys, results):
@@ -38,6 +43,14 @@ async def test_y_confirms_and_enter_or_the_opening_key_only_what_is_harmless(ans
         assert "Quit [b]?" in dialog.text
         await dialog.press(*keys.split())
         assert dialog.app.answers == results
+
+
+async def test_each_answer_keeps_its_key_while_the_selection_moves():
+    answers = [Answer(label, list) for label in ("Delete here", "Delete everywhere", "Löschen")]
+    async with shown(lambda: ConfirmDialog("Where?", [], answers, UNICODE)) as dialog:
+        for _ in answers:
+            assert "d Delete here    e Delete everywhere    s Löschen    esc Cancel" in dialog.text
+            await dialog.press("tab")
 
 
 async def test_long_text_is_wrapped_without_control_characters():
