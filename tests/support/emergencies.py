@@ -211,6 +211,7 @@ class Machine:
         self.start()
 
     def store(self, key: str) -> None:
+        self.site.stored.add(key)
         (self.home / "upload").write_bytes(content(key))
         eventually_sync(lambda: self.attempt(f"dfs-core store upload --key {key}")[0] == 0)
 
@@ -236,6 +237,7 @@ class Site:
         self.machines: list[Machine] = []
         self.titles: list[str] = []  # the procedures that the test follows
         self.executed: set[str] = set()  # the commands that it has taken from the page
+        self.stored: set[str] = set()  # the keys of all files that a machine has stored
         base = draw_base_port()
         self._ports = iter(range(base, base + BLOCK))
         self._sheet = ""
@@ -250,6 +252,11 @@ class Site:
             (made.home / "sheet.txt").write_text(self._sheet)
         return made
 
+    def export_sheet(self, machine: Machine) -> None:
+        """Write the recovery sheet on `machine`, and give it to the machines that are added from now on."""
+        machine.run("dfs-core recovery export sheet.txt")
+        self._sheet = (machine.home / "sheet.txt").read_text()
+
     def cluster(self, fourth: str = "full", *, copies: int = 3, three_disks: bool = True) -> list[Machine]:
         """Start the voters desk, attic and cellar, and a node `shed` with the role `fourth`. Store FILM on them.
 
@@ -259,8 +266,7 @@ class Site:
         desk.run("dfs-core init --name desk --capacity 1G > /dev/null")
         desk.start()
         desk.run(f"dfs-core settings chunk_bytes {CHUNK_BYTES_MIN} && dfs-core settings copies {copies}")
-        desk.run("dfs-core recovery export sheet.txt")
-        self._sheet = (desk.home / "sheet.txt").read_text()
+        self.export_sheet(desk)
         for name in ("attic", "cellar"):
             self.machine(name).join(
                 desk.run("dfs-core invite 2> /dev/null"), three_disks=three_disks and name == "attic"
