@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -29,6 +30,13 @@ class _SavedState(msgspec.Struct):
     pointers: list[bytes] = []
 
 
+class SavedPointers(NamedTuple):
+    """What a node has on its disk for a disaster recovery."""
+
+    snapshot: int  # the number of the newest catalog snapshot to which it has a pointer
+    epoch: int  # the version of the cluster secret whose recovery sheet it accepts
+
+
 class PointerRegistry:
     """The data that a node keeps so that the cluster can be restored from vaults alone, which have no secrets or log.
 
@@ -50,15 +58,13 @@ class PointerRegistry:
         members: MemberList,
         *,
         on_authority_changed: Callable[[bytes], None],
-        on_saved: Callable[[int, int], None],
     ) -> None:
         """Load the saved pointers and recovery authority from `state`.
 
-        `on_authority_changed(certificate)` is called for each new authority. `on_saved(snapshot, epoch)` is called with
-        the number of the newest snapshot and the authority's epoch, once both are on disk.
+        `on_authority_changed(certificate)` is called for each new authority.
         """
         self._state, self._cluster, self._members = state, cluster, members
-        self._on_authority_changed, self._on_saved = on_authority_changed, on_saved
+        self._on_authority_changed = on_authority_changed
         document = state.get(RECOVERY_NAME)
         found = msgspec.msgpack.decode(document, type=_SavedState) if document is not None else _SavedState()
         self.epoch, self.authority = found.epoch, found.authority
@@ -67,7 +73,6 @@ class PointerRegistry:
         self._dirty = asyncio.Event()
         if self.authority:
             on_authority_changed(self.authority)
-        members.listen(lambda _: self._report_saved())
         self.task = TaskRecord("pointers", "save the pointers to catalog snapshots", retry=self._dirty.set)
 
     @property
@@ -171,8 +176,7 @@ class PointerRegistry:
         saved = _SavedState(epoch, authority, [pointer.encode() for pointer in pointers])
         await self._state.put_using_reserve(RECOVERY_NAME, msgspec.msgpack.encode(saved))
         self._saved = epoch, pointers
-        self._report_saved()
 
-    def _report_saved(self) -> None:
+    def saved(self) -> SavedPointers:
         epoch, pointers = self._saved
-        self._on_saved(self._newest_of(pointers), epoch)
+        return SavedPointers(self._newest_of(pointers), epoch)

@@ -14,8 +14,9 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from dfs_core.model.address_holding import HOLDER, PREFERRED, SERVES, STANDBY, check_socket
+from dfs_core.model.shared_address import SharedAddress
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.node_info import NodeInfo
+from dfs_core.server.client_registry import ClientRegistry
 
 _INTERVAL_S = 1.0
 _ASKED_WITHIN_S = 10.0  # or keepalived does not run
@@ -25,32 +26,40 @@ _CONNECTIONS_MAX = 16  # other users must not be able to use up the node's file 
 
 
 class AddressCheck:
-    """Responds to keepalived, and keeps `NodeInfo.address_state` current."""
+    """Responds to keepalived, and knows whether this machine has the shared address or stands by."""
 
     def __init__(
         self,
         context: FullContext,
-        info: NodeInfo,
+        clients: ClientRegistry,
         *,
-        has_frozen_gateway: Callable[[], bool],
+        shared: Callable[[], SharedAddress],
+        has_failed_gateway: Callable[[], bool],
         own_addresses: Callable[[], Collection[str]],
     ) -> None:
         self._context = context
-        self._info = info
-        self._has_frozen_gateway = has_frozen_gateway
+        self._clients = clients
+        self._shared = shared
+        self._has_failed_gateway = has_failed_gateway
         self._own_addresses = own_addresses
         self._server: asyncio.Server | None = None
         self._connections = 0
         self._asked_at = -math.inf
+        self._states: dict[str, str] = {}  # for the shared address that was checked last
+
+    @property
+    def state(self) -> str:
+        """`NodeReport.address_state`. Having a former shared address must not pass for having the current one."""
+        return self._states.get(self._shared().address, "")
 
     async def run(self) -> None:
         """Run until cancelled."""
         try:
             while True:
                 await self._listen_if_needed()
-                address = self._info.shared_address.address
+                address = self._shared().address
                 with suppress(OSError):  # listing the interfaces needs a free file descriptor
-                    self._info.address_states = {address: await self._state(address)}
+                    self._states = {address: await self._state(address)}
                 await self._context.next_beat(_INTERVAL_S)
         finally:
             if self._server is not None:
@@ -58,7 +67,7 @@ class AddressCheck:
 
     async def _listen_if_needed(self) -> None:
         if self._server is None and sys.platform == "linux" and self._own_urls():
-            name = f"\0{check_socket(str(self._info.cluster))}"
+            name = f"\0{check_socket(str(self._context.cluster))}"
             with suppress(OSError):  # another node on this machine has the name
                 self._server = await asyncio.start_unix_server(self._respond, name, limit=_REQUEST_BYTES_MAX)
 
@@ -69,15 +78,14 @@ class AddressCheck:
         return STANDBY if is_asked and self._serves() else ""
 
     def _own_urls(self) -> set[str]:
-        info = self._info
-        return set(filter(info.shared_address.is_in, (*info.gateways, *(each.url for each in info.drives))))
+        return set(filter(self._shared().is_in, self._clients.urls()))
 
     def _serves(self) -> bool:
-        return bool(self._own_urls()) and not self._info.gateway_failure and not self._has_frozen_gateway()
+        return bool(self._own_urls()) and not self._has_failed_gateway()
 
     def _is_preferred(self) -> bool:
         """Return whether this node has a majority, and no other candidate offers more at the shared address."""
-        context, is_shared, own = self._context, self._info.shared_address.is_in, self._own_urls()
+        context, is_shared, own = self._context, self._shared().is_in, self._own_urls()
         reports = filter(None, map(context.reports.get, context.peers.alive()))
         others = (
             set(filter(is_shared, (*report.gateways, *(each.url for each in report.drives))))
@@ -87,7 +95,7 @@ class AddressCheck:
         return context.has_majority() and not any(urls > own for urls in others)
 
     def _answer(self, path: str) -> bool:
-        address = self._info.shared_address.address
+        address = self._shared().address
         if path == SERVES.format(address=address):
             self._asked_at = self._context.clock.now()
             return self._serves()

@@ -34,6 +34,7 @@ from dfs_core.server.databases.catalog_migration import migrate_catalog
 from dfs_core.server.databases.db_repair import open_log_and_catalog
 from dfs_core.server.dispatch import answers
 from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.node_facts import LogFacts
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.space.log_space import LogSpace
 from dfs_core.store.node_state import NodeState
@@ -127,6 +128,19 @@ class LogReplica:
     def is_stalled(self) -> bool:
         """Return whether this node cannot follow the log, because entries or a snapshot do not fit on its disk."""
         return self.consensus.waits_for_space or self.fetcher.waits_for_space
+
+    def facts(self) -> LogFacts:
+        consensus = self.consensus
+        return LogFacts(
+            voters=consensus.configuration.voters,
+            awaited=consensus.awaited_voters(),
+            log_room=self.space.room,
+            leader=consensus.leader,
+            term=consensus.term,
+            log_term=consensus.durable_term,
+            commit_index=consensus.commit_index,
+            applied_index=consensus.applied_index,
+        )
 
     def observe(self, observer: CatalogObserver) -> None:
         """Notify `observer` of every change of the catalog. No entry is applied before the consensus module runs."""

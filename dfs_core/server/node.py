@@ -1,6 +1,6 @@
 """`Node`: the life cycle of one node. It starts the node's parts, runs their tasks, and stops them.
 
-A start has four stages: `open_data_dir.py` opens the data directory, `node_parts.py` builds the parts,
+A start has four stages: in `startup/`, `open_data_dir.py` opens the data directory, `node_parts.py` builds the parts,
 `handler_registration.py` registers the handlers, and then the node listens and connects. All tasks run in one task
 group, so the whole node ends if one part fails. Stopping transfers the leadership and closes all connections cleanly,
 but nothing on disk depends on that: a killed node loses no data either.
@@ -18,10 +18,12 @@ from typing import Self
 from blake3 import blake3
 
 from dfs_core.encoding.admin_messages import HealthFound
-from dfs_core.encoding.control_messages import FileStored, NodeStatus
+from dfs_core.encoding.control_messages import FileStored, Load, NodeStatus
 from dfs_core.errors import FileDamaged, IntegrityError, NotAllowed, StoreError
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
 from dfs_core.model.member import check_listen
+from dfs_core.problems.node_kinds import GATEWAY_DOWN
+from dfs_core.problems.problem import Problem
 from dfs_core.problems.released_texts import reworded
 from dfs_core.rejection_mark import mark_rejected
 from dfs_core.replication.event_bus import EventBus
@@ -41,6 +43,7 @@ from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.addresses import LanDiscovery, uses_mdns
 from dfs_core.server.members.port_mapping import PortMapping, check_mapping, find_router
 from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.node_facts import ProcessFacts
 from dfs_core.server.peer_api import PeerApi
 from dfs_core.server.problems.gateway_reach import GatewayReach
 from dfs_core.server.problems.gateway_watch import GatewayWatch
@@ -78,6 +81,11 @@ class Node:
         self._started: NodeParts | None = None
         self._gateway_tasks: list[Callable[[], Coroutine[None, None, None]]] = []  # if local clients can connect
         self._mapping: PortMapping | None = None  # set if the node asks its router to forward a port
+        self._address_check: AddressCheck | None = None  # on a full node, if local clients can connect
+        self._load_meter: LoadMeter | None = None  # a simulated node has no machine
+        self._state, self._ready_at = "starting", 0.0
+        self._control = ""  # the path of the control socket
+        self._gateway_failure = ""  # why the services of the settings `s3` and `drive` are not running
 
     async def start(self) -> None:
         """Open the data directory and listen. On return the node answers requests, but may not know a leader yet.
@@ -86,15 +94,22 @@ class Node:
         Expelled if the cluster has rejected this node before.
         """
         try:
+            self._state = "starting"
             host, port = check_listen(self._config.listen)
             if self._config.map_port == "on":
                 check_mapping(host)
             local = await open_local_state(self._config, self._environment, self._stack)
             dispatcher: Forward[Dispatcher] = Forward("the dispatcher")
             parts = self._started = await build_node_parts(
-                local, self._environment, self._stack, forwarded=self._forwarded, dispatcher=dispatcher
+                local,
+                self._environment,
+                self._stack,
+                forwarded=self._forwarded,
+                process=self._facts,
+                dispatcher=dispatcher,
             )
-            dispatcher.set(await build_dispatcher(parts, self._forwarded, self._gateway))
+            parts.problems.check_node(self._gateway_problems)
+            dispatcher.set(build_dispatcher(parts, self._forwarded, self._gateway))
             self._autolock_switch = AutolockSwitchApi(
                 local, parts.key_file_check, can_restart=self._gateway is not None
             )
@@ -114,28 +129,44 @@ class Node:
         parts.context.tasks.add_source(watch.tasks)
         self._gateway_tasks = [watch.run]
         if parts.full is not None:
-            context, info = parts.full.context, parts.local.info
-            reach = GatewayReach(context, info, parts.local.state)
+            context, shared_address = parts.full.context, parts.full.shared_address
+            reach = GatewayReach(context, parts.local.info, parts.local.state, lambda: shared_address.current)
             parts.problems.check_catalog(reach.problems)
-            check = AddressCheck(
-                context, info, has_frozen_gateway=watch.has_frozen, own_addresses=self._environment.own_addresses
+            self._address_check = AddressCheck(
+                context,
+                parts.clients,
+                shared=lambda: shared_address.current,
+                has_failed_gateway=lambda: bool(self._gateway_failure) or watch.has_frozen(),
+                own_addresses=self._environment.own_addresses,
             )
-            self._gateway_tasks += [reach.run, check.run]
+            self._gateway_tasks += [reach.run, self._address_check.run]
+
+    def _gateway_problems(self) -> list[Problem]:
+        return [GATEWAY_DOWN(self._gateway_failure)] if self._gateway_failure else []
+
+    def _facts(self) -> ProcessFacts:
+        return ProcessFacts(
+            state=self._state,
+            ready_at=self._ready_at,
+            listen=self._parts.announcer.listen,
+            control=self._control,
+            load=self._load_meter.load if self._load_meter else Load(),
+            address_state=self._address_check.state if self._address_check else "",
+        )
 
     async def _go_online(self, parts: NodeParts, dispatcher: Dispatcher, host: str, port: int) -> None:
         """Connect to the members, and listen for peers and for local clients."""
-        mesh, info = parts.context.peers, parts.local.info
+        mesh = parts.context.peers
         parts.context.members.listen(parts.peer_events.members_changed)
         mesh.add_bootstrap(self._config.bootstrap)
         bound = await mesh.listen(host, port)
-        info.listen = f"[{host}]:{bound}" if ":" in host else f"{host}:{bound}"
         if self._config.map_port == "on":
             self._mapping = PortMapping(bound, find_router, self._clock)
             parts.context.tasks.add(self._mapping.task)
-        await parts.announcer.announce()
+        await parts.announcer.start(f"[{host}]:{bound}" if ":" in host else f"{host}:{bound}")
         if self._environment.local_clients:
             await self._listen_locally(parts, self._environment.local_requests(dispatcher.handle))
-        info.state, info.ready_at = "ready", self._clock.now()
+        self._state, self._ready_at = "ready", self._clock.now()
 
     async def _listen_locally(self, parts: NodeParts, handler: Handler) -> None:
         """Listen on the control socket. The system node also admits root there, and members on its shared socket."""
@@ -144,7 +175,7 @@ class Node:
         if system is not None and (shared := await listen_for_members(system, handler, files)):
             self._stack.push_async_callback(shared.close)
         path = await asyncio.to_thread(control_socket_path, data_dir)
-        parts.local.info.control = str(path)
+        self._control = str(path)
         control = ControlListener(handler, passed_files=files, admits=lambda uid: uid == 0 and system is not None)
         await control.listen(path)
         self._stack.push_async_callback(control.close)
@@ -200,15 +231,15 @@ class Node:
             group.create_task(
                 parts.rollback_check.run(parts.context.peers, changes, self._clock), name="rollback check"
             )
-            if self._environment.network is None:  # a simulated node has no machine
-                load_meter = LoadMeter(data_dir, local.info, self._clock)
-                group.create_task(load_meter.run(parts.context, parts.transfers.jobs), name="load")
+            if self._environment.network is None:
+                self._load_meter = LoadMeter(data_dir, parts.announcer.listen, self._clock)
+                group.create_task(self._load_meter.run(parts.context, parts.transfers.jobs), name="load")
                 if uses_mdns(self._config):
                     discovery = LanDiscovery(
                         parts.context,
-                        local.info.listen,
+                        parts.announcer.listen,
                         is_required=self._config.mdns == "on",
-                        shared=lambda: local.info.shared_address.address,
+                        shared=parts.shared_host,
                     )
                     group.create_task(discovery.run(), name="lan")
             if parts.hold is not None:
@@ -223,8 +254,7 @@ class Node:
 
     async def stop(self) -> None:
         """Close everything that `start` opened, in reverse order. A second call does nothing."""
-        if self._started is not None:
-            self._started.local.info.state = "stopping"
+        self._state = "stopping"
         await self._stack.aclose()
 
     def abandon(self) -> None:
@@ -297,7 +327,7 @@ class Node:
 
     def set_gateway_alarm(self, text: str) -> None:
         """Set the alarm that says why the node's S3 gateway or drive is not running. An empty `text` ends it."""
-        self._parts.local.info.gateway_failure = text
+        self._gateway_failure = text
 
     async def expelled(self) -> str:
         """Wait until the cluster has rejected this node permanently, and return the reason.
@@ -322,8 +352,8 @@ class Node:
         return {
             "event": "ready",
             "node_id": str(info.node),
-            "listen": info.listen,
-            "control": info.control,
+            "listen": self._parts.announcer.listen,
+            "control": self._control,
             "pid": info.pid,
         }
 

@@ -117,9 +117,9 @@ class PeerEvents:
         elif isinstance(message, ReportNode | ReportDelta):
             if (report := self.report_receiver.receive(link, message)) is not None:
                 had_failed = self.context.storage_of(link.peer).state == FAILED
-                if has_news(report, self.local.info.reports.get(link.peer)):
+                if has_news(report, self.context.reports.get(link.peer)):
                     self.context.changes.notify()
-                self.local.info.reports[link.peer] = report
+                self.local.info.reports.of_peers[link.peer] = report
                 self.activity.receive(link.peer, report)
                 if had_failed and report.storage != FAILED:
                     self.chunk_service.peer_returned(link.peer)

@@ -11,12 +11,12 @@ from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING
 
 from dfs_core.errors import StoreError, StoreFull
-from dfs_core.model.ids import NodeId
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.witness import UnusableLog, Witness, has_voted, stopped_witness
 from dfs_core.server.members.rollback_check import OwnLog
 from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.node_facts import LogFacts
 
 if TYPE_CHECKING:
     from dfs_core.server.startup.open_data_dir import LocalState
@@ -59,17 +59,10 @@ class WitnessRole:
         """This vault's Raft log, for the handshake with peers, or None if the vault has never voted."""
         return self.witness.log if self.witness is not None else self._unusable
 
-    def voters(self) -> tuple[NodeId, ...]:
-        """Return the Raft voters according to this vault's log, or an empty tuple if the vault does not vote."""
-        return tuple(self.witness.voters) if self.witness is not None else ()
-
-    def log_room(self) -> int:
-        """Return the value of `NodeReport.log_room`."""
-        return self.witness.log_room if self.witness is not None else -1
-
-    def awaited_voters(self) -> list[NodeId]:
-        """Return the nodes that this vault must reach before it votes, because its log may lack entries."""
-        return self.witness.awaited_voters() if self.witness is not None else []
+    def facts(self) -> LogFacts:
+        if (witness := self.witness) is None:
+            return LogFacts()
+        return LogFacts([voter.digest for voter in witness.voters], witness.awaited_voters(), witness.log_room)
 
     def problems(self) -> list[Problem]:
         if self.witness is not None:

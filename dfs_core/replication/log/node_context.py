@@ -33,6 +33,7 @@ class NodeContext:
     members: MemberList
     peers: Mesh
     reports: Mapping[NodeId, NodeReport]  # the latest report from each peer
+    own_addresses: Callable[[], tuple[str, ...]] = tuple  # returns those that this node has announced
     storage: StorageWatch = field(default_factory=StorageWatch)  # of this node
     # Notified when the log, the leader, the members, a link or a node's report changes, apart from its drift. That is
     # every second while a member has failed. While one is silent, it is every second on the leader and on nodes without
@@ -49,6 +50,10 @@ class NodeContext:
         """Sleep until this node has run for a multiple of `period_s`, so that its measurements share one wake-up."""
         position_s = self.clock.now() - self.started_at + _EARLY_S
         await self.clock.sleep(period_s - position_s % period_s + _EARLY_S)
+
+    def addresses_of(self, node: NodeId) -> tuple[str, ...]:
+        """Return the addresses at which this node or a peer can be reached."""
+        return self.own_addresses() if node == self.node else tuple(self.peers.addresses(node))
 
     def storage_of(self, node: NodeId) -> Storage:
         """Return the state of the storage of this node, or that of a peer as it last reported it."""

@@ -20,7 +20,6 @@ from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.alerts.delivery import checked_address, without_secrets
 from dfs_core.server.dispatch import answers
-from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.records.record_store import RecordStore, Topic
 from dfs_core.server.records.shared_state import MERGE_TIMEOUT_S, SharedState, checksum, latest
 from dfs_core.store.node_state import NodeState
@@ -47,9 +46,8 @@ def merged(one: AlertBook, other: AlertBook) -> AlertBook:
 class SharedBook(SharedState[AlertBook]):
     """This full node's copy of the `AlertBook`."""
 
-    def __init__(self, context: FullContext, info: NodeInfo, state: NodeState) -> None:
+    def __init__(self, context: FullContext, state: NodeState) -> None:
         """Load the saved book. Does blocking I/O."""
-        self._info = info
         self._state = state
         saved = state.get(BOOK)
         book = msgspec.msgpack.decode(saved, type=AlertBook) if saved else AlertBook()
@@ -62,10 +60,10 @@ class SharedBook(SharedState[AlertBook]):
         self._state.put(BOOK, msgspec.msgpack.encode(value))
 
     def _changed(self) -> None:
-        self._info.alerts = checksum(self.value)
+        self.checksum = checksum(self.value)
 
     def _differs(self, node: NodeId, report: NodeReport) -> bool:
-        return report.alerts not in ("", self._info.alerts)
+        return report.alerts not in ("", self.checksum)
 
     async def _exchange(self, node: NodeId) -> AlertBook:
         answer = await self._context.peers.call(node, MergeAlerts(self.value), timeout_s=MERGE_TIMEOUT_S)
@@ -81,11 +79,11 @@ class SharedBook(SharedState[AlertBook]):
 class Receivers:
     """The receivers of all kinds. A change raises StoreError if this node cannot save it."""
 
-    def __init__(self, context: FullContext, info: NodeInfo, state: NodeState, records: RecordStore) -> None:
+    def __init__(self, context: FullContext, state: NodeState, records: RecordStore) -> None:
         """Load the saved receivers. Does blocking I/O."""
         self._context = context
         self._state = state
-        self.book = SharedBook(context, info, state)
+        self.book = SharedBook(context, state)
         self._heartbeats = Topic(records, "heartbeats", Receiver)
         commands = state.get(COMMANDS)
         self._commands = msgspec.msgpack.decode(commands, type=dict[str, str]) if commands else {}

@@ -63,7 +63,7 @@ class Alerts:
         self._problems = problems
         self._out_s = out_s
         self.records = AlertRecords(store)
-        self._receivers = Receivers(context, info, state, store)
+        self._receivers = Receivers(context, state, store)
         self._courier = Courier(context, self._receivers, send, self._is_waking)
         self._older = OlderNodes(context, state, self._receivers, self.records)
         self._outbox = Outbox(context, self._receivers, self.records, self._courier, self._older, self._situation)
@@ -75,6 +75,11 @@ class Alerts:
         self._checked_wall = context.clock.wall()
         self._woke_at = self._rejoined_at = -math.inf
         self._announced = {(each.alert.at_ms, each.alert.text) for each in self._requests.deliveries()}
+
+    @property
+    def checksum(self) -> str:
+        """`NodeReport.alerts`."""
+        return self._receivers.book.checksum
 
     def handlers(self) -> list[object]:
         return [self._requests, self._courier, self._receivers.book]

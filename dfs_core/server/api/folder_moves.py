@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 
 from dfs_core.encoding.commands import AnyCommand, BeginMove, EndMove, SetCopies
 from dfs_core.encoding.control_messages import WatchStarted
@@ -46,12 +47,12 @@ class FolderMovesApi:
         writer: FileWriter,
         levels: FeatureLevels,
         space: CopySpace,
-        running: list[str],
+        running: Callable[[str], AbstractContextManager[None]],
         buckets: BucketSettings,
         renames: BucketRenames,
         quotas: QuotaMoves,
     ) -> None:
-        """`running` receives the `move_id` of each move that a client of this node is carrying out."""
+        """Within `running(move_id)`, the node reports that one of its clients is carrying out that move."""
         self._context, self._catalog, self._writer = context, context.catalog, writer
         self._levels, self._space, self._running = levels, space, running
         self._buckets, self._renames = buckets, renames
@@ -59,13 +60,9 @@ class FolderMovesApi:
 
     @answers(AnnounceFolderMove)
     async def _announce(self, exchange: Exchange, request: AnnounceFolderMove) -> None:
-        id_ = move_id(request.source, request.target)
-        self._running.append(id_)
-        try:
+        with self._running(move_id(request.source, request.target)):
             await exchange.event(WatchStarted())
             await asyncio.Event().wait()
-        finally:
-            self._running.remove(id_)
 
     @answers(PrepareFolderCopy)
     async def _prepare(self, exchange: Exchange, request: PrepareFolderCopy) -> None:

@@ -48,7 +48,7 @@ _CERTIFY_TIMEOUT_S = 10.0
 
 
 class SharedAddressApi:
-    """Changes the shared address, and keeps `NodeInfo.shared_address` current."""
+    """Changes the shared address. `current` follows the catalog."""
 
     def __init__(
         self,
@@ -95,13 +95,13 @@ class SharedAddressApi:
     def _adopt(self, record: SharedAddressRecord) -> None:
         self._record = record
         self._kept = msgspec.msgpack.decode(record.authorities, type=list[KeptAuthority]) if record.log_index else []
-        self._info.shared_address = SharedAddress(record.address, record.name, [each.public for each in self._kept])
+        self.current = SharedAddress(record.address, record.name, [each.public for each in self._kept])
 
     @answers(GetSharedAddress)
     async def _get(self, exchange: Exchange, _: GetSharedAddress) -> None:
         await self._context.consensus.catch_up()
         await self._reload()
-        await exchange.respond(SharedAddressFound(self._info.shared_address))
+        await exchange.respond(SharedAddressFound(self.current))
 
     @answers(GetSharedCertificates)
     async def _get_certificates(self, exchange: Exchange, request: GetSharedCertificates) -> None:
@@ -109,31 +109,31 @@ class SharedAddressApi:
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._changed.wait(), request.wait_s)
         opened = [each.opened(self._secrets(), self._context.cluster) for each in self._kept]
-        await exchange.respond(SharedCertificates(checksum(self._record), self._info.shared_address, opened))
+        await exchange.respond(SharedCertificates(checksum(self._record), self.current, opened))
 
     @answers(ChooseSharedAddress)
     async def _choose(self, exchange: Exchange, request: ChooseSharedAddress) -> None:
         wanted = checked_address(request.address, request.name) if request.address else SharedAddress()
         async with self._changing:
             await self._catch_up()
-            before, kept, current = self._record, self._kept, self._info.shared_address
+            before, kept, current = self._record, self._kept, self.current
             if wanted.address not in ("", before.address):
                 self._check_no_node_has(wanted.address)
             if (wanted.address, wanted.name) != (before.address, before.name):
                 await self._levels.require(LEVEL_SHARED_ADDRESS)
                 hosts = [host for host in wanted.hosts if not current.authority_for(host)]
                 await self._save(wanted, [*kept, *await self._authorities_for(wanted, hosts)], before)
-        await exchange.respond(SharedAddressFound(self._info.shared_address))
+        await exchange.respond(SharedAddressFound(self.current))
 
     @answers(ReplaceSharedAuthority)
     async def _replace(self, exchange: Exchange, _: ReplaceSharedAuthority) -> None:
         async with self._changing:
             await self._catch_up()
-            before, current = self._record, self._info.shared_address
+            before, current = self._record, self.current
             if not current.authorities:
                 raise Refused("missing", NO_AUTHORITY)
             await self._save(current, await self._new_authority(current, current.hosts), before)
-        await exchange.respond(SharedAddressFound(self._info.shared_address))
+        await exchange.respond(SharedAddressFound(self.current))
 
     @answers(CertifyHosts)
     async def _certify(self, exchange: Exchange, request: CertifyHosts) -> None:
@@ -150,7 +150,7 @@ class SharedAddressApi:
             return
         network = address[: address.rindex(".") + 1]
         for member in context.members.layout.members:
-            addresses = info.advertise if member.node == context.node else context.peers.addresses(member.node)
+            addresses = context.addresses_of(member.node)
             hosts = (split_host_port(each)[0] for each in addresses)
             if member.listed and next((each for each in hosts if each.startswith(network)), "") == address:
                 raise InvalidInput(

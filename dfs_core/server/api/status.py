@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import ExitStack, aclosing, suppress
-from typing import TypeVar
+from contextlib import AbstractContextManager, ExitStack, aclosing, suppress
 
 import msgspec
 
@@ -19,7 +18,6 @@ from dfs_core.encoding.control_messages import (
     NodeStatus,
     OperatorStatus,
     PeersListed,
-    RunningDrive,
     StatusReported,
     Watch,
     WatchStarted,
@@ -28,15 +26,14 @@ from dfs_core.encoding.job_messages import JobReported
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.space_messages import Room
 from dfs_core.errors import NotFound
+from dfs_core.model.ids import NodeId
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.server.api.file_transfers import Transfers
+from dfs_core.server.client_registry import ClientRegistry
 from dfs_core.server.dispatch import answers
-from dfs_core.server.node_info import NodeInfo
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.traffic_meter import ClientTraffic
 
-GATEWAYS_MAX, ADDRESS_LENGTH_MAX = 256, 200  # limits for each node's report
-Item = TypeVar("Item")
 WATCH_INTERVAL_S_MIN, WATCH_INTERVAL_S_MAX = 0.1, 60.0
 
 
@@ -49,13 +46,15 @@ class StatusApi:
         status: Callable[[], Awaitable[NodeStatus]],
         events: EventBus,
         transfers: Transfers,
-        info: NodeInfo,
+        node: NodeId,
+        clients: ClientRegistry,
         operators: Callable[[], list[OperatorStatus]] = list,
         traffic: Callable[[], dict[str, ClientTraffic]] = dict,
         missed: Callable[[int], AsyncGenerator[KeyChanged, None]] | None = None,
     ) -> None:
         """`missed(since)` yields the changes of keys after the version number `since`, for a watcher that resumes."""
-        self._status, self._events, self._transfers, self._info = status, events, transfers, info
+        self._status, self._events, self._transfers = status, events, transfers
+        self._node, self._clients = node, clients
         self._operators, self._missed = operators, missed
         self._traffic = traffic
 
@@ -73,36 +72,21 @@ class StatusApi:
             raise NotFound(f"nothing to cancel: no transfer {request.id!r} is in progress")
 
     @staticmethod
-    async def _register_client(exchange: Exchange, item: Item, registry: list[Item]) -> None:
-        """Keep `item`, a client's gateway, drive or synced folder, in `registry` until the client stops watching."""
-        registry.append(item)
-        try:
+    async def _keep_registered(exchange: Exchange, registration: AbstractContextManager[None]) -> None:
+        """Keep a client's gateway, drive or synced folder registered until the client stops watching."""
+        with registration:
             await exchange.event(WatchStarted())
             await asyncio.Event().wait()
-        finally:
-            registry.remove(item)
 
     @answers(Watch)
     async def _watch(self, exchange: Exchange, request: Watch) -> None:
         if request.gateway:
-            if len(self._info.gateways) == GATEWAYS_MAX:
-                self._events.record(
-                    "warning", f"more than {GATEWAYS_MAX} gateways use this node; the rest are not listed"
-                )
-            await self._register_client(exchange, request.gateway[:ADDRESS_LENGTH_MAX], self._info.gateways)
-        if (drive := request.drive).url:
-            drive = RunningDrive(
-                drive.url[:ADDRESS_LENGTH_MAX],
-                drive.fingerprint[:ADDRESS_LENGTH_MAX],
-                drive.by_node,
-                drive.public_url[:ADDRESS_LENGTH_MAX],
-                drive.own_url[:ADDRESS_LENGTH_MAX],
-                drive.own_fingerprint[:ADDRESS_LENGTH_MAX],
-            )
-            await self._register_client(exchange, drive, self._info.drives)
+            await self._keep_registered(exchange, self._clients.gateway(request.gateway))
+        if request.drive.url:
+            await self._keep_registered(exchange, self._clients.drive(request.drive))
         if request.folder.path:
-            machine = exchange.link.peer or self._info.node
-            await self._register_client(exchange, (machine, request.folder), self._info.folders)
+            machine = exchange.link.peer or self._node
+            await self._keep_registered(exchange, self._clients.folder(machine, request.folder))
         # With the arguments in this order, NaN becomes the minimum.
         interval = min(max(WATCH_INTERVAL_S_MIN, request.interval_s), WATCH_INTERVAL_S_MAX)
         quiet = min(max(0.0, request.quiet_s), WATCH_INTERVAL_S_MAX)

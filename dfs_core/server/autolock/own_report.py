@@ -7,10 +7,15 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.member import split_host_port
 from dfs_core.server.autolock.keeper import Keeper
 from dfs_core.server.autolock.slot_renewal import SlotRenewal
+from dfs_core.server.node_facts import AutolockFacts
 from dfs_core.store.data_dir import DataDir
 
 
-def own_setup(directory: DataDir, renewal: SlotRenewal | None, keeper: Keeper) -> AutolockSetup | None:
+def autolock_facts(directory: DataDir, renewal: SlotRenewal | None, keeper: Keeper) -> AutolockFacts:
+    return AutolockFacts(_own_setup(directory, renewal, keeper), _own_refusals(keeper))
+
+
+def _own_setup(directory: DataDir, renewal: SlotRenewal | None, keeper: Keeper) -> AutolockSetup | None:
     """Return the ways to unlock this node, or None if it has no autolock and keeps no key."""
     if (slots := directory.slots) is None:
         return AutolockSetup(is_keeper=True) if keeper.keeps_keys else None
@@ -27,6 +32,6 @@ def own_setup(directory: DataDir, renewal: SlotRenewal | None, keeper: Keeper) -
     )
 
 
-def own_refusals(keeper: Keeper) -> list[UnlockRefusal]:
+def _own_refusals(keeper: Keeper) -> list[UnlockRefusal]:
     """Return the keeper's refusals. They leave out the port, which would make every report urgent."""
     return [UnlockRefusal(each.node.short, each.reason, split_host_port(each.address)[0]) for each in keeper.asking()]

@@ -51,6 +51,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.snapshots import INCOMING_NAME, SnapshotTransfer, finish_incoming, install_incoming
 from dfs_core.server.config import OBJECTS_NAME
+from dfs_core.server.node_facts import LogFacts
 from dfs_core.store.deletion_hold_index import HELD_NAME
 
 _log = logging.getLogger(__name__)
@@ -269,6 +270,9 @@ class CatalogRenewal:
     def is_whole(self) -> bool:
         """Return False: the node has no complete log. This object stands in for the log (`LogStore.is_whole`)."""
         return False
+
+    def facts(self) -> LogFacts:
+        return LogFacts(awaited_index=self._wanted.index)
 
     def problems(self) -> list[Problem]:
         """Return the problem that this node is waiting for a catalog, with the reason for the last failure."""

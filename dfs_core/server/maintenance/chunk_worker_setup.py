@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
 from dfs_core.model.count_basis import CountBasis
 from dfs_core.model.disk_report import are_all_lost
+from dfs_core.model.fullness import snapshot_room
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
 from dfs_core.model.storage_state import FAILED
@@ -25,7 +27,6 @@ from dfs_core.replication.chunks.missing_copies import ReportingStore
 from dfs_core.replication.chunks.reported_space import ReportedSpace
 from dfs_core.replication.chunks.transfer_limits import Bandwidth
 from dfs_core.replication.chunks.verify import AddressLocks, Verifier
-from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.waiting_voters import why_voters_wait
 from dfs_core.replication.workers.repair_queue import COPIES_UNKNOWN, PendingCopies
@@ -38,10 +39,12 @@ from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.disk_space import DiskSpaceMonitor
 from dfs_core.server.maintenance.health import HealthBoard
 from dfs_core.server.maintenance.repair_api import WorkersApi
+from dfs_core.server.node_facts import ChunkFacts
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.peer_api import CopiesApi
 from dfs_core.server.status.locked_nodes import locked_nodes
 from dfs_core.server.status.lost_disks import lost_disks
+from dfs_core.store.base import Usage
 from dfs_core.store.durable_io import DiskReserve
 from dfs_core.store.node_state import NodeState
 
@@ -86,15 +89,20 @@ class ChunkService:
         capacity_bytes: int,
         reserve: DiskReserve | None,
         replica: LogReplica | None,
+        snapshot_bytes: Callable[[], int],
         always_chains: bool,
     ) -> None:
         """`capacity_bytes` is the capacity that the chunk store was opened with; the layout may have changed it since.
 
         `replica` is None on a node without a catalog. Such a node asks the voters which chunks to delete.
+        `snapshot_bytes()` returns the size of the catalog in the newest snapshot.
         """
         self._context, self._info, self._capacity_bytes = context, info, capacity_bytes
         self._events, self._peers, self._members = context.events, context.peers, context.members
         self.state, self.store, self.inventory = state, store, inventory
+        self._log_space = replica.space if replica else None
+        self._snapshot_bytes = snapshot_bytes
+        self._stored_bytes = self._served_bytes = self._damaged_copies = self._resync_length = 0
         self.health_board = HealthBoard(
             context,
             replica.consensus.why_unavailable if replica else None,
@@ -116,13 +124,12 @@ class ChunkService:
             before_delete=self.pending_copies.discard,
             changes=context.changes,
         )
-        info.fence = self.fence.up_to
         self._replacing: dict[Address, None] = {}
         store.on_damaged = self._damaged_here
         self._catalog = replica.catalog if replica else None
         self._applier = replica.applier if replica else None
         self._on_hurry: list[Callable[[], None]] = []
-        self.agreed = SharedSettings(lambda: _full_node_reports(info, context.members))
+        self.agreed = SharedSettings(lambda: _full_node_reports(context))
         self.locks = AddressLocks()
         self.chunks = ChunkManager(
             context,
@@ -147,7 +154,8 @@ class ChunkService:
                 info=info,
                 reserve=reserve,
                 store=store,
-                log_space=replica.space if replica else None,
+                log_space=self._log_space,
+                usage_for_files=self.usage_for_files,
                 agreed=self.agreed,
                 on_space_freed=self.hurry,
             )
@@ -160,12 +168,42 @@ class ChunkService:
             replica.observe(self)
         context.members.listen(self._layout_changed)
 
+    def facts(self) -> ChunkFacts:
+        return ChunkFacts(
+            stored_bytes=self._stored_bytes,
+            served_bytes=self._served_bytes,
+            damaged=self._damaged_copies,
+            resync_length=self._resync_length,
+            fence=self.fence.up_to,
+            disk_losses=self.inventory.losses,
+            crowded=self.is_crowded(),
+        )
+
+    def count_bytes(self, stored: int, served: int) -> None:
+        """Add to the counters of bytes that this node has stored and served."""
+        self._stored_bytes += stored
+        self._served_bytes += served
+
+    def is_crowded(self) -> bool:
+        """Return whether other data has filled the disk or quota of this node."""
+        return self.disk_space is not None and self.disk_space.is_crowded
+
+    def usage_for_files(self, usage: Usage) -> Usage:
+        """Return the `usage` of this node's chunk store, without the free space that is kept for catalog snapshots."""
+        offered = usage.stored_bytes + usage.held_bytes + usage.dead_bytes + usage.free_bytes
+        catalog_bytes = self._log_space.catalog_bytes if self._log_space else 0
+        room = snapshot_room(catalog_bytes or self._snapshot_bytes(), offered)
+        return replace(
+            usage, free_bytes=max(0, usage.free_bytes - room), disk_free_bytes=max(0, usage.disk_free_bytes - room)
+        )
+
     def _why_voters_wait(self) -> Explanation:
         """Return which voters cannot vote until they reach other nodes. The result is empty if there are none.
 
         This is for a node without a catalog.
         """
-        awaited = self._info.own_report.awaited if self._info.own_report is not None else []
+        own = self._info.reports.own
+        awaited = own.awaited if own is not None else []
         return why_voters_wait(self._context, [NodeId(node) for node in awaited], self._members.voters)
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
@@ -299,14 +337,14 @@ class ChunkService:
         return [counts.get(address.digest, 0) > 0 for address in addresses]
 
     def _damaged(self, node: NodeId, address: Address, text: str) -> None:
-        self._info.damaged += 1
+        self._damaged_copies += 1
         self._events.publish(ChunkDamaged(str(node), str(address), text))
         found = f"was found on {node.short}; it is being replaced"
         details = f"a damaged copy of chunk {address.short} {found}"
         self._events.record("error", f"a damaged copy of some data {found}", details=details)
 
     def _restored(self, address: Address, size: int) -> None:
-        self._info.count_bytes(size, 0)  # the sending node counts these bytes as served
+        self.count_bytes(size, 0)  # the sending node counts these bytes as served
         if self._replacing.pop(address, self) is None:
             details = f"the damaged copy of chunk {address.short} on this node was replaced"
             self._events.record("info", "the damaged copy of some data on this node was replaced", details=details)
@@ -322,7 +360,7 @@ class ChunkService:
 
     def _slowest_fence(self) -> int:
         """Return the log index up to which this node and all reachable storage nodes have carried out deletions."""
-        reports = self._info.reports
+        reports = self._context.reports
         others = [
             reports[node].fence if node in reports else 0
             for node in self.chunks.reachable() - {self._info.node}
@@ -352,9 +390,8 @@ class ChunkService:
 
     def reachable_reports(self) -> dict[NodeId, NodeReport]:
         """Return the latest report of this node and of each reachable peer."""
-        alive = self._peers.alive()
-        reports = {node: report for node, report in self._info.reports.items() if node in alive}
-        return reports | ({self._info.node: self._info.own_report} if self._info.own_report is not None else {})
+        reachable = self._peers.alive() | {self._info.node}
+        return {node: report for node, report in self._info.all_reports().items() if node in reachable}
 
     def count_basis(self) -> CountBasis:
         """Return the circumstances that this node knows of, which the leader's count of the copies must include."""
@@ -364,19 +401,18 @@ class ChunkService:
         return CountBasis(self._members.layout.copies, lost, self._applier.applied_index if self._applier else 0)
 
     def _deletions_done(self, index: int, chunks: int) -> None:
-        self._info.fence = index
         if chunks:
             details = f"{chunks} chunks without references were deleted (log entry {index})"
             self._events.record("info", "data that no file needs was deleted", details=details)
 
     def _set_resync_length(self, length: int) -> None:
-        self._info.resync_length = length
+        self._resync_length = length
 
 
-def _full_node_reports(info: NodeInfo, members: MemberList) -> list[NodeReport]:
+def _full_node_reports(context: NodeContext) -> list[NodeReport]:
     """Return the reports of the full nodes.
 
     Roles are taken from the member list, because the role that a node claims in its report is not trusted.
     """
-    full = {member.node for member in members.layout.members if member.holds_secrets}
-    return [report for node, report in info.reports.items() if node in full]
+    full = {member.node for member in context.members.layout.members if member.holds_secrets}
+    return [report for node, report in context.reports.items() if node in full]

@@ -34,11 +34,14 @@ class DiskSpaceMonitor:
         reserve: DiskReserve,
         store: ChunkStore,
         log_space: LogSpace | None,
+        usage_for_files: Callable[[Usage], Usage],
         agreed: SharedSettings,
         on_space_freed: Callable[[], Awaitable[None]],
     ) -> None:
         """`on_space_freed` is called when a full disk has free space again. A vault has no `log_space`."""
         self._info, self._log_space = info, log_space
+        self._usage_for_files = usage_for_files
+        self.is_crowded = False  # as `NodeReport.crowded`
         self._events, self._context = context.events, context
         self._reserve, self._store, self._agreed, self._on_space_freed = reserve, store, agreed, on_space_freed
         self._recorded_full = False
@@ -58,7 +61,7 @@ class DiskSpaceMonitor:
             await self._watch.wait()
             await self.try_check()
             is_short = self._log_space is not None and self._log_space.is_short
-            if is_short or self._recorded_full or self._info.crowded:
+            if is_short or self._recorded_full or self.is_crowded:
                 self.check_soon()
 
     async def try_check(self) -> None:
@@ -78,14 +81,13 @@ class DiskSpaceMonitor:
 
         Raises StoreError if the free space cannot be read.
         """
-        self._info.crowded = not await asyncio.to_thread(self._reserve.adjust)
+        self.is_crowded = not await asyncio.to_thread(self._reserve.adjust)
         usage = await self._store.usage()
         if self._log_space is not None:
-            self._info.log_room = await self._log_space.adjust(usage.capacity_bytes)
-            self._info.catalog_bytes = self._log_space.catalog_bytes
-            if not self._info.crowded:  # the other program would take the space
+            await self._log_space.adjust(usage.capacity_bytes)
+            if not self.is_crowded:  # the other program would take the space
                 self._log_space.release_if_short()
-        usage = self._info.usage_for_files(usage)
+        usage = self._usage_for_files(usage)
         has_disk = not are_all_lost(self._info.added_disks())
         # Hysteresis: deleting a single chunk, which repair replaces at once, is not worth two events and an audit.
         full = self._is_full(usage.free_bytes * 2 // 3 if self._recorded_full else usage.free_bytes, usage)

@@ -12,9 +12,9 @@ from dfs_core.encoding.space_messages import AskNodeSpace, NodeSpaceKnown
 from dfs_core.errors import StoreError
 from dfs_core.model.space_account import DEAD, HELD, METADATA, OTHER, UNLISTED, UNUSED_PAGES, SpaceAccount, in_order
 from dfs_core.server.dispatch import answers
+from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.space.log_space import LogSpace
-from dfs_core.store.base import ChunkStore
 from dfs_core.store.directory_usage import DirectoryWalk
 from dfs_core.store.node_disk import NodeDisk
 from dfs_core.transport.exchange import Exchange
@@ -23,8 +23,10 @@ from dfs_core.transport.exchange import Exchange
 class NodeSpaceMeter:
     """Measures this node's data directory. Every node has one, including vaults and witnesses."""
 
-    def __init__(self, info: NodeInfo, store: ChunkStore, log_space: LogSpace | None) -> None:
-        self._info, self._store, self._log_space = info, store, log_space
+    def __init__(
+        self, info: NodeInfo, chunks: ChunkService, log_space: LogSpace | None, *, holds_deleted: bool
+    ) -> None:
+        self._info, self._chunks, self._log_space, self._holds_deleted = info, chunks, log_space, holds_deleted
         self._walking = asyncio.Lock()  # concurrent walks would only compete for the disk
 
     @answers(AskNodeSpace)
@@ -41,7 +43,7 @@ class NodeSpaceMeter:
             for disk in info.disks.store.disks if info.disks else ():
                 if disk.entry.id:
                     walk.used.update(await _used_on(disk))
-        usage = info.usage_for_files(await self._store.usage())
+        usage = self._chunks.usage_for_files(await self._chunks.store.usage())
         other = usage.header_bytes + usage.slack_bytes
         walk.used.update({UNLISTED: usage.stored_bytes, HELD: usage.held_bytes, DEAD: usage.dead_bytes, OTHER: other})
         unused = await asyncio.to_thread(self._log_space.unused) if self._log_space else UnusedBytes(0, 0)
@@ -53,12 +55,12 @@ class NodeSpaceMeter:
             capacity=usage.capacity_bytes,
             free=usage.free_bytes,
             reserve=usage.reserve_bytes,
-            reservations=info.own_report.coming if info.own_report else 0,
+            reservations=info.reports.own.coming if info.reports.own else 0,
             complete=True,
             object_storage=bool(info.config.chunks),
         )
         return NodeSpaceKnown(
-            account, holds_deleted=info.hold_s > 0, releasable=min(unused.releasable_bytes, unused_bytes)
+            account, holds_deleted=self._holds_deleted, releasable=min(unused.releasable_bytes, unused_bytes)
         )
 
 

@@ -62,6 +62,7 @@ class RestorePoints:
         self._recounts = -1  # of the chunk store, when all chunks were last looked for
         self._published: list[Receipt] = []
         self.receipts: list[Receipt] = []  # as of the last check, newest first
+        self.changes = 0  # of the receipts, since the start
         self.task = TaskRecord("restore_points", "check this vault's restore points")
 
     async def run(self) -> None:
@@ -140,7 +141,7 @@ class RestorePoints:
         receipts = await asyncio.to_thread(self._points.receipts)
         if receipts != self.receipts:
             self.receipts = receipts
-            self._info.restore_points += 1
+            self.changes += 1
 
     async def _publish(self) -> None:
         """Copy the receipts to the vault's bucket, which may outlive this machine."""

@@ -34,13 +34,14 @@ class StorageMonitor:
         *,
         info: NodeInfo,
         store: WatchedStore,
+        is_crowded: Callable[[], bool],
         recount: Callable[[], Awaitable[None]],
         on_recovered: Callable[[], Awaitable[None]],
     ) -> None:
         """`recount` is `ReportingStore.recount_after_loss`. `on_recovered` is called when failed storage recovers."""
         self._context, self._clock, self._on_recovered = context, context.clock, on_recovered
         self._watch, self._store = context.storage, store
-        self._recount, self._info = recount, info
+        self._recount, self._info, self._is_crowded = recount, info, is_crowded
         self._checked_at = -IDLE_CHECK_INTERVAL_S
         self._must_recount = False
         self._refused_bytes = 0  # the size of a write that was refused although the disk reported room for it
@@ -76,8 +77,8 @@ class StorageMonitor:
                 self._work_due.set()
 
     def _why_full(self) -> str:
-        report, member = self._info.own_report, self._context.members.member(self._context.node)
-        if self._info.crowded:
+        report, member = self._info.reports.own, self._context.members.member(self._context.node)
+        if self._is_crowded():
             return "its disk or quota is full of other data"
         if report is None or member is None or not member.stores_chunks:
             return ""

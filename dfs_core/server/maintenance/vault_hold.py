@@ -8,7 +8,7 @@ vault's machine, from its settings, its running time and its disk.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import FindHeld, HeldDay, HeldFound
@@ -27,6 +27,7 @@ from dfs_core.replication.workers.catalog_snapshots import BYTES_S
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.dispatch import answers
 from dfs_core.server.maintenance.restore_points import RestorePoints
+from dfs_core.server.node_facts import HoldFacts
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import DataDir
@@ -79,22 +80,37 @@ async def with_hold(store: ChunkStore, data_dir: DataDir, config: NodeConfig, cl
 class VaultHold:
     """Free a vault's held chunks when their deletion hold expires, and report signs of an attack."""
 
-    def __init__(self, context: NodeContext, store: DeletionHoldStore, info: NodeInfo, reporting: ChunkStore) -> None:
-        """`reporting` is the node's `ReportingStore` around `store`."""
+    def __init__(
+        self,
+        context: NodeContext,
+        store: DeletionHoldStore,
+        info: NodeInfo,
+        reporting: ChunkStore,
+        saved_snapshot: Callable[[], int],
+    ) -> None:
+        """`reporting` is the node's `ReportingStore` around `store`.
+
+        `saved_snapshot()` returns the number of the newest catalog snapshot to which the node has saved a pointer.
+        """
         self.store, self._index, self._info = store, store.index, info
         self._events, self._clock, self._members = context.events, context.clock, context.members
         self._peers, self._full_node_seen_at = context.peers, context.clock.now()
         self._problems: list[Problem] = []
         self._must_search = asyncio.Event()
         self.points = RestorePoints(store, context.clock, info, reporting)
-        info.hold_s = -1.0 if self._index.hold_s is None else self._index.hold_s
+        self._saved_snapshot = saved_snapshot
+        self._past_ms = 0
+        self._hold_s = -1.0 if self._index.hold_s is None else self._index.hold_s
         self._search_task = context.tasks.add(TaskRecord("snapshot_search", "search this vault for catalog snapshots"))
         self._watch_task = context.tasks.add(TaskRecord("deletion_watch", "check for suspicious deletions"))
         for task in (self.points.task, store.save_task, store.free_task):
             context.tasks.add(task)
 
+    def facts(self) -> HoldFacts:
+        return HoldFacts(self._hold_s, self._past_ms, self.points.changes)
+
     def problems(self) -> list[Problem]:
-        if self._info.hold_s > 0:
+        if self._hold_s > 0:
             return self._problems
         summary = "no deletion hold: anyone who controls the cluster can delete this vault's data immediately"
         return [*self._problems, NO_HOLD(summary, HOLD(file=self._info.config.data_dir / "node.toml"))]
@@ -170,8 +186,8 @@ class VaultHold:
         """
         usage, now = await self.store.usage(), self._clock.now()
         up_s, index = self.store.up_s, self._index
-        await index.write_using_reserve(index.set_snapshot, self._info.snapshot, up_s)
-        self._info.past_ms = int(await asyncio.to_thread(index.oldest_root) * 1000)
+        await index.write_using_reserve(index.set_snapshot, self._saved_snapshot(), up_s)
+        self._past_ms = int(await asyncio.to_thread(index.oldest_root) * 1000)
         gone = await asyncio.to_thread(index.count_matching, up_s - DAY_S)
         linked = [self._members.member(node) for node in self._peers.alive()]
         if any(member is not None and member.role == "full" for member in linked):

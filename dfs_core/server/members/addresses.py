@@ -98,6 +98,7 @@ class AddressBook:
         self._records: dict[NodeId, AddressRecord] = {}
         self._encoded: dict[NodeId, bytes] = {}
         self._on_addresses = on_addresses
+        self.own_addresses: tuple[str, ...] = ()  # as last signed
         self._own: AddressRecord | None = None
         self._signed = 0
         for record in saved:
@@ -108,6 +109,7 @@ class AddressBook:
 
         `boot` is the node's incarnation number, which increases with every start.
         """
+        self.own_addresses = tuple(addresses)
         self._own = AddressRecord.signed(identity, addresses, boot * SEQUENCES_PER_INCARNATION + self._signed)
         self._signed += 1
         self._records.pop(identity.node_id, None)
@@ -156,8 +158,7 @@ class AddressAnnouncer:
     """Poll this node's addresses, and announce them to all peers when they change.
 
     Laptops move between networks, and machines start before their network is up. Connected peers are notified
-    immediately; others get the new addresses in the handshake (HELLO) when they connect. Call `announce` once before
-    `run`, as soon as `info.listen` is known.
+    immediately; others get the new addresses in the handshake (HELLO) when they connect. Call `start` before `run`.
     """
 
     def __init__(
@@ -167,34 +168,47 @@ class AddressAnnouncer:
         info: NodeInfo,
         book: AddressBook,
         outside: Callable[[], tuple[str, ...]] = tuple,
+        shared: Callable[[], str] = str,
     ) -> None:
-        """`outside()` returns the external addresses that a router forwards to this node."""
+        """`outside()` returns the addresses that a router forwards to this node, and `shared()` the shared address."""
         self._peers, self._clock, self._identity = context.peers, context.clock, identity
         self._info, self._address_book, self._outside = info, book, outside
+        self._shared = shared
+        self.listen = ""  # the host and port on which the node listens
+
+    async def start(self, listen: str) -> None:
+        """Announce the addresses of a node that has just begun to listen on `listen`."""
+        self.listen = listen
+        await self._announce()
+
+    def current(self) -> tuple[str, ...]:
+        """Return the addresses that this node currently announces, including any that a router forwards to it."""
+        port = split_host_port(self.listen)[1]
+        announced = self._address_book.own_addresses
+        return announced or own_addresses(self.listen, port, self._info.config.advertise, self._shared())
 
     async def run(self) -> None:
         """Check for changed addresses every ten seconds until cancelled."""
         while True:
             await self._clock.sleep(CHECK_INTERVAL_S)
-            if await self.announce():
-                _log.info("this node can now be reached at %s", ", ".join(self._info.advertise))
+            if await self._announce():
+                _log.info("this node can now be reached at %s", ", ".join(self._address_book.own_addresses))
 
-    async def announce(self) -> bool:
+    async def _announce(self) -> bool:
         """Sign this node's addresses and send them to its peers. Return False if they are unchanged or there are none.
 
         Even the first call sends them, because some peers may have connected already. The signed record also proves to
         peers how often this node has started (its incarnation number).
         """
         info = self._info
-        port = int(info.listen.rpartition(":")[2])
-        shared = info.shared_address.address
+        port = int(self.listen.rpartition(":")[2])
+        shared = self._shared()
         found = await asyncio.to_thread(announced_addresses, info.config.listen, port, info.config.advertise, shared)
         outside = self._outside() if found else ()
         own = [each for each in found if each not in outside]
         found = (*own[: ADDRESSES_MAX - len(outside)], *outside)
-        if not found or found == info.advertise:
+        if not found or found == self._address_book.own_addresses:
             return False
-        info.advertise = found
         self._address_book.sign_own(self._identity, found, info.boot)
         for node in sorted(self._peers.alive()):
             self._peers.notify(node, ShareAddresses([self._address_book.own]))

@@ -117,7 +117,7 @@ class LayoutApi:
 
     def _node(self, member: Member, placed_bytes: int, held_chunks: int) -> LayoutNode:
         here = member.node == self._info.node
-        report = self._info.own_report if here else self._info.reports.get(member.node)
+        report = self._info.reports.own if here else self._info.reports.of_peers.get(member.node)
         return LayoutNode(
             node=str(member.node),
             role=member.role,

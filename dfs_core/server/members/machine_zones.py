@@ -35,7 +35,7 @@ def due_zone_changes(context: NodeContext, info: NodeInfo) -> list[ZoneChange]:
 
     running = peers.alive() | {info.node}
     reports = {node: each for node, each in info.all_reports().items() if node in running and is_current(node, each)}
-    addresses = {each.node: peers.addresses(each.node) for each in members} | {info.node: info.advertise}
+    addresses = {each.node: context.addresses_of(each.node) for each in members}
     return zone_changes(
         members,
         kernels={node: each.kernel for node, each in reports.items() if each.kernel},

@@ -13,7 +13,7 @@ from dfs_core.encoding.peer_messages import AskLogPlace
 from dfs_core.errors import LOSES_MAJORITY, InvalidInput, NotAllowed, NotLeader, PeerError, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PERMISSIONS
-from dfs_core.model.member import Member, split_host_port
+from dfs_core.model.member import Member
 from dfs_core.model.replacement_advice import add_instead_of
 from dfs_core.model.single_copies import warnings_before_join
 from dfs_core.model.unmovable_files import NAMED_MAX, explain_unmovable, name_files
@@ -23,8 +23,6 @@ from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_admission import WITNESS, Admission
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.dispatch import answers
-from dfs_core.server.members.addresses import own_addresses
-from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.node_names import NameRegistry
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.format import escaped
@@ -221,9 +219,3 @@ class ClusterApi:
         assert exchange.link.peer is not None
         full = {member.node.digest for member in self._members.layout.members if member.holds_secrets}
         await exchange.respond(self._consensus.answer_log_place(exchange.link.peer, full))
-
-
-def current_addresses(info: NodeInfo) -> tuple[str, ...]:
-    """Return the addresses that this node currently announces, including any that a router forwards to it."""
-    port = split_host_port(info.listen)[1]
-    return info.advertise or own_addresses(info.listen, port, info.config.advertise, info.shared_address.address)

@@ -15,6 +15,7 @@ import msgspec
 from dfs_core.clock import Clock
 from dfs_core.encoding.control_messages import ComposeFile, OperatorStatus, RemoveKeys, StoreFileWith, Watch
 from dfs_core.encoding.messages import permission_for
+from dfs_core.encoding.peer_messages import OperatorSeen
 from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import require_permission
@@ -25,6 +26,7 @@ from dfs_core.transport.exchange import Exchange
 
 DOCUMENT = "operators"
 SAVE_INTERVAL_S = 60.0  # the minimum time between two saves of an operator's last-seen time
+REPORTED_MAX = 32
 
 
 class Operators:
@@ -47,8 +49,8 @@ class Operators:
         self._members, self._info, self._state, self._clock = members, info, state, clock
         document = state.get(DOCUMENT)
         saved = msgspec.msgpack.decode(document, type=dict[str, float]) if document is not None else {}
-        self._info.operators.update({NodeId.parse(node): wall_s for node, wall_s in saved.items()})
-        self._saved = dict(self._info.operators)
+        self._seen = {NodeId.parse(node): wall_s for node, wall_s in saved.items()}
+        self._saved = dict(self._seen)
 
     async def check(self, exchange: Exchange) -> None:
         """Authorize an operator's request, and record that the operator was seen.
@@ -66,12 +68,17 @@ class Operators:
         await self._record_seen(node)
 
     async def _record_seen(self, node: NodeId) -> None:
-        now = self._info.operators[node] = self._clock.wall()
+        now = self._seen[node] = self._clock.wall()
         if abs(now - self._saved.get(node, 0.0)) >= SAVE_INTERVAL_S:
             self._saved[node] = now
             listed = {str(each): seen for each, seen in self._saved.items() if self._members.member(each)}
             with contextlib.suppress(StoreError):  # the disk may be full
                 await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(listed))
+
+    def seen_here(self) -> list[OperatorSeen]:
+        """Return `NodeReport.operators`: those that this node has seen most recently."""
+        newest_first = sorted(self._seen.items(), key=lambda seen: -seen[1])
+        return [OperatorSeen(node.digest, wall_s) for node, wall_s in newest_first[:REPORTED_MAX]]
 
     def listing(self) -> list[OperatorStatus]:
         """Return the status of every operator, for `dfs-core peers`."""
@@ -91,8 +98,8 @@ class Operators:
 
     def _last_seen(self) -> Mapping[NodeId, float]:
         """Return when each operator was last seen, by this node or by any peer that has reported it."""
-        found = dict(self._info.operators)
-        for report in self._info.reports.values():
+        found = dict(self._seen)
+        for report in self._info.reports.of_peers.values():
             for each in report.operators:
                 found[NodeId(each.node)] = max(each.wall_s, found.get(NodeId(each.node), 0.0))
         return found

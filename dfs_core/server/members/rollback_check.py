@@ -232,7 +232,7 @@ class RollbackCheck:
 
     def read_reports(self, mesh: Mesh) -> None:
         """Update the known start counters from the peers' reports, and check whether peers refuse this node."""
-        for node, report in sorted(self._info.reports.items()):
+        for node, report in sorted(self._info.reports.of_peers.items()):
             self._incarnations.record_progress(
                 node, report.boot, report.log_term, report.applied if report.log_term else 0
             )

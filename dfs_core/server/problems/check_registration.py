@@ -9,10 +9,10 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.settings import SETTINGS
 from dfs_core.paths import local_add_command
 from dfs_core.problems.advice import INVITE
-from dfs_core.problems.node_kinds import GATEWAY_DOWN
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.wordings import relaxed_durability, unconfirmed_sheet
 from dfs_core.replication.log.node_context import NodeContext
+from dfs_core.server.client_registry import ClientRegistry
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.problems.alert_conditions import full_condition_name, offline_condition_name
 from dfs_core.server.problems.folder_checks import registered_problems, remembered_problems
@@ -29,7 +29,12 @@ if TYPE_CHECKING:
 
 
 def register_checks(
-    problems: ProblemList, context: NodeContext, info: NodeInfo, chunk_service: ChunkService, full: FullParts | None
+    problems: ProblemList,
+    context: NodeContext,
+    info: NodeInfo,
+    chunk_service: ChunkService,
+    clients: ClientRegistry,
+    full: FullParts | None,
 ) -> None:
     add_command = local_add_command(info.config.data_dir) or INVITE
 
@@ -48,15 +53,16 @@ def register_checks(
             reports = {node: report for node, report in reports.items() if node == context.node}
         yield from full_members(context, reports, was_alerted)
 
-    problems.check_node(lambda: _own_problems(info))
+    if info.config.durability != "durable":
+        problems.check_node(lambda: [relaxed_durability()])
     problems.check_node(TaskCheck(context, info).problems)
     problems.check_cluster(members)
     if full is not None:
-        _register_for_full_node(problems, info, chunk_service, full)
+        _register_for_full_node(problems, info, chunk_service, clients, full)
 
 
 def _register_for_full_node(
-    problems: ProblemList, info: NodeInfo, chunk_service: ChunkService, full: FullParts
+    problems: ProblemList, info: NodeInfo, chunk_service: ChunkService, clients: ClientRegistry, full: FullParts
 ) -> None:
     context = full.context
     board = chunk_service.health_board
@@ -64,7 +70,7 @@ def _register_for_full_node(
     def recovery() -> Iterator[Problem]:
         without_space = sorted({*chunk_service.filled(), *chunk_service.crowded()})
         yield from vault_problems(board.vault_cover(), context.clock.wall(), without_space)
-        if not info.recovery_confirmed and not problems.is_practice_cluster():
+        if not full.replica.keyring.confirmed and not problems.is_practice_cluster():
             yield unconfirmed_sheet()
 
     suggestions = Suggestions(
@@ -77,7 +83,7 @@ def _register_for_full_node(
     problems.check_cluster(recovery)
     problems.check_cluster(suggestions.problems)
     problems.check_cluster(lambda: remembered_problems(context, info, full.folders))
-    problems.check_node(lambda: registered_problems(info, full.folders))
+    problems.check_node(lambda: registered_problems(info.node, clients, full.folders))
     problems.check_cluster(full.replica.admission.problems)
     problems.check_cluster(full.recovery.problems)
     problems.check_node(full.recovery.rotation.problems)
@@ -92,10 +98,3 @@ def _register_for_full_node(
     if full.alerts is not None:
         problems.check_cluster(full.alerts.problems)
         problems.starts.incidents = full.alerts.records.incidents.all
-
-
-def _own_problems(info: NodeInfo) -> Iterator[Problem]:
-    if info.gateway_failure:
-        yield GATEWAY_DOWN(info.gateway_failure)
-    if info.config.durability != "durable":
-        yield relaxed_durability()

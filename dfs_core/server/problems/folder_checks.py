@@ -18,6 +18,7 @@ from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import FOLDER_SILENT
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.remembered_folders import RememberedFolders
+from dfs_core.server.client_registry import ClientRegistry
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.util.format import escaped, format_wall
 
@@ -50,13 +51,13 @@ def _registered_hosts(context: NodeContext, info: NodeInfo) -> Iterator[str]:
             yield from report.waiting
 
 
-def registered_problems(info: NodeInfo, folders: RememberedFolders) -> Iterator[Problem]:
+def registered_problems(here: NodeId, clients: ClientRegistry, folders: RememberedFolders) -> Iterator[Problem]:
     """Yield a problem for each failing folder that is registered with this node, but not remembered."""
-    for machine, folder in info.folders:
+    for machine, folder in clients.folders():
         if not folder.problem or folder.waits_on:
             continue
         if not any((each.machine, each.path) == (machine.digest, folder.path) for each in folders.current().values()):
-            where = "" if machine == info.node else f" on {machine.short}"  # the list names this node already
+            where = "" if machine == here else f" on {machine.short}"  # the list names this node already
             yield FOLDER_FAILING(
                 f"a synced folder{where} is not up to date",
                 SEE_FOLDERS(which="its"),

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import urlsplit
@@ -21,6 +21,7 @@ from dfs_core.errors import StoreError
 from dfs_core.model.address_holding import HOLDER
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import split_host_port
+from dfs_core.model.shared_address import SharedAddress
 from dfs_core.problems import advice
 from dfs_core.problems.cluster_kinds import ADDRESS_CONFLICT, ADDRESS_MISMATCH, ADDRESS_UNHELD, GATEWAY_OFFLINE
 from dfs_core.problems.name_lists import some_names
@@ -48,8 +49,11 @@ class _Gateway(NamedTuple):
 class GatewayReach:
     """The check of a full node for the shared address, and for gateways that no other machine can replace."""
 
-    def __init__(self, context: FullContext, info: NodeInfo, state: NodeState) -> None:
+    def __init__(
+        self, context: FullContext, info: NodeInfo, state: NodeState, shared: Callable[[], SharedAddress]
+    ) -> None:
         self._context = context
+        self._shared = shared
         self._info = info
         self._state = state
         self._known: set[_Gateway] = set()
@@ -102,7 +106,7 @@ class GatewayReach:
             yield from self._lone_gateways(reports)
 
     def _of_shared_address(self, reports: dict[NodeId, NodeReport]) -> Iterator[Problem]:
-        address = self._info.shared_address.address
+        address = self._shared().address
         if not address or is_loopback(address):
             return
         holders = {self._host(node, each): node for node, each in reports.items() if each.address_state == HOLDER}
@@ -115,12 +119,12 @@ class GatewayReach:
 
     def _host(self, node: NodeId, report: NodeReport) -> Hashable:
         """Return a value that is equal for nodes with the same interfaces. Containers share only their kernel."""
-        addresses = self._info.advertise if node == self._context.node else self._context.peers.addresses(node)
+        addresses = self._context.addresses_of(node)
         return report.kernel or node, frozenset(split_host_port(each)[0] for each in addresses)
 
     def _mismatches(self, reports: dict[NodeId, NodeReport]) -> Iterator[Problem]:
         """Yield a problem for each service that a device would not recognize on another machine."""
-        is_shared = self._info.shared_address.is_in
+        is_shared = self._shared().is_in
         offers: dict[str, list[set[object]]] = {"s3": [], "drive": []}
         for report in reports.values():
             offers["s3"].append({url for url in report.gateways if is_shared(url)})
@@ -141,14 +145,14 @@ class GatewayReach:
 
     def _lone_gateways(self, reports: dict[NodeId, NodeReport]) -> Iterator[Problem]:
         """Yield a suggestion for each service that has no URL which two machines could serve."""
-        is_shared = self._info.shared_address.is_in
+        is_shared = self._shared().is_in
         candidates = {node.digest for node, each in reports.items() if each.address_state}
         usable = [each for each in sorted(self._known) if each.node in candidates or not is_shared(each.url)]
         for service, title in TITLES.items():
             gateways = [each for each in usable if each.service == service]
             if gateways and len({each.url for each in gateways}) == len(gateways):
                 node, url = NodeId(gateways[0].node), gateways[0].url
-                remedy = advice.INSTALL_ADDRESS() if self._info.shared_address.address else advice.SHARE_ADDRESS()
+                remedy = advice.INSTALL_ADDRESS() if self._shared().address else advice.SHARE_ADDRESS()
                 summary = f"{title} at {escaped(url)} stops whenever {node.short} does"
                 yield LONE_GATEWAY(summary, remedy, nodes=[node], subject=service)
 

@@ -134,11 +134,7 @@ class ProblemList:
     def is_practice_cluster(self) -> bool:
         context = self._context
         nodes = [each for each in context.members.layout.members if each.is_node]
-        addresses = (
-            address
-            for each in nodes
-            for address in (self._info.advertise if each.node == context.node else context.peers.addresses(each.node))
-        )
+        addresses = (address for each in nodes for address in context.addresses_of(each.node))
         return is_practice(str(self._info.config.data_dir), [each.role for each in nodes], addresses)
 
     def _collect(

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 from dfs_core.catalog.query import RecordedMove
 from dfs_core.encoding.control_messages import UnfinishedMove
@@ -16,7 +17,7 @@ from dfs_core.util.last_known import LastKnown
 
 
 class RecordedMoves:
-    """The unfinished moves, as of the last `refresh`."""
+    """The unfinished moves, as of the last `refresh`, and those that the clients of this node are carrying out."""
 
     def __init__(self, context: FullContext, info: NodeInfo) -> None:
         self._context = context
@@ -24,6 +25,20 @@ class RecordedMoves:
         self._read_index = -1
         self._moves: Sequence[RecordedMove] = ()
         self._reader = LastKnown(self._read, None)
+        self._running: list[str] = []
+
+    @contextmanager
+    def running(self, move_id: str) -> Iterator[None]:
+        """Report within the block that a client of this node is carrying out this move."""
+        self._running.append(move_id)
+        try:
+            yield
+        finally:
+            self._running.remove(move_id)
+
+    def running_here(self) -> list[str]:
+        """Return `NodeReport.moving`."""
+        return self._running[-MOVES_MAX:]
 
     async def refresh(self) -> None:
         if self._read_index != self._context.consensus.applied_index:
@@ -41,7 +56,8 @@ class RecordedMoves:
         info = self._info
         alive = self._context.peers.alive()
         wall_ms = int(self._context.clock.wall() * 1000)
-        reported = set(info.moving).union(*(report.moving for node, report in info.reports.items() if node in alive))
+        of_peers = (report.moving for node, report in self._context.reports.items() if node in alive)
+        reported = set(self._running).union(*of_peers)
         return [
             UnfinishedMove(
                 move.source,

@@ -20,7 +20,6 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.dispatch import answers
-from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.records.shared_state import MERGE_TIMEOUT_S, SharedState, checksum, latest
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
@@ -50,9 +49,8 @@ def _id(topic: str, name: str) -> bytes:
 class RecordStore(SharedState[Records]):
     """This full node's copy of the choices and records. A change raises StoreError if this node cannot save it."""
 
-    def __init__(self, context: FullContext, info: NodeInfo, state: NodeState) -> None:
+    def __init__(self, context: FullContext, state: NodeState) -> None:
         """Load the saved records. Does blocking I/O."""
-        self._info = info
         self._state = state
         choices, records = state.get(CHOICES), state.get(RECORDS)
         saved = Records(
@@ -91,14 +89,14 @@ class RecordStore(SharedState[Records]):
             self._state.put(RECORDS, msgspec.msgpack.encode(value.records))
 
     def _changed(self) -> None:
-        self._info.choices = checksum(self.value.choices) if self.value.choices else ""
-        self._info.records = checksum(self.value.records) if self.value.records else ""
+        self.choices_checksum = checksum(self.value.choices) if self.value.choices else ""
+        self.records_checksum = checksum(self.value.records) if self.value.records else ""
 
     def _differs(self, node: NodeId, report: NodeReport) -> bool:
         peers = self._context.peers
-        if report.choices != self._info.choices:
+        if report.choices != self.choices_checksum:
             return peers.supports(node, MergeChoices)
-        return report.records != self._info.records and peers.supports(node, MergeRecords)
+        return report.records != self.records_checksum and peers.supports(node, MergeRecords)
 
     async def _exchange(self, node: NodeId) -> Records:
         peers = self._context.peers

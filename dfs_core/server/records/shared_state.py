@@ -59,7 +59,7 @@ class SharedState(ABC, Generic[T]):
 
     @abstractmethod
     def _changed(self) -> None:
-        """Put the checksum of the new value into this node's report."""
+        """Compute the checksum of the new value, for this node's report."""
 
     @abstractmethod
     def _differs(self, node: NodeId, report: NodeReport) -> bool:

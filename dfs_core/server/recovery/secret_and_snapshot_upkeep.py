@@ -63,7 +63,6 @@ from dfs_core.replication.vault_receipts import VaultReceipts
 from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker, SnapshotWorker
 from dfs_core.replication.workers.snapshot_base import SegmentMaker
 from dfs_core.server.dispatch import answers
-from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.secret_rotation import Rotation
@@ -253,7 +252,7 @@ class RecoveryService:
         keyring: Keyring,
         pointers: PointerRegistry,
         writer: FileWriter,
-        info: NodeInfo,
+        bootstrap: Sequence[str],
         abandoned_files: AbandonedFiles,
         log: LogStore,
         applier: Applier,
@@ -269,7 +268,7 @@ class RecoveryService:
         vaults that know no current full node. Raises StoreError if this node's secrets belong to another cluster.
         """
         self.keyring, self.pointers, self.abandoned_files = keyring, pointers, abandoned_files
-        self._context, self._catalog, self._info, self._writer = context, context.catalog, info, writer
+        self._context, self._catalog, self._writer = context, context.catalog, writer
         self._members, self._peers = context.members, context.peers
         self._introduces = introduces
         self.rotation = Rotation(context, keyring, self.refresh)
@@ -290,7 +289,7 @@ class RecoveryService:
             has_lost_chunks=lambda: not lost_chunks().isdisjoint(self.backup.latest.chunks),
         )
         self._receipts, self.backup = receipts, VaultBackup(context, receipts, self.newest_snapshot_on)
-        self.introducer = Introducer(context, keyring, info.config.bootstrap)
+        self.introducer = Introducer(context, keyring, bootstrap)
         self._taken_at = -OPERATORS_PAUSE_S  # when an operator last took a snapshot
         self._changed = asyncio.Event()
         self._pause: Problem | None = None  # the GC pause that the log records
@@ -335,7 +334,6 @@ class RecoveryService:
         self.keyring.follow(epochs)
         if self.keyring.current != before:
             _log.info("version %d of the cluster secret (epoch) is now active", self.keyring.current)
-        self._info.secret_epoch, self._info.recovery_confirmed = self.keyring.current, self.keyring.confirmed
         epoch, authority = self.keyring.authority
         if authority:
             self.pointers.set_authority(epoch, authority)
@@ -367,16 +365,16 @@ class RecoveryService:
 
         Returns 0 if it has saved no snapshot pointer or is unreachable.
         """
-        if node == self._info.node:
-            return self._info.snapshot
-        report = self._info.reports.get(node)
+        if node == self._context.node:
+            return self.pointers.saved().snapshot
+        report = self._context.reports.get(node)
         return report.snapshot if report is not None and node in self._peers.alive() else 0
 
     def behind(self) -> list[NodeId]:
         """Return the reachable peers that lack this node's newest catalog snapshot pointer or cluster secret
         version.
         """
-        alive, reports = self._peers.alive(), self._info.reports
+        alive, reports = self._peers.alive(), self._context.reports
         return [
             node
             for node in sorted(alive & reports.keys())

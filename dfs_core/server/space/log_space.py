@@ -54,6 +54,7 @@ class LogSpace:
         self._databases = {applier.unused_space: CATALOG_SPARE_BYTES, log.unused_space: LOG_SPARE_BYTES}
         self._log, self.is_short = log, False
         self.catalog_bytes = 0  # in use at the last `adjust`
+        self.room = -1  # as `NodeReport.log_room`, at the last `adjust`
         self._log_sizes: deque[int] = deque(maxlen=QUIET_CHECKS)
         self._wanted, self._released = asyncio.Event(), asyncio.Event()
         self.task = TaskRecord("shrink", "shrink the log and the catalog", retry=self._wanted.set)
@@ -86,15 +87,14 @@ class LogSpace:
             if not self._wanted.is_set():
                 self._released.set()
 
-    async def adjust(self, capacity_bytes: int) -> int:
-        """Adapt to the free space, and return by how many bytes additions may grow the log and the catalog.
+    async def adjust(self, capacity_bytes: int) -> None:
+        """Adapt to the free space, and measure `room`: by how many bytes additions may grow the log and the catalog.
 
         `capacity_bytes` is the node's capacity. Raises StoreError if the disk is unusable.
         """
         room = await asyncio.to_thread(self._adjust, capacity_bytes)
-        if self._is_stalled():  # a quota, or a snapshot that it needs first, may not show in the free space
-            return 0
-        return room
+        # A quota, or a snapshot that the node needs first, may not show in the free space.
+        self.room = 0 if self._is_stalled() else room
 
     def _adjust(self, capacity_bytes: int) -> int:
         free_bytes, total_bytes = self._disk()

@@ -1,7 +1,8 @@
 """Builds the parts that a full node has and a vault lacks: file access, membership, audit, GC and recovery.
 
 All of them depend on the node's `LogReplica`. Each part receives what it needs through its constructor, from local
-variables, so the linter and the type checker reject a part that is used before it is built.
+variables, so the linter and the type checker reject a part that is used before it is built. Each step of
+`build_full_parts` returns a record of related parts, and `FullParts` has the fields of all these records.
 """
 
 from __future__ import annotations
@@ -9,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from dfs_core.catalog.apply import Applier
@@ -66,10 +66,11 @@ from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.erasure import Eraser
 from dfs_core.server.maintenance.gc import GcService
 from dfs_core.server.maintenance.pack_compaction import PackCompaction
+from dfs_core.server.members.addresses import AddressAnnouncer
 from dfs_core.server.members.apply_listener import ApplyListener
 from dfs_core.server.members.disk_capacity import follow_disks
 from dfs_core.server.members.machine_zones import assign_zones
-from dfs_core.server.members.membership import RemovalCheck, current_addresses
+from dfs_core.server.members.membership import RemovalCheck
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.problems.problem_list import ProblemList
@@ -90,48 +91,80 @@ from dfs_core.util.forward_reference import Forward
 
 
 @dataclass(frozen=True, kw_only=True)
-class FullParts:
-    """The parts of a full node. `build_full_parts` creates them."""
+class _FileParts:
+    """The parts that write, read and describe files."""
 
-    replica: LogReplica
     settings: _Settings
-    moves: RecordedMoves
-    records: RecordStore
-    dismissals: Dismissals
-    expected_backups: ExpectedBackups
-    shared_address: SharedAddressApi
-    folders: RememberedFolders
+    levels: FeatureLevels
     writer: FileWriter
     reader: FileReader
-    copier: FileCopier
-    copy_space: CopySpace
-    object_lock: ObjectLockApi
     lookup: Lookup
     describer: KeyDescriber
-    levels: FeatureLevels
+    apply_listener: ApplyListener
+
+
+@dataclass(frozen=True, kw_only=True)
+class _UpkeepParts:
+    """The parts that keep the stored data safe, and that delete it."""
+
+    recovery: RecoveryService
+    drill: DrillWorker | None  # None in a simulation
+    returns: ReturnGrace
+    level_worker: FeatureLevelWorker
+    audit: AuditService
+    expiry: ExpiryWorker
+    eraser: Eraser
+    catalog_check: CatalogComparison
+
+
+@dataclass(frozen=True, kw_only=True)
+class _SharedParts:
+    """The parts for the state that the full nodes share apart from the files."""
+
+    records: RecordStore
+    alerts: Alerts | None  # None in a simulation
+    dismissals: Dismissals
+    expected_backups: ExpectedBackups
+    folders: RememberedFolders
+    moves: RecordedMoves
+    shared_address: SharedAddressApi
+
+
+@dataclass(frozen=True, kw_only=True)
+class _SpaceParts:
+    """The parts that admit new versions and copies."""
+
+    reservations: SpaceReservations
     bucket_settings: BucketSettings
-    version_admission: VersionAdmission
-    quota_check: QuotaCheck
+    object_lock: ObjectLockApi
     quota_ceilings: QuotaCeilings
     quota_history: QuotaHistory
+    quota_check: QuotaCheck
     refused_uploads: RefusedUploads
-    aborted_uploads: AbortedUploads
-    reservations: SpaceReservations
-    apply_listener: ApplyListener
+    version_admission: VersionAdmission
+    copy_space: CopySpace
+    copier: FileCopier
+
+
+@dataclass(frozen=True, kw_only=True)
+class _MemberParts:
+    """The parts that change the list of members and the leader."""
+
     admission: Admission
     removal: RemovalCheck
-    returns: ReturnGrace
-    audit: AuditService
-    gc: GcService
-    eraser: Eraser
-    recovery: RecoveryService
     repeat_lost_revocations: Callable[[], Coroutine[Any, Any, None]]
     assign_zones: Callable[[], Coroutine[Any, Any, None]]
     follow_disks: Callable[[], Coroutine[Any, Any, None]]
     leader_transfer: LeaderTransfer
-    catalog_check: CatalogComparison
-    drill: DrillWorker | None  # None in a simulation
-    alerts: Alerts | None  # None in a simulation
+
+
+@dataclass(frozen=True, kw_only=True)
+class FullParts(_FileParts, _UpkeepParts, _SharedParts, _SpaceParts, _MemberParts):
+    """The parts of a full node. `build_full_parts` creates them."""
+
+    replica: LogReplica
+    gc: GcService
+    aborted_uploads: AbortedUploads
 
     @property
     def context(self) -> FullContext:
@@ -208,6 +241,7 @@ def build_full_parts(
     compaction: PackCompaction,
     pointers: PointerRegistry,
     transfers: Transfers,
+    announcer: AddressAnnouncer,
     send_report: Callable[[NodeId], Awaitable[None]],
     environment: Environment,
 ) -> FullParts:
@@ -216,207 +250,48 @@ def build_full_parts(
     `send_report(node)` sends that node a fresh report of this one. Raises StoreError if the secrets in the data
     directory belong to another cluster.
     """
-    context, keyring, info, chunks = replica.context, replica.keyring, local.info, chunk_service.chunks
-    settings, levels = _Settings(chunk_service.agreed), FeatureLevels(context)
-    is_real = environment.network is None  # a simulated node has no TLS, sends no alerts and restores nothing
-
-    later_audit: Forward[AuditService] = Forward("the audit")
-    later_recovery: Forward[RecoveryService] = Forward("the recovery service")
+    later_upkeep: Forward[_UpkeepParts] = Forward("the audit and the recovery service")
+    later_space: Forward[_SpaceParts] = Forward("the admission of versions")
     gc = GcService(
-        context,
+        replica.context,
         applier=replica.applier,
-        chunks=chunks,
+        chunks=chunk_service.chunks,
         state=local.state,
-        audit=lambda: later_audit.get().audit,
+        audit=lambda: later_upkeep.get().audit.audit,
         compaction=compaction,
         send_report=send_report,
-        forbidden=lambda: local.info.names.in_text(later_recovery.get().gc_pause_reason),
+        forbidden=lambda: local.info.names.in_text(later_upkeep.get().recovery.gc_pause_reason),
     )
-    aborted_uploads = gc.aborted_uploads
-    later_admission: Forward[VersionAdmission] = Forward("the admission of versions")
+    files = _build_file_parts(replica, local, chunk_service, gc, transfers, environment.windows, later_space)
+    upkeep = _build_upkeep_parts(replica, local, chunk_service, files, gc, pointers, send_report, environment)
+    later_upkeep.set(upkeep)
+    shared = _build_shared_parts(replica, local, files, upkeep.recovery, problems, environment)
+    space = _build_space_parts(replica, local, chunk_service.chunks, files, gc, shared.records)
+    later_space.set(space)
+    members = _build_member_parts(replica, local, files, upkeep.audit, announcer)
+    built = vars(files) | vars(upkeep) | vars(shared) | vars(space) | vars(members)
+    full = FullParts(replica=replica, gc=gc, aborted_uploads=gc.aborted_uploads, **built)
+    _follow_log(full)
+    _add_workers(full, chunk_service)
+    return full
+
+
+def _build_file_parts(
+    replica: LogReplica,
+    local: LocalState,
+    chunk_service: ChunkService,
+    gc: GcService,
+    transfers: Transfers,
+    windows: WindowSizes,
+    later_space: Forward[_SpaceParts],
+) -> _FileParts:
+    context, keyring, chunks = replica.context, replica.keyring, chunk_service.chunks
+    settings, levels = _Settings(chunk_service.agreed), FeatureLevels(context)
+    spool_directory = local.data_dir.path / "tmp"
     describer = KeyDescriber(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
     )
     apply_listener = ApplyListener(context, describer, settings.update, transfers.jobs.forget_purged)
-    writer, reader = _build_file_access(
-        replica,
-        chunks,
-        settings,
-        levels,
-        environment.windows,
-        aborted_uploads,
-        later_admission,
-        apply_listener,
-        local.data_dir.path / "tmp",
-    )
-    lookup = Lookup(context.consensus, reader)
-    recovery = RecoveryService(
-        context,
-        data_dir=local.data_dir.path,
-        identity=local.identity,
-        keyring=keyring,
-        pointers=pointers,
-        writer=writer,
-        info=info,
-        abandoned_files=AbandonedFiles(context, local.state, local.data_dir.path, send_report),
-        log=replica.log,
-        applier=replica.applier,
-        levels=levels,
-        has_all=lambda vault: later_audit.get().has_all(vault),
-        lost_chunks=lambda: later_audit.get().audit.lost(),  # noqa: PLW0108 - the audit is built later
-        on_snapshot_dropped=gc.snapshot_dropped,
-        introduces=is_real,
-    )
-    replica.observe(apply_listener)
-    replica.observe(recovery)
-    later_recovery.set(recovery)
-    replica.observe(gc.worker)
-    replica.observe(aborted_uploads)
-
-    shared_address = SharedAddressApi(
-        context,
-        info,
-        writer=writer,
-        secrets=reader.secrets,
-        for_sealing=keyring.for_sealing,
-        levels=levels,
-        request_snapshot=recovery.snapshot_worker.request,
-    )
-    replica.observe(shared_address)
-    records = RecordStore(context, info, local.state)
-    drill = _build_drill(replica, local, chunk_service) if is_real else None
-    alerts = None
-    if is_real or environment.send_alert:
-        alerts = Alerts(context, info, local.state, records, problems, lambda: settings.out_s, environment.send_alert)
-    returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
-    replica.observe(returns)
-    level_worker = FeatureLevelWorker(context, levels, LinkReader(context, reader.secrets))
-    audit = AuditService(
-        context,
-        chunk_service=chunk_service,
-        applier=replica.applier,
-        summaries=replica.expected,
-        add_command=local_add_command(local.data_dir.path) or INVITE,
-        sealed=partial(_snapshot_on_vaults, context, recovery, level_worker),
-        drilled=lambda: drill.last if drill else Drilled(),
-        grace=lambda: returns.current(chunk_service.reachable_reports),
-    )
-    later_audit.set(audit)
-    audit.audit.on_orphans = gc.worker.orphans_changed
-    reservations = SpaceReservations(
-        context,
-        info.all_reports,
-        StoredContent(writer, context.catalog),
-        replica.admission,
-        gc.make_room,
-        aborted_uploads.left_over_bytes,
-    )
-    bucket_settings = BucketSettings(context.consensus, reader)
-    object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=levels)
-    quotas = partial(_quotas, replica)
-    quota_ceilings = QuotaCeilings(context, quotas, local.state)
-    replica.observe(quota_ceilings)
-    quota_history = QuotaHistory(context, reader, quotas, info.all_reports, reservations.reserved_bytes)
-    quota_check = QuotaCheck(context, quotas, quota_ceilings.of, quota_history)
-    refused_uploads = RefusedUploads(context, reader, records, quotas)
-    version_admission = VersionAdmission(
-        context,
-        reader=reader,
-        writer=writer,
-        levels=levels,
-        reservations=reservations,
-        settings=bucket_settings,
-        quotas=quota_check,
-        recording_refusal=refused_uploads.recording,
-        object_lock=object_lock,
-    )
-    later_admission.set(version_admission)
-    copy_space = CopySpace(context.catalog, chunks, info.all_reports, reservations.wait_for_space)
-    added_copies = AddedCopies(writer, copy_space.check_file)
-    expiry = ExpiryWorker(context, reader, local.state, lambda: recovery.gc_pause_reason)
-    replica.observe(expiry)
-    eraser = Eraser(
-        replica,
-        workers=chunk_service.worker_pool,
-        data_dir=local.data_dir.path,
-        state=local.state,
-        chunks=chunks,
-        reader=reader,
-        snapshots=recovery.snapshot_worker,
-        forbidden=lambda: recovery.gc_pause_reason,
-    )
-    replica.observe(eraser)
-    workers: list[Worker] = [audit.audit, expiry, MarkOutWorker(context), level_worker, gc.worker]
-    for worker in (*workers, recovery.snapshot_worker, eraser, *([drill] if drill else [])):
-        chunk_service.worker_pool.add(worker)
-    chunk_service.on_hurry(audit.audit.recheck_all)
-    for part in (replica.expected, replica.space, aborted_uploads, eraser.purges):
-        context.tasks.add(part.task)
-
-    return FullParts(
-        replica=replica,
-        settings=settings,
-        moves=RecordedMoves(context, info),
-        records=records,
-        shared_address=shared_address,
-        dismissals=Dismissals(records),
-        expected_backups=ExpectedBackups(context, records),
-        folders=RememberedFolders(context, records, info.names),
-        writer=writer,
-        reader=reader,
-        copier=FileCopier(reader=reader, writer=writer, added_copies=added_copies, admit=replica.admission.admit),
-        object_lock=object_lock,
-        copy_space=copy_space,
-        lookup=lookup,
-        describer=describer,
-        levels=levels,
-        bucket_settings=bucket_settings,
-        version_admission=version_admission,
-        quota_check=quota_check,
-        quota_ceilings=quota_ceilings,
-        quota_history=quota_history,
-        refused_uploads=refused_uploads,
-        aborted_uploads=aborted_uploads,
-        reservations=reservations,
-        apply_listener=apply_listener,
-        admission=Admission(
-            context,
-            identity=local.identity,
-            secrets=lambda: keyring.secrets,
-            issued=local.invitations,
-            addresses=partial(current_addresses, info),
-            reload=apply_listener.reload,
-            levels=levels,
-            has_autolock=local.data_dir.slots is not None,
-        ),
-        removal=RemovalCheck(context, info.names, audit.only_on),
-        returns=returns,
-        audit=audit,
-        gc=gc,
-        eraser=eraser,
-        recovery=recovery,
-        repeat_lost_revocations=partial(repeat_lost_revocations, context, local.state, local.data_dir.path),
-        assign_zones=partial(assign_zones, context, info),
-        follow_disks=partial(follow_disks, context, info),
-        leader_transfer=LeaderTransfer(context, info.all_reports),
-        catalog_check=CatalogComparison(context, replica.catalog_path, replica.applier, local.state),
-        drill=drill,
-        alerts=alerts,
-    )
-
-
-def _build_file_access(
-    replica: LogReplica,
-    chunks: ChunkManager,
-    settings: _Settings,
-    levels: FeatureLevels,
-    windows: WindowSizes,
-    aborted_uploads: AbortedUploads,
-    admission: Forward[VersionAdmission],
-    apply_listener: ApplyListener,
-    spool_directory: Path,
-) -> tuple[FileWriter, FileReader]:
-    context, keyring = replica.context, replica.keyring
     reader = FileReader(
         cluster=context.cluster,
         secrets=lambda: keyring.secrets,
@@ -433,13 +308,222 @@ def _build_file_access(
         durable_copies=partial(_write_quorum, context),
         chunk_bytes=lambda: settings.chunk_bytes,
         windows=windows,
-        leftovers=aborted_uploads,
+        leftovers=gc.aborted_uploads,
         compression=Compression(lambda: settings.compress, levels, reader),
-        admit=lambda requests: admission.get().admit(requests),
+        admit=lambda requests: later_space.get().version_admission.admit(requests),  # noqa: PLW0108 - built later
         members_applied=apply_listener.members_applied,
         spool_directory=spool_directory,
     )
-    return writer, reader
+    return _FileParts(
+        settings=settings,
+        levels=levels,
+        writer=writer,
+        reader=reader,
+        lookup=Lookup(context.consensus, reader),
+        describer=describer,
+        apply_listener=apply_listener,
+    )
+
+
+def _build_upkeep_parts(
+    replica: LogReplica,
+    local: LocalState,
+    chunk_service: ChunkService,
+    files: _FileParts,
+    gc: GcService,
+    pointers: PointerRegistry,
+    send_report: Callable[[NodeId], Awaitable[None]],
+    environment: Environment,
+) -> _UpkeepParts:
+    context, data_dir = replica.context, local.data_dir.path
+    is_real = environment.network is None  # a simulated node has no TLS and restores nothing
+    later_audit: Forward[AuditService] = Forward("the audit")
+    recovery = RecoveryService(
+        context,
+        data_dir=data_dir,
+        identity=local.identity,
+        keyring=replica.keyring,
+        pointers=pointers,
+        writer=files.writer,
+        bootstrap=local.info.config.bootstrap,
+        abandoned_files=AbandonedFiles(context, local.state, data_dir, send_report),
+        log=replica.log,
+        applier=replica.applier,
+        levels=files.levels,
+        has_all=lambda vault: later_audit.get().has_all(vault),
+        lost_chunks=lambda: later_audit.get().audit.lost(),  # noqa: PLW0108 - the audit is built later
+        on_snapshot_dropped=gc.snapshot_dropped,
+        introduces=is_real,
+    )
+    drill = _build_drill(replica, local, chunk_service) if is_real else None
+    returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
+    level_worker = FeatureLevelWorker(context, files.levels, LinkReader(context, files.reader.secrets))
+    audit = AuditService(
+        context,
+        chunk_service=chunk_service,
+        applier=replica.applier,
+        summaries=replica.expected,
+        add_command=local_add_command(data_dir) or INVITE,
+        sealed=partial(_snapshot_on_vaults, context, recovery, level_worker),
+        drilled=lambda: drill.last if drill else Drilled(),
+        grace=lambda: returns.current(chunk_service.reachable_reports),
+    )
+    later_audit.set(audit)
+    audit.audit.on_orphans = gc.worker.orphans_changed
+    return _UpkeepParts(
+        recovery=recovery,
+        drill=drill,
+        returns=returns,
+        level_worker=level_worker,
+        audit=audit,
+        expiry=ExpiryWorker(context, files.reader, local.state, lambda: recovery.gc_pause_reason),
+        eraser=Eraser(
+            replica,
+            workers=chunk_service.worker_pool,
+            data_dir=data_dir,
+            state=local.state,
+            chunks=chunk_service.chunks,
+            reader=files.reader,
+            snapshots=recovery.snapshot_worker,
+            forbidden=lambda: recovery.gc_pause_reason,
+        ),
+        catalog_check=CatalogComparison(context, replica.catalog_path, replica.applier, local.state),
+    )
+
+
+def _build_shared_parts(
+    replica: LogReplica,
+    local: LocalState,
+    files: _FileParts,
+    recovery: RecoveryService,
+    problems: ProblemList,
+    environment: Environment,
+) -> _SharedParts:
+    context, info, settings = replica.context, local.info, files.settings
+    records = RecordStore(context, local.state)
+    alerts = None
+    if environment.network is None or environment.send_alert:  # a simulated node cannot send them by itself
+        alerts = Alerts(context, info, local.state, records, problems, lambda: settings.out_s, environment.send_alert)
+    return _SharedParts(
+        records=records,
+        alerts=alerts,
+        dismissals=Dismissals(records),
+        expected_backups=ExpectedBackups(context, records),
+        folders=RememberedFolders(context, records, info.names),
+        moves=RecordedMoves(context, info),
+        shared_address=SharedAddressApi(
+            context,
+            info,
+            writer=files.writer,
+            secrets=files.reader.secrets,
+            for_sealing=replica.keyring.for_sealing,
+            levels=files.levels,
+            request_snapshot=recovery.snapshot_worker.request,
+        ),
+    )
+
+
+def _build_space_parts(
+    replica: LogReplica, local: LocalState, chunks: ChunkManager, files: _FileParts, gc: GcService, records: RecordStore
+) -> _SpaceParts:
+    context, reader, writer, reports = replica.context, files.reader, files.writer, local.info.all_reports
+    reservations = SpaceReservations(
+        context,
+        reports,
+        StoredContent(writer, context.catalog),
+        replica.admission,
+        gc.make_room,
+        gc.aborted_uploads.left_over_bytes,
+    )
+    bucket_settings = BucketSettings(context.consensus, reader)
+    object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=files.levels)
+    quotas = partial(_quotas, replica)
+    quota_ceilings = QuotaCeilings(context, quotas, local.state)
+    quota_history = QuotaHistory(context, reader, quotas, reports, reservations.reserved_bytes)
+    quota_check = QuotaCheck(context, quotas, quota_ceilings.of, quota_history)
+    refused_uploads = RefusedUploads(context, reader, records, quotas)
+    copy_space = CopySpace(context.catalog, chunks, reports, reservations.wait_for_space)
+    added_copies = AddedCopies(writer, copy_space.check_file)
+    return _SpaceParts(
+        reservations=reservations,
+        bucket_settings=bucket_settings,
+        object_lock=object_lock,
+        quota_ceilings=quota_ceilings,
+        quota_history=quota_history,
+        quota_check=quota_check,
+        refused_uploads=refused_uploads,
+        version_admission=VersionAdmission(
+            context,
+            reader=reader,
+            writer=writer,
+            levels=files.levels,
+            reservations=reservations,
+            settings=bucket_settings,
+            quotas=quota_check,
+            recording_refusal=refused_uploads.recording,
+            object_lock=object_lock,
+        ),
+        copy_space=copy_space,
+        copier=FileCopier(reader=reader, writer=writer, added_copies=added_copies, admit=replica.admission.admit),
+    )
+
+
+def _build_member_parts(
+    replica: LogReplica, local: LocalState, files: _FileParts, audit: AuditService, announcer: AddressAnnouncer
+) -> _MemberParts:
+    context, info = replica.context, local.info
+    return _MemberParts(
+        admission=Admission(
+            context,
+            identity=local.identity,
+            secrets=lambda: replica.keyring.secrets,
+            issued=local.invitations,
+            addresses=announcer.current,
+            reload=files.apply_listener.reload,
+            levels=files.levels,
+            has_autolock=local.data_dir.slots is not None,
+        ),
+        removal=RemovalCheck(context, info.names, audit.only_on),
+        repeat_lost_revocations=partial(repeat_lost_revocations, context, local.state, local.data_dir.path),
+        assign_zones=partial(assign_zones, context, info),
+        follow_disks=partial(follow_disks, context, info),
+        leader_transfer=LeaderTransfer(context, info.all_reports),
+    )
+
+
+def _follow_log(full: FullParts) -> None:
+    """Have these parts notified, in this order, whenever log entries were applied."""
+    for part in (
+        full.apply_listener,
+        full.recovery,
+        full.gc.worker,
+        full.aborted_uploads,
+        full.shared_address,
+        full.returns,
+        full.quota_ceilings,
+        full.expiry,
+        full.eraser,
+    ):
+        full.replica.observe(part)
+
+
+def _add_workers(full: FullParts, chunk_service: ChunkService) -> None:
+    """Add the workers of a full node to the pool, and the records of its other tasks to the context."""
+    workers: list[Worker] = [
+        full.audit.audit,
+        full.expiry,
+        MarkOutWorker(full.context),
+        full.level_worker,
+        full.gc.worker,
+        full.recovery.snapshot_worker,
+        full.eraser,
+        *([full.drill] if full.drill else []),
+    ]
+    for worker in workers:
+        chunk_service.worker_pool.add(worker)
+    chunk_service.on_hurry(full.audit.audit.recheck_all)
+    for part in (full.replica.expected, full.replica.space, full.aborted_uploads, full.eraser.purges):
+        full.context.tasks.add(part.task)
 
 
 def _build_drill(replica: LogReplica, local: LocalState, chunk_service: ChunkService) -> DrillWorker:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Collection
 from functools import partial
 
@@ -35,7 +34,6 @@ from dfs_core.server.maintenance.vault_hold import HoldApi
 from dfs_core.server.members.connectivity_check import ConnectivityApi
 from dfs_core.server.members.layout import LayoutApi
 from dfs_core.server.members.membership import ClusterApi
-from dfs_core.server.members.operator_authorization import Operators
 from dfs_core.server.node_names import NamesApi
 from dfs_core.server.recovery.chunk_import import ChunkImportApi
 from dfs_core.server.recovery.secret_and_snapshot_upkeep import PointersApi
@@ -47,28 +45,21 @@ from dfs_core.server.startup.node_parts import NodeParts
 from dfs_core.server.startup.open_data_dir import LocalState
 
 
-async def build_dispatcher(
+def build_dispatcher(
     parts: NodeParts, forwarded: Callable[[], tuple[str, ...]], gateway: GatewayProcess | None = None
 ) -> Dispatcher:
     """Return a dispatcher with every handler of this node. `forwarded` is as for `build_node_parts`."""
     local, context, full, info = parts.local, parts.context, parts.full, parts.local.info
-    operators = await asyncio.to_thread(
-        Operators,
-        members=local.members,
-        info=info,
-        state=local.state,
-        clock=context.clock,
-        changes_rules=full.bucket_settings.are_changed_by if full else None,
-    )
     dispatcher = Dispatcher(
         applied=lambda: local.members.revision,
         clock=context.clock,
         redirection=partial(_redirection, local, parts.renewal, context.peers.alive),
         with_names=info.names.in_text,
-        authorize=operators.check,
+        authorize=parts.operators.check,
         forwarding=Forwarding(full.context, full.replica.is_stalled) if full else None,
     )
-    meter = NodeSpaceMeter(info, local.chunk_store, parts.full.replica.space if parts.full else None)
+    holds_deleted = parts.hold is not None and parts.hold.facts().hold_s > 0
+    meter = NodeSpaceMeter(info, parts.chunk_service, full.replica.space if full else None, holds_deleted=holds_deleted)
     for handler in (
         meter,
         parts.bans,
@@ -80,8 +71,9 @@ async def build_dispatcher(
             status=parts.status.status,
             events=context.events,
             transfers=parts.transfers,
-            info=info,
-            operators=operators.listing,
+            node=info.node,
+            clients=parts.clients,
+            operators=parts.operators.listing,
             traffic=parts.activity.traffic,
             missed=full.apply_listener.missed if full else None,
         ),
@@ -118,7 +110,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
         writer=writer,
         levels=levels,
         space=full.copy_space,
-        running=parts.local.info.moving,
+        running=full.moves.running,
         buckets=buckets,
         renames=renames,
         quotas=QuotaMoves(context.catalog, full.quota_check, writer.command_id),
@@ -135,7 +127,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             lookup=lookup,
             describer=full.describer,
             transfers=parts.transfers,
-            count_bytes=parts.local.info.count_bytes,
+            count_bytes=parts.chunk_service.count_bytes,
             levels=levels,
             admission=full.version_admission,
         ),

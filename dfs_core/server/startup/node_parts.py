@@ -4,9 +4,10 @@ They are built in this order (the mesh is the set of connections to other nodes)
 
     mesh → log replica (full nodes) → chunk service → full parts, or witness role → status, heartbeat
 
-Each part receives what it needs through its constructor, from local variables. Only two dependencies point to a part
-that is built later, and they use a `Forward` reference. The mesh calls back into nearly all parts, and the cleanup of
-failed uploads sends status reports. Neither reference is used before `Node.start` lets the mesh connect.
+Each part receives what it needs through its constructor, from local variables. A few dependencies point to a part that
+is built later, and they use a `Forward` reference. The mesh calls back into nearly all parts, the status reads their
+facts, the cleanup of failed uploads sends status reports, and the announcer leaves out the shared address. No such
+reference is used before `Node.start` lets the mesh connect.
 """
 
 # ruff: noqa: PLW0108 - the lambdas delay `Forward.get` until they are called
@@ -22,7 +23,6 @@ from pathlib import Path
 
 from dfs_core.catalog.snapshot import SnapshotInfo, erase_deleted_rows
 from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.encoding.control_messages import PendingFree
 from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.event_bus import EventBus
@@ -33,8 +33,9 @@ from dfs_core.server.api.peer_bans import PeerBansApi
 from dfs_core.server.autolock.keeper import Keeper, machine_digest
 from dfs_core.server.autolock.kept_keys import load_kept_keys
 from dfs_core.server.autolock.key_file_check import KeyFileCheck
-from dfs_core.server.autolock.own_report import own_refusals, own_setup
+from dfs_core.server.autolock.own_report import autolock_facts
 from dfs_core.server.autolock.slot_renewal import SlotRenewal
+from dfs_core.server.client_registry import ClientRegistry
 from dfs_core.server.databases.db_repair import CatalogMissing, CatalogRenewal
 from dfs_core.server.dispatch import Dispatcher
 from dfs_core.server.log_replica import LogReplica
@@ -47,16 +48,18 @@ from dfs_core.server.members.abandoned_log import RejoinRenewal, is_rejoining, r
 from dfs_core.server.members.activity_sharing import ActivitySharing
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
-from dfs_core.server.members.machine_zones import due_zone_changes
+from dfs_core.server.members.operator_authorization import Operators
 from dfs_core.server.members.peer_screening import PeerScreening
 from dfs_core.server.members.rollback_check import RollbackCheck
 from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.node_facts import HoldFacts, NodeFacts, ProcessFacts
 from dfs_core.server.peer_api import PeerApi
 from dfs_core.server.peer_events import PeerEvents
 from dfs_core.server.problems.check_registration import register_checks
 from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.server.startup.full_node_parts import FullParts, build_full_parts
 from dfs_core.server.startup.open_data_dir import LocalState
+from dfs_core.server.status.full_node_facts import FullNodeFacts
 from dfs_core.server.status.status_source import StatusSource
 from dfs_core.server.witness_role import WitnessRole
 from dfs_core.store.deletion_hold import DeletionHoldStore
@@ -76,6 +79,8 @@ class NodeParts:
     local: LocalState
     context: NodeContext
     transfers: Transfers
+    clients: ClientRegistry
+    operators: Operators
     announcer: AddressAnnouncer
     pointers: PointerRegistry
     rollback_check: RollbackCheck
@@ -99,6 +104,27 @@ class NodeParts:
     renewal: CatalogRenewal | None  # on a full node that waits for a catalog; until then it acts like a vault
     witness_role: WitnessRole | None  # on a vault
 
+    def facts(self, process: ProcessFacts) -> NodeFacts:
+        """Ask each part for its current facts."""
+        role = self.full.replica if self.full else self.renewal or self.witness_role
+        assert role is not None
+        log = role.facts()
+        return NodeFacts(
+            process=process,
+            chunks=self.chunk_service.facts(),
+            clients=self.clients.facts(),
+            hold=self.hold.facts() if self.hold else HoldFacts(),
+            log=log,
+            autolock=autolock_facts(self.local.data_dir, self.slot_renewal, self.keeper),
+            pointers=self.pointers.saved(),
+            operators=self.operators.seen_here(),
+            met=self.rollback_check.voter_incarnations(log.voters) if self.full else [],
+        )
+
+    def shared_host(self) -> str:
+        """Return the shared address, or "" if there is none or this node has no catalog."""
+        return self.full.shared_address.current.address if self.full else ""
+
 
 async def build_node_parts(
     local: LocalState,
@@ -106,12 +132,13 @@ async def build_node_parts(
     stack: AsyncExitStack,
     *,
     forwarded: Callable[[], tuple[str, ...]],
+    process: Callable[[], ProcessFacts],
     dispatcher: Forward[Dispatcher],
 ) -> NodeParts:
     """Build all parts, and push those that must be closed onto `stack`. Nothing connects or listens yet.
 
-    `forwarded()` returns the addresses at which a router forwards connections to this node. The caller builds
-    `dispatcher` from the result.
+    `forwarded()` returns the addresses at which a router forwards connections to this node, and `process()` the facts
+    of the caller, which builds `dispatcher` from the result.
     """
     info, members, data_dir, clock = local.info, local.members, local.data_dir.path, environment.clock
     events = EventBus(clock, info.names.in_text)
@@ -147,15 +174,17 @@ async def build_node_parts(
         events=events,
         members=members,
         peers=mesh,
-        reports=info.reports,
-        storage=info.storage,
+        reports=info.reports.of_peers,
+        own_addresses=lambda: address_book.own_addresses,
+        storage=local.storage,
         changes=changes,
         started_at=clock.now(),
     )
-    pointers = PointerRegistry(
-        local.state, info.cluster, members, on_authority_changed=mesh.set_authority, on_saved=info.record_saved
+    announcer = AddressAnnouncer(
+        context, local.identity, info, address_book, forwarded, lambda: later.get().shared_host()
     )
-    info.snapshot_bytes = pointers.newest_size
+    pointers = PointerRegistry(local.state, info.cluster, members, on_authority_changed=mesh.set_authority)
+    clients = ClientRegistry(events)
 
     reserve = local.state.file.reserve = environment.reserve(data_dir)
     opened = _open_replica(context, local, environment, reserve.release if reserve else lambda: None)
@@ -171,6 +200,7 @@ async def build_node_parts(
         capacity_bytes=local.data_dir.marker.capacity,
         reserve=reserve,
         replica=replica,
+        snapshot_bytes=pointers.newest_size,
         always_chains=environment.always_chains,
     )
     stack.push_async_callback(chunk_service.close)
@@ -180,7 +210,7 @@ async def build_node_parts(
     hold = None
     if isinstance(local.backend, DeletionHoldStore):
         local.backend.index.reserve = reserve
-        hold = VaultHold(context, local.backend, info, local.chunk_store)
+        hold = VaultHold(context, local.backend, info, local.chunk_store, lambda: pointers.saved().snapshot)
         if not are_all_lost(info.added_disks()):  # the vault must start even then, so that it can get other disks
             await hold.record_known_roots({pointer.root: pointer.root_bytes for pointer in pointers.pointers})
 
@@ -197,6 +227,7 @@ async def build_node_parts(
             compaction=compaction,
             pointers=pointers,
             transfers=transfers,
+            announcer=announcer,
             send_report=lambda node: later.get().heartbeat.send_report(node),
             environment=environment,
         )
@@ -237,9 +268,23 @@ async def build_node_parts(
         if part is not None:
             problems.check_node(part.problems)
     problems.check_node(screening.problems)
-    register_checks(problems, context, info, chunk_service, full)
-    status = _build_status(
-        context, local, transfers, chunk_service, rollback_check, role, problems, keeper, slot_renewal
+    register_checks(problems, context, info, chunk_service, clients, full)
+    operators = await asyncio.to_thread(
+        Operators,
+        members=members,
+        info=info,
+        state=local.state,
+        clock=clock,
+        changes_rules=full.bucket_settings.are_changed_by if full else None,
+    )
+    status = StatusSource(
+        context,
+        info,
+        chunk_service=chunk_service,
+        transfers=transfers,
+        problems=problems,
+        facts=lambda: later.get().facts(process()),
+        full=FullNodeFacts(full) if full else None,
     )
     stack.push_async_callback(status.close)
     activity = ActivitySharing(context, transfers, info.boot, status.report)
@@ -272,7 +317,7 @@ async def build_node_parts(
         arrivals=chunk_service.chunks.arrivals,
         consensus=full.consensus if full else None,
         admission=full.admission if full else None,
-        count_bytes=info.count_bytes,
+        count_bytes=chunk_service.count_bytes,
         windows=environment.windows,
         broadcast_name=peer_events.broadcast_name,
         pass_on=chunk_service.forward_chunks,
@@ -282,7 +327,9 @@ async def build_node_parts(
         local=local,
         context=context,
         transfers=transfers,
-        announcer=AddressAnnouncer(context, local.identity, info, address_book, forwarded),
+        clients=clients,
+        operators=operators,
+        announcer=announcer,
         pointers=pointers,
         rollback_check=rollback_check,
         chunk_service=chunk_service,
@@ -290,6 +337,7 @@ async def build_node_parts(
             context,
             info=info,
             store=local.watched_store,
+            is_crowded=chunk_service.is_crowded,
             recount=local.chunk_store.recount_after_loss,
             on_recovered=chunk_service.hurry,
         ),
@@ -335,47 +383,6 @@ def _build_mesh(
         judge=screening.check_hello,
         rejection=screening.rejection,
         network=(environment.network or TlsNetwork)(local.identity),
-    )
-
-
-def _build_status(
-    context: NodeContext,
-    local: LocalState,
-    transfers: Transfers,
-    chunk_service: ChunkService,
-    rollback_check: RollbackCheck,
-    role: _Role,
-    problems: ProblemList,
-    keeper: Keeper,
-    slot_renewal: SlotRenewal | None,
-) -> StatusSource:
-    full = role if isinstance(role, FullParts) else None
-    witness_role = role if isinstance(role, WitnessRole) else None
-    return StatusSource(
-        context,
-        info=local.info,
-        store=local.chunk_store,
-        transfers=transfers,
-        agreed=chunk_service.agreed,
-        problems=problems,
-        met_voters=rollback_check.voter_incarnations,
-        moves=full.moves.unfinished if full else list,
-        pending=full.gc.pending if full else PendingFree,
-        digests=full.catalog_digests if full else list,
-        coming=full.reservations.reserved_bytes if full else int,
-        reservations=full.reservations.largest if full else list,
-        refuses_files=full.replica.admission.problems if full else bool,
-        left_over=full.aborted_uploads.left_over_bytes if full else int,
-        left_over_on=full.aborted_uploads.left_over_on if full else list,
-        abandoned_files=full.recovery.abandoned_files.counts_by_node if full else dict,
-        awaited=role.awaited if isinstance(role, CatalogRenewal) else 0,
-        log_room=witness_role.log_room if witness_role else lambda: local.info.log_room,
-        zone_changes=partial(due_zone_changes, context, local.info),
-        on_space_changed=chunk_service.disk_space.check_soon if chunk_service.disk_space else lambda: None,
-        witnessed=witness_role.voters if witness_role else tuple,
-        awaited_voters=voter.awaited_voters if (voter := full.consensus if full else witness_role) else tuple,
-        autolock=partial(own_setup, local.data_dir, slot_renewal, keeper),
-        unlock_refusals=partial(own_refusals, keeper),
     )
 
 

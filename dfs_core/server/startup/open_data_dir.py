@@ -63,6 +63,7 @@ class LocalState:
     invitations: TimedInvitations
     backend: ChunkStore  # the chunk store without its inventory; on a vault it includes the deletion hold
     watched_store: WatchedStore  # the same without the deletion hold
+    storage: StorageWatch
     inventory: Inventory
     chunk_store: ReportingStore
     members: MemberList
@@ -110,22 +111,18 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
         invitations=invitations,
         backend=backend,
         watched_store=watched_store,
+        storage=storage,
         inventory=inventory,
         chunk_store=chunk_store,
         members=members,
         info=NodeInfo(
-            losses=lambda: inventory.losses,
             node=identity.node_id,
             cluster=data_dir.marker.cluster,
             role=role,
             boot=boot,
             config=config,
-            listen="",
-            advertise=(),
-            control="",
             pid=os.getpid(),
             names=names,
-            storage=storage,
             disks=disks,
             kernel=_reported_kernel(role, config, environment),
             automatic_zone=await asyncio.to_thread(has_automatic_zone, state, boot),

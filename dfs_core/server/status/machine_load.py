@@ -16,7 +16,6 @@ from dfs_core.clock import Clock
 from dfs_core.encoding.control_messages import Load
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.jobs import Jobs
-from dfs_core.server.node_info import NodeInfo
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -34,15 +33,17 @@ _COUNTED_TWICE = ("guest", "guest_nice")  # already included in `user` and `nice
 class LoadMeter:
     """Periodically measures the load of the machine, of the disk that holds the data directory, and of this process."""
 
-    def __init__(self, data_dir: Path, info: NodeInfo, clock: Clock) -> None:
-        self._data_dir, self._info, self._clock = data_dir, info, clock
+    def __init__(self, data_dir: Path, listen: str, clock: Clock) -> None:
+        """`listen` is the host and port on which the node listens."""
+        self._data_dir, self._listen, self._clock = data_dir, listen, clock
+        self.load = Load()
         self._counts: dict[str, float] = {}  # the counters at the previous measurement
 
     async def run(self, context: NodeContext, jobs: Jobs) -> None:
-        """Measure the load periodically and publish it in `NodeInfo.load`, until cancelled."""
+        """Measure the load periodically and keep it in `load`, until cancelled."""
         watch = context.watch(0.0)
         while True:
-            self._info.load = await asyncio.to_thread(self.measure, self._clock.now())
+            self.load = await asyncio.to_thread(self.measure, self._clock.now())
             if not jobs.is_watched:
                 await watch.wait(self._clock.now() + IDLE_INTERVAL_S - MEASURE_INTERVAL_S / 2)
             await context.next_beat(MEASURE_INTERVAL_S)
@@ -62,7 +63,7 @@ class LoadMeter:
     def _measured(self, counts: dict[str, float], psutil: Any) -> Load:
         before, self._counts = self._counts, counts
         deltas = {name: max(count - before.get(name, count), 0.0) for name, count in counts.items()}
-        seconds, reported = deltas["seconds"], self._info.load
+        seconds, reported = deltas["seconds"], self.load
         cores = deltas["busy"] + deltas["idle"]
         if not seconds or not cores:
             return reported
@@ -99,7 +100,7 @@ class LoadMeter:
 
         Interfaces are not summed, because a bridge counts the same bytes a second time.
         """
-        on_loopback = self._info.listen.startswith(("127.", "[::1]"))
+        on_loopback = self._listen.startswith(("127.", "[::1]"))
         return _busiest(
             "network", {name: count for name, count in deltas.items() if name.startswith("network lo") == on_loopback}
         )

@@ -14,7 +14,6 @@ from dfs_core.errors import ConfigError
 from dfs_core.limits import GIB
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import Member, check_addresses
-from dfs_core.model.shared_address import SharedAddress
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.creation.cluster_init import init
@@ -167,10 +166,9 @@ async def test_an_address_is_announced_when_the_network_comes_up_or_changes_and_
 
     monkeypatch.setattr(addresses_module, "announced_addresses", lambda *_: tuple(now))
     peers = SimpleNamespace(alive=lambda: frozenset({OTHER.node_id}), notify=notify)
-    facts = SimpleNamespace(boot=1, config=NodeConfig(Path("/data"), listen=V4), listen=V4, advertise=())
-    facts.shared_address = SharedAddress()
+    facts = SimpleNamespace(boot=1, config=NodeConfig(Path("/data"), listen=V4))
     announcer = AddressAnnouncer(context(peers=peers, clock=clock), ME, facts, book)
-    await announcer.announce()
+    await announcer.start(V4)
     running = asyncio.create_task(announcer.run())
     for addresses in ([], ["10.0.0.1:7420"], ["10.0.0.1:7420"], ["192.168.1.7:7420"], []):
         now[:] = addresses
@@ -179,7 +177,7 @@ async def test_an_address_is_announced_when_the_network_comes_up_or_changes_and_
         await clock.sleeping()
     running.cancel()
     assert told == [("10.0.0.1:7420",), ("192.168.1.7:7420",)]
-    assert facts.advertise == AddressRecord.decode(book.own).addresses == ("192.168.1.7:7420",)
+    assert book.own_addresses == AddressRecord.decode(book.own).addresses == ("192.168.1.7:7420",)
 
 
 CLUSTER = ClusterId(b"c" * 16)

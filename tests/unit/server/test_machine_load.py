@@ -44,8 +44,7 @@ def test_the_load_is_the_growth_of_the_counters_since_the_last_measurement(monke
     system, now = System(), 10.0
     monkeypatch.setitem(sys.modules, "psutil", system)
     monkeypatch.setattr(machine_load, "time", SimpleNamespace(process_time=lambda: now / 5))
-    facts = SimpleNamespace(load=Load(), listen=listen)
-    meter = LoadMeter(tmp_path, facts, ManualClock())
+    meter = LoadMeter(tmp_path, listen, ManualClock())
     assert meter.measure(now) == Load()  # nothing to compare with yet
     now += 2.0
     system.cores |= {"user": 8.0, "idle": 95.5, "iowait": 0.5, "guest": 6.0}

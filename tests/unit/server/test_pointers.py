@@ -46,14 +46,13 @@ def known(revision: int, *members: tuple[Identity, str, str]) -> MembersKnown:
 
 @dataclass
 class Kept:
-    """Where a node keeps its pointers; `book()` is one after a start. What it reports is noted."""
+    """Where a node keeps its pointers; `book()` is one after a start."""
 
     state: NodeState
     members: MemberList = field(
         default_factory=lambda: MemberList(known(1, (FULL, "full", "joined"), (VAULT, "vault", "joined")))
     )
     authorities: list[bytes] = field(default_factory=list)
-    told: list[tuple[int, int]] = field(default_factory=list)
 
     def book(self) -> PointerRegistry:
         return PointerRegistry(
@@ -61,7 +60,6 @@ class Kept:
             CLUSTER,
             self.members,
             on_authority_changed=self.authorities.append,
-            on_saved=lambda number, epoch: self.told.append((number, epoch)),
         )
 
 
@@ -76,13 +74,13 @@ async def test_the_newest_pointers_survive_a_restart_and_are_reported_once_saved
         running = asyncio.create_task(book.run())
         book.receive(shared(pointer(1)), own_catalog=False)
         await settle()
-    assert kept.told == [(0, 0)]
+    assert book.saved() == (0, 0)
     for number in range(2, SNAPSHOTS_KEPT + 4):
         book.receive(shared(pointer(number)), own_catalog=False)
     book.receive(shared(pointer(1)), own_catalog=False)
     newest = [pointer(number) for number in range(4, SNAPSHOTS_KEPT + 4)]
     assert (book.pointers, book.to_share()) == (newest, shared(*newest))
-    await advance_until(lambda: kept.told[-1] == (SNAPSHOTS_KEPT + 3, 1))
+    await advance_until(lambda: book.saved() == (SNAPSHOTS_KEPT + 3, 1))
     running.cancel()
     again = kept.book()
     assert (again.pointers, again.epoch, again.authority) == (newest, 1, AUTHORITIES[0])

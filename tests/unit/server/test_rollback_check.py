@@ -15,6 +15,7 @@ from dfs_core.problems.released_texts import REMOVED, decode_refusal
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.members.rollback_check import CHECK_INTERVAL_S, EXPELLED_CHECKS, SAVE_PERIOD_S, RollbackCheck
 from dfs_core.server.members.surplus_copy_grace import DOCUMENT, OFTEN_RETURNS, ReturnGrace
+from dfs_core.server.node_info import LatestReports
 from dfs_core.transport.hello import Hello
 from dfs_core.util.changes import Changes
 from tests.support.clock import ManualClock
@@ -31,7 +32,7 @@ class Bench:
 
     def __init__(self, state):
         self.state = state
-        self.facts: Any = SimpleNamespace(node=ME, role="full", boot=5, reports={}, alarms=[], met_voters=None)
+        self.facts: Any = SimpleNamespace(node=ME, role="full", boot=5, reports=LatestReports())
         roles = {ME: "full", OTHER: "full", THIRD: "full", VAULT: "vault"}
         records = [MemberRecord(node.digest, b"", role, "", 1, "joined", [], 1) for node, role in roles.items()]
         self.members = MemberList(MembersKnown(1, 3, records))
@@ -56,7 +57,7 @@ class Bench:
 
     def report(self, node, boot=1, log_term=0, applied=0, met=None):
         report = SimpleNamespace(boot=boot, log_term=log_term, applied=applied, met=met or [])
-        self.facts.reports[node] = report
+        self.facts.reports.of_peers[node] = report
         self.changes.notify()
         self.standing.read_reports(self)
 

@@ -84,7 +84,8 @@ async def test_a_damaged_index_is_quarantined_and_recreated(tmp_path):
 async def test_the_vault_raises_alarms_for_mass_deletion_a_full_disk_isolation_and_missing_snapshots(tmp_path):
     clock, near, full = ManualClock(), set[NodeId](), NodeId(b"f" * 32)
     peers = SimpleNamespace(alive=lambda: near)
-    facts = SimpleNamespace(node=ME, hold_s=-1.0, alarms=[], snapshot=1)
+    facts = SimpleNamespace(node=ME)
+    snapshot = 1
     records = [
         MemberRecord(node.digest, b"", role, "", CAPACITY_BYTES, "joined", [])
         for node, role in ((ME, "vault"), (full, "full"))
@@ -95,7 +96,11 @@ async def test_the_vault_raises_alarms_for_mass_deletion_a_full_disk_isolation_a
         chunks = MemoryChunkStore()
         store = await with_hold(chunks, folder, NodeConfig(tmp_path), clock)
         hold = VaultHold(
-            context(node=ME, events=events, clock=clock, members=members, peers=peers), store, facts, store
+            context(node=ME, events=events, clock=clock, members=members, peers=peers),
+            store,
+            facts,
+            store,
+            lambda: snapshot,
         )
 
         async def told(seconds=0.0, node=full):
@@ -107,7 +112,7 @@ async def test_the_vault_raises_alarms_for_mass_deletion_a_full_disk_isolation_a
             await hold.find_problems()
             return " | ".join([each.text for each in hold.problems()])
 
-        assert await told() == "" and facts.hold_s == HOLD_S_DEFAULT
+        assert await told() == "" and hold.facts().hold_s == HOLD_S_DEFAULT
         store.index.hold({Address.of(b"snapshots"): SNAPSHOTS_BYTES}, store.up_s)
         assert await told(1) == "", "superseded snapshots are deleted all the time"
         store.index.hold({Address.of(b"files"): SNAPSHOTS_BYTES}, store.up_s)
@@ -118,7 +123,7 @@ async def test_the_vault_raises_alarms_for_mass_deletion_a_full_disk_isolation_a
         store.set_capacity(CAPACITY_BYTES)
         assert await told(DAY_S - 60) == ""
         assert "no new catalog snapshot for two days" in await told(60)
-        facts.snapshot = 2
+        snapshot = 2
         assert await told() == ""
         assert "no full node" in await told(3601, ME)
         assert await told() == ""
@@ -134,9 +139,9 @@ async def test_a_vault_finds_all_snapshots_among_its_chunks(tmp_path, packed_byt
         chunks = await FileChunkStore.open(tmp_path, packed_bytes=packed_bytes)
         await chunks.put_many([*roots.items(), (Address.of(b"another"), b"another")])
         store = await with_hold(chunks, folder, NodeConfig(tmp_path), clock)
-        facts = SimpleNamespace(node=ME, snapshot=0, alarms=[], config=NodeConfig(tmp_path))
+        facts = SimpleNamespace(node=ME, config=NodeConfig(tmp_path))
         alone = {"members": MemberList(MembersKnown(1, 3, [])), "peers": SimpleNamespace(alive=frozenset)}
-        hold = VaultHold(context(events=EventBus(clock), clock=clock, **alone), store, facts, store)
+        hold = VaultHold(context(events=EventBus(clock), clock=clock, **alone), store, facts, store, lambda: 0)
         finding = asyncio.create_task(hold.run())
         await advance_until(lambda: clock.advance(1) or store.index.arrival_files.are_complete)
         assert {root.address for root in read_roots(tmp_path / HELD_NAME)} == roots.keys()
@@ -147,10 +152,12 @@ async def test_a_vault_finds_all_snapshots_among_its_chunks(tmp_path, packed_byt
 async def test_snapshots_that_came_before_the_hold_are_recorded_at_the_start(tmp_path):
     clock, chunks, root = ManualClock(), MemoryChunkStore(), b"dfsN1 and what follows"
     await chunks.put(Address.of(root), root)
-    facts = SimpleNamespace(alarms=[])
+    facts = SimpleNamespace()
     with DataDir.open(made(tmp_path, FORMAT_DELETION_HOLD)) as folder:
         store = await with_hold(chunks, folder, NodeConfig(tmp_path), clock)
-        hold = VaultHold(context(events=EventBus(clock), clock=clock, members=None, peers=None), store, facts, store)
+        hold = VaultHold(
+            context(events=EventBus(clock), clock=clock, members=None, peers=None), store, facts, store, lambda: 0
+        )
         for _ in range(2):
             await hold.record_known_roots({Address.of(root): len(root), Address.of(b"on another vault"): 100})
             (found,) = read_roots(tmp_path / HELD_NAME)
