@@ -40,8 +40,12 @@ _OFFLINE = "offline"  # only times the absence of an intermittent node
 
 # The cluster remembers these about a machine, so they can be observed while it is off.
 _REMEMBERED = ("folder_failing", "folder_waiting")
-# How long a node needs after its start to find these again.
-_FOUND_AFTER_S = {node_kinds.TASK_FAILING.name: FAILING_S + 2 * RETRY_S, node_kinds.KEY_FILE_UNUSABLE.name: 180.0}
+# How long a node needs after its start to find its problems again. It sends its first report before its parts run.
+_FOUND_AFTER_S = {
+    **dict.fromkeys(NODE_KINDS, 5.0),
+    node_kinds.TASK_FAILING.name: FAILING_S + 2 * RETRY_S,
+    node_kinds.KEY_FILE_UNUSABLE.name: 180.0,
+}
 
 
 class _Topic(NamedTuple):
@@ -152,11 +156,13 @@ class Observer:
         context = self._context
         here = context.events.name_nodes(context.node.short)
         members = [each for each in context.members.layout.members if each.is_node and each.node in self._silences]
-        missing = [each.node.short for each in members if not each.is_intermittent]
-        summary = f"{here} cannot reach {context.events.name_nodes(some_names(missing))}, and so has no majority"
+        missing = context.events.name_nodes(
+            some_names([each.node.short for each in members if not each.is_intermittent])
+        )
+        summary = f"{here} cannot reach {missing}, and so has no majority"
         since_ms = earliest_start(each for each in self._health.problems if each.kind == health_kinds.NO_MAJORITY.name)
         text = dated_text(summary, since_ms, "check those machines, and the network between them")
-        resolved = f"{here} has a majority again"
+        resolved = f"{here}, which could not reach {missing}, has a majority again"
         delay_s = self._delays_s[Delay.SHORT]
         yield MAJORITY, Condition(health_kinds.NO_MAJORITY.name, text, summary, resolved, delay_s, is_absence=True)
 

@@ -215,7 +215,7 @@ async def test_a_node_without_a_majority_says_only_whom_it_misses_and_stops_the_
     assert "force-quorum" in (await listed(own_world.node, "no_majority"))[0].remedy.text
     assert not await listed(own_world.node, "backup_overdue")
     await own_world.start("n2")
-    await advance_until(lambda: beats and "n1 has a majority again" in str(sent))
+    await advance_until(lambda: beats and "n1, which could not reach n2, n3, has a majority again" in str(sent))
 
 
 async def test_a_laptop_on_a_trip_sends_nothing_and_its_long_absence_outlasts_a_restart(own_world, internet):
