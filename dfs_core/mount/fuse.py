@@ -28,9 +28,11 @@ _log = logging.getLogger(__name__)
 
 _LOOKUP, _FORGET, _GETATTR, _READLINK, _OPEN, _READ, _STATFS, _RELEASE = 1, 2, 3, 5, 14, 15, 17, 18
 _INIT, _OPENDIR, _READDIR, _RELEASEDIR, _ACCESS, _INTERRUPT, _BATCH_FORGET = 26, 27, 28, 29, 34, 36, 42
+_READDIRPLUS = 44
 _NOTIFY_INVAL_ENTRY = 3
 _PROTOCOL = 7, 28
 _ASYNC_READ, _PARALLEL_DIROPS, _MAX_PAGES, _CACHE_SYMLINKS = 1 << 0, 1 << 18, 1 << 22, 1 << 23
+_DO_READDIRPLUS = 1 << 13  # always: the kernel's adaptive mode hardly ever asks for attributes in a large directory
 _FOPEN_KEEP_CACHE = 1 << 1
 
 _IN_HEADER = struct.Struct("=IIQQ16x")  # length, opcode, request id, inode
@@ -39,6 +41,7 @@ _INIT_IN = struct.Struct("=IIII")  # major, minor, read-ahead, flags
 _INIT_OUT = struct.Struct("=IIIIHHIIH34x")  # the same, two queue limits, write size, time resolution, pages
 _ATTRIBUTES = struct.Struct("=QQQqqqIIIIIIIII4x")
 _ENTRY_OUT = struct.Struct("=QQQQII")  # inode, generation, validity of name and attributes in s, then in ns
+_NO_ENTRY = bytes(_ENTRY_OUT.size + _ATTRIBUTES.size)  # the kernel looks such a name up when it needs it
 _ATTRIBUTES_OUT = struct.Struct("=QI4x")
 _OPEN_OUT = struct.Struct("=QI4x")  # handle, flags
 _READ_IN = struct.Struct("=QQI")  # handle, offset, size
@@ -103,6 +106,7 @@ class FuseServer:
             _RELEASE: self._release,
             _OPENDIR: self._opendir,
             _READDIR: self._readdir,
+            _READDIRPLUS: self._readdirplus,
             _RELEASEDIR: self._releasedir,
             _STATFS: self._statfs,
         }
@@ -170,7 +174,7 @@ class FuseServer:
 
     async def _init(self, inode: int, body: bytes) -> _Reply:
         _, _, read_ahead, offered = _INIT_IN.unpack_from(body)
-        flags = offered & (_ASYNC_READ | _PARALLEL_DIROPS | _MAX_PAGES | _CACHE_SYMLINKS)
+        flags = offered & (_ASYNC_READ | _PARALLEL_DIROPS | _MAX_PAGES | _CACHE_SYMLINKS | _DO_READDIRPLUS)
         return [_INIT_OUT.pack(*_PROTOCOL, read_ahead, flags, 64, 48, 4096, 1, 256)]
 
     # -- names and attributes
@@ -183,7 +187,8 @@ class FuseServer:
             size, modified_ns = 0, node.modified_ns
             changed_ns = modified_ns
         accessed_ns = MARK_NS if stat.S_ISLNK(node.mode) else modified_ns  # uploads must not follow a stored symlink
-        seconds, nanoseconds = zip(*(divmod(ns, 10**9) for ns in (accessed_ns, modified_ns, changed_ns)), strict=True)
+        seconds = accessed_ns // 10**9, modified_ns // 10**9, changed_ns // 10**9
+        nanoseconds = accessed_ns % 10**9, modified_ns % 10**9, changed_ns % 10**9
         blocks, links, device = -(-size // 512), 1, 0  # for a directory, one link means "subdirectories not counted"
         return _ATTRIBUTES.pack(
             node.inode, size, blocks, *seconds, *nanoseconds, node.mode, links, *self._owner, device, BLOCK_BYTES
@@ -206,9 +211,15 @@ class FuseServer:
         node = self._inodes.add_reference(await self._directory(inode).lookup(os.fsdecode(name)))
         if isinstance(node, Directory):
             await node.refresh()
+        self._drop_surplus()
+        return [self._entry(node)]
+
+    def _entry(self, node: Node) -> bytes:
+        return _ENTRY_OUT.pack(node.inode, 0, 0, 0, _VALID_NS, _VALID_NS) + self._attributes(node)
+
+    def _drop_surplus(self) -> None:
         if surplus := self._inodes.surplus():
             self._start(asyncio.to_thread(self._drop_names, surplus))
-        return [_ENTRY_OUT.pack(node.inode, 0, 0, 0, _VALID_NS, _VALID_NS), self._attributes(node)]
 
     async def _getattr(self, inode: int, body: bytes) -> _Reply:
         node = self._inodes[inode]
@@ -265,16 +276,37 @@ class FuseServer:
         return [_OPEN_OUT.pack(handle, 0)]
 
     async def _readdir(self, inode: int, body: bytes) -> _Reply:
-        handle, offset, size = _READ_IN.unpack_from(body)
-        entries = await self._directories[handle].entries_from(offset, size // (_DIRENT.size + 8))
-        reply = bytearray()
+        return [b"".join(record for _, record in await self._next_records(body, 0))]
+
+    async def _readdirplus(self, inode: int, body: bytes) -> _Reply:
+        """List the files with their attributes, which saves a lookup of each. A folder's may need a request."""
+        directory = self._directory(inode)
+        records = await self._next_records(body, len(_NO_ENTRY))
+        first = next((entry.version for entry, _ in records if entry.version), None)
+        is_current = first is not None and directory.is_current(first)  # a program may take long to read a directory
+        parts = []
+        for entry, record in records:
+            if is_current and entry.version:
+                file = File(directory, entry.name, entry.version, entry.inode)
+                parts += self._entry(self._inodes.add_reference(file)), record
+            else:
+                parts += _NO_ENTRY, record
+        self._drop_surplus()
+        return [b"".join(parts)]
+
+    async def _next_records(self, body: bytes, extra_bytes: int) -> list[tuple[DirectoryEntry, bytes]]:
+        """Return the entries of one batch that fit into the reply with `extra_bytes` each, and their records."""
+        handle, offset, room = _READ_IN.unpack_from(body)
+        entries = await self._directories[handle].entries_from(offset, room // (extra_bytes + _DIRENT.size + 8))
+        records = []
         for following, entry in enumerate(entries, offset + 1):
             name = os.fsencode(entry.name)
             record = _DIRENT.pack(entry.inode, following, len(name), entry.kind >> 12) + name + bytes(-len(name) % 8)
-            if len(reply) + len(record) > size:
+            room -= extra_bytes + len(record)
+            if room < 0:
                 break
-            reply += record
-        return [memoryview(reply)]
+            records.append((entry, record))
+        return records
 
     async def _releasedir(self, inode: int, body: bytes) -> _Reply:
         _count_handle(self._directories.pop(*_U64.unpack_from(body)).directory, -1)

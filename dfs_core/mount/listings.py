@@ -89,6 +89,12 @@ class Listings:
             yield {name: item for name, item in page.items.items() if name > after}
             after = page.last
 
+    def is_current(self, place: Place, version: Version) -> bool:
+        """Return whether the batch that contained `version` is still right about all its names. Sends no request."""
+        name = version.key.removeprefix(place.prefix)
+        page = self._table.covering(place, name)
+        return page is not None and page.items.get(name) is version and page.is_current()
+
     def files_near(self, place: Place, name: str) -> list[Version]:
         """Return the other files in the page of `name`, beginning with those after it. Sends no request."""
         page = self._table.covering(place, name)

@@ -64,11 +64,12 @@ class RelativeView(View):
 
 
 class DirectoryEntry(NamedTuple):
-    """A line of a directory listing. `kind` is the file type part of a mode."""
+    """A line of a directory listing. `kind` is the file type part of a mode, and a directory has no `version`."""
 
     name: str
     inode: int
     kind: int
+    version: Version | None = None
 
 
 class Node:
@@ -86,10 +87,11 @@ class File(Node):
 
     __slots__ = ("version",)
 
-    def __init__(self, parent: Directory, name: str, version: Version) -> None:
+    def __init__(self, parent: Directory, name: str, version: Version, inode: int = 0) -> None:
+        """`inode` saves computing that number again."""
         kind = _kind_of(version)
         mode = kind | (0o777 if kind == stat.S_IFLNK else permissions(version.mode))
-        super().__init__(parent, name, parent.inode_of(name, version), mode, parent.view)
+        super().__init__(parent, name, inode or parent.inode_of(name, version), mode, parent.view)
         self.version = version
 
 
@@ -121,6 +123,10 @@ class Directory(Node, ABC):
     async def refresh(self) -> None:
         """Bring `mode` up to date."""
 
+    def is_current(self, version: Version) -> bool:
+        """Return whether lookups would still find the files of the batch that listed `version`. Sends no request."""
+        return False
+
     def inode_of(self, name: str, version: Version | None = None) -> int:
         """Return the inode number of a child. It depends only on the path and the version, so it needs no table."""
         identity = f"{self.inode}/{name}/{version.number}/{version.stored_ms}" if version else f"{self.inode}/{name}"
@@ -128,7 +134,8 @@ class Directory(Node, ABC):
 
     def entry_for(self, name: str, version: Version | None = None) -> DirectoryEntry:
         """Return the listing's line for a version, or else for a subdirectory."""
-        return DirectoryEntry(name, self.inode_of(name, version), _kind_of(version) if version else stat.S_IFDIR)
+        kind = _kind_of(version) if version else stat.S_IFDIR
+        return DirectoryEntry(name, self.inode_of(name, version), kind, version)
 
 
 class Folder(Directory):
@@ -165,6 +172,9 @@ class Folder(Directory):
                 for part, item in batch.items()
                 if not is_folder_entry(part, item)
             ]
+
+    def is_current(self, version: Version) -> bool:
+        return self.listings.is_current(Place(self.prefix, self.view.use()), version)
 
     async def refresh(self) -> None:
         if self.prefix and not isinstance(self.parent, Folder):  # a lookup in the parent does this for the others

@@ -472,3 +472,35 @@ def test_other_users_read_one_folder_as_far_as_its_permissions_allow_and_not_its
     assert b"only users who may enter" in mounts.processes[shared].stdout.readline()
     assert readable_by_nobody(shared) == ["new/from a phone"] and not (shared / ".history").exists()
     assert readable_by_nobody(mounts.start("films", *node.option)) == []
+
+
+def reads_of(process):
+    """Return the number of read calls of a process. A mount makes at least one for each request of the kernel."""
+    return int(re.search(r"syscr: (\d+)", Path(f"/proc/{process.pid}/io").read_text())[1])
+
+
+def test_a_listing_with_attributes_costs_the_kernel_no_request_for_each_file(node, mounts):
+    node.store_many({f"sized/{number:03}": bytes(number) for number in range(400)})
+    mounted = mounts.start("sized", *node.option)
+
+    def list_with_few_requests():
+        before = reads_of(mounts.processes[mounted])
+        assert [entry.stat().st_size for entry in os.scandir(mounted)] == list(range(400))
+        return reads_of(mounts.processes[mounted]) - before < 200
+
+    def list_after_the_attributes_have_expired():
+        time.sleep(0.3)
+        return list_with_few_requests()
+
+    eventually_sync(list_after_the_attributes_have_expired)  # on a busy machine, they can expire before they are used
+
+
+def test_a_slow_listing_brings_back_no_replaced_version(node, mounts):
+    node.store_many({f"slow/{number:04}{'x' * 200}": b"old" for number in range(1500)} | {"slow/last": b"old"})
+    mounted = mounts.start("slow", *node.option)
+    with os.scandir(mounted) as entries:
+        next(entries)
+        node.store("slow/last", b"newer")
+        eventually_sync(lambda: (mounted / "last").read_bytes() == b"newer")
+        assert [entry.name for entry in entries][-1] == "last"
+        assert (mounted / "last").read_bytes() == b"newer"
