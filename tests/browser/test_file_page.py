@@ -477,3 +477,13 @@ async def test_a_key_that_may_only_read_is_offered_no_changes(world, page, key):
         "[...front().querySelectorAll('button')].map(one => one.textContent)", ["Select", "Download", "Share"]
     )
     assert "Upload" not in await page.value("document.body.innerText")
+
+
+async def test_a_later_visit_asks_for_no_file_of_the_page(page, world, key):
+    await world.put("note.txt", data=b"tea")
+    for _ in range(2):
+        await page.load(login_link(page.url, key))
+        await page.lists("note.txt")
+    files = await page.value("performance.getEntriesByType('resource').filter(({name}) => name.includes('/.page/'))")
+    assert len(files) > 30
+    assert [file["name"] for file in files if file["transferSize"] and not file["name"].endswith(".svg")] == []

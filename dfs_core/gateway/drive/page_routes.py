@@ -1,4 +1,4 @@
-"""What the file page needs besides WebDAV: its static files, listings as JSON, history and archives."""
+"""What the file page needs besides WebDAV: listings as JSON, history and archives."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
-from importlib import resources
 
 from aiohttp import web
 
@@ -24,48 +23,14 @@ from dfs_core.gateway.drive.name_search import Words, search
 from dfs_core.gateway.drive.paths import is_shown, name_of, parent_of
 from dfs_core.gateway.drive.permissions import Permissions
 from dfs_core.gateway.drive.picture_route import picture
-from dfs_core.gateway.drive.responses import CSP, JSON, PROTECTION, json_reply, reply, send_file, send_texts, send_zip
+from dfs_core.gateway.drive.responses import JSON, json_reply, reply, send_file, send_texts, send_zip
 from dfs_core.gateway.drive.selections import Selections, read_selection, selected_paths
 from dfs_core.gateway.drive.space import room_for_page, space_for_page
 from dfs_core.gateway.drive.undeletion import Undeletion
-from dfs_core.gateway.metadata import etag_of, matches
+from dfs_core.gateway.metadata import etag_of
 from dfs_core.gateway.spool import Spool
 
 DELETED_PER_PAGE = 500
-_PAGE_POLICY = (
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self' blob:;"
-    " connect-src 'self'; frame-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none';"
-    " require-trusted-types-for 'script'"
-)
-_STATIC_TYPES = {
-    "html": "text/html; charset=utf-8",
-    "css": "text/css; charset=utf-8",
-    "js": "text/javascript; charset=utf-8",
-    "svg": "image/svg+xml",
-}
-
-
-class StaticFiles:
-    """The files of the page, which need no login."""
-
-    def __init__(self) -> None:
-        self._by_url: dict[str, tuple[bytes, dict[str, str]]] = {}
-        folder = resources.files(__package__) / "page"
-        for file in folder.iterdir() if folder.is_dir() else ():
-            if kind := _STATIC_TYPES.get(file.name.rpartition(".")[2]):
-                content = file.read_bytes()
-                etag = f'"{hashlib.sha256(content).hexdigest()[:32]}"'
-                headers = PROTECTION | {CSP: _PAGE_POLICY, "content-type": kind, "etag": etag}
-                self._by_url["/" if file.name == "index.html" else f"/.page/{file.name}"] = content, headers
-
-    def response(self, request: web.BaseRequest, url: str) -> web.Response | None:
-        """Return the response if the request reads `url` and that is one of the files, or else None."""
-        if request.method not in ("GET", "HEAD") or url not in self._by_url:
-            return None
-        content, headers = self._by_url[url]
-        if matches(request.headers.get("if-none-match", ""), headers["etag"]):
-            return web.Response(status=304, headers=headers)
-        return web.Response(headers=headers, body=content)
 
 
 async def session(permissions: Permissions) -> web.Response:
@@ -92,7 +57,8 @@ async def _list(request: DriveRequest) -> web.StreamResponse:
                 separator = ","
         yield "]}"
 
-    return await send_texts(request.http, 200, JSON, document())
+    # A listing holds no token and repeats nothing of its request, so its compressed length reveals no secret (BREACH).
+    return await send_texts(request.http, 200, JSON, document(), compress=True)
 
 
 async def _head(request: DriveRequest, folders: set[str]) -> dict[str, object]:

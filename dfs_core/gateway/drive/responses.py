@@ -12,6 +12,7 @@ import mimetypes
 from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing
 from email.utils import formatdate
+from typing import TypeVar
 from urllib.parse import quote
 
 from aiohttp import web
@@ -52,6 +53,8 @@ _INLINE = {  # by extension; a table of its own, because that of `mimetypes` dif
 }
 PART_CHARS = 128 * 1024
 
+_Response = TypeVar("_Response", bound=web.StreamResponse)
+
 log = logging.getLogger("dfs.drive")
 
 
@@ -77,6 +80,14 @@ def reply(status: int, text: str = "", kind: str = TEXT, headers: Mapping[str, s
 
 def json_reply(value: object) -> web.Response:
     return reply(200, json.dumps(value), JSON)
+
+
+def compressed(request: web.BaseRequest, response: _Response) -> _Response:
+    """Compress `response` if the client accepts that. It must not hold a secret beside text of an attacker's choice."""
+    response.headers["vary"] = "accept-encoding"
+    if "gzip" in request.headers.get("accept-encoding", ""):
+        response.enable_compression(web.ContentCoding.gzip)
+    return response
 
 
 async def send_file(request: web.BaseRequest, path: str, entry: KeyEntry, result: S3Response) -> web.StreamResponse:
@@ -112,7 +123,9 @@ async def send_zip(
     return await _send_stream(request, web.StreamResponse(headers=headers), blocks)
 
 
-async def send_texts(request: web.BaseRequest, status: int, kind: str, texts: AsyncIterator[str]) -> web.StreamResponse:
+async def send_texts(
+    request: web.BaseRequest, status: int, kind: str, texts: AsyncIterator[str], *, compress: bool = False
+) -> web.StreamResponse:
     """Send a document of any length in bounded memory. An error in its first part still gets its own status."""
 
     async def next_part() -> str:
@@ -129,9 +142,10 @@ async def send_texts(request: web.BaseRequest, status: int, kind: str, texts: As
 
     async with aclosing(texts):  # type: ignore[type-var]
         if len(first := await next_part()) < PART_CHARS:
-            return reply(status, first, kind)
+            whole = reply(status, first, kind)
+            return compressed(request, whole) if compress else whole
         response = web.StreamResponse(status=status, headers=PROTECTION | {"content-type": kind})
-        return await _send_stream(request, response, blocks(first))
+        return await _send_stream(request, compressed(request, response) if compress else response, blocks(first))
 
 
 async def _send_stream(

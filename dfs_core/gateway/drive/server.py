@@ -22,6 +22,7 @@ from dfs_core.gateway.drive import (
     link_visits,
     lock_methods,
     login,
+    page_files,
     page_routes,
     properties,
     webdav,
@@ -87,7 +88,7 @@ class Drive:
     def __init__(self, client: Client, *, thumbnails: bool = True, url: str = "") -> None:
         """`url` is the public address, without which members cannot create links."""
         self._client, self._dispatcher, self._logins = client, S3Dispatcher(client), login.Logins(client)
-        self._locks, self._static = Locks(), page_routes.StaticFiles()
+        self._locks, self._static = Locks(), page_files.StaticFiles()
         self._in_flight, self._failed_uploads = 0, FailedUploads()
         self._thumbnails = Thumbnails(enabled=thumbnails)
         self._routes = (
