@@ -53,7 +53,7 @@ _CONFINED = (
     "RestrictRealtime=yes",
     "RestrictSUIDSGID=yes",
     "SystemCallArchitectures=native",
-    "SystemCallFilter=@system-service",
+    "SystemCallFilter=@system-service mincore",  # `disk/direct_io.py` asks whether a file is in the page cache
     "SystemCallErrorNumber=EPERM",
 )
 

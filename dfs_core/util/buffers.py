@@ -1,7 +1,8 @@
 """Allocate the buffers for chunk data, and recycle the large ones.
 
 New pages cost more CPU time than decrypting into them. A large buffer is therefore reused, and consists of huge pages
-where Linux has them. It begins at a page boundary, as direct I/O requires.
+where Linux has them. It begins at a page boundary, as direct I/O requires. A forked child gets zeros in its
+place: while a page is shared copy-on-write, a direct read into it can be lost (open(2)).
 
 A buffer is recycled only when its last view is gone, so no code can use it for too long, not even the thread of a
 cancelled call. Callers limit the buffers in use with a `Budget`; this module limits the free ones.
@@ -20,6 +21,7 @@ from dfs_core.limits import MIB
 LARGE_BYTES_MIN = MIB  # malloc serves smaller buffers well enough
 FREE_BUFFERS_MAX = 8
 _HUGE_PAGE_BYTES = 2 * MIB
+_MADV_WIPEONFORK = 18  # with MADV_DONTFORK, a child would crash on the first recycled buffer
 
 # The most recently used first. A lock could deadlock in a finalizer, and single calls of a deque need none.
 _free: deque[mmap.mmap] = deque(maxlen=FREE_BUFFERS_MAX)
@@ -69,6 +71,8 @@ def _take_free(capacity: int) -> mmap.mmap | None:
 def _new_mapping(size: int) -> mmap.mmap:
     mapping = mmap.mmap(-1, _capacity(size), mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
     if sys.platform == "linux":
+        with suppress(OSError):  # Linux before 4.14
+            mapping.madvise(_MADV_WIPEONFORK)
         huge_bytes = size - size % _HUGE_PAGE_BYTES
         with suppress(AttributeError, OSError):  # Python or the kernel was built without huge pages
             mapping.madvise(mmap.MADV_HUGEPAGE, 0, huge_bytes)

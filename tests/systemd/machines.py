@@ -40,6 +40,7 @@ PROGRAMS = {  # each with its Debian package
     "ip": "iproute2",
     "mkfs.ext4": "e2fsprogs",
     "nsenter": "util-linux",
+    "fincore": "util-linux-extra",
     "ar": "binutils",
     "git": "git",
     "chromium": "chromium",
@@ -242,6 +243,11 @@ class Machine:
         except psutil.NoSuchProcess:
             pass  # systemd-nspawn starts short-lived children before systemd
         raise AssertionError(f"{self.name} is not running")
+
+    @property
+    def root(self) -> str:
+        """The path at which the host sees the machine's files while it runs."""
+        return f"/proc/{self._systemd().pid}/root"
 
     def wait_until_off(self) -> int | None:
         return self._nspawn.wait(PATIENCE_S) if self._nspawn else None

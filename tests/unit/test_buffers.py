@@ -2,6 +2,8 @@
 
 import io
 import os
+import subprocess
+import sys
 
 import pytest
 
@@ -51,3 +53,17 @@ async def test_a_short_upload_shows_no_earlier_content():
     content = os.urandom(5000)
     with await ClientMemory(4 * MIB, 4 * MIB, None).receive(Source(content), 2 * MIB, None) as section:
         assert bytes(section.buffer) == content.ljust(2 * MIB, b"\0")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="direct I/O is used only on Linux")
+def test_a_forked_child_shares_no_page_of_a_buffer_and_can_still_use_it():
+    program = """if True:
+        import os
+        from dfs_core.util.buffers import recycled_buffer
+        buffer = recycled_buffer(2 << 20)
+        buffer[0] = 7
+        if not os.fork():
+            os._exit(buffer[0])
+        print(os.wait()[1], buffer[0])
+    """
+    assert subprocess.check_output([sys.executable, "-c", program], text=True).split() == ["0", "7"]
