@@ -71,6 +71,10 @@ class Operator:
             raise ConfigError(Explanation(problem, advice, ": ")) from error
 
     @property
+    def node_id(self) -> NodeId:
+        return self._identity.node_id
+
+    @property
     def members(self) -> MembersKnown:
         """The newest known member list."""
         return self._record.members
@@ -132,6 +136,14 @@ class Operator:
                     return await self.dial(timeout_s=timeout_s, others=True)
             raise
 
+    async def dial_besides(self, node: NodeId | None, *, timeout_s: float) -> Link:
+        """Connect to a full node other than `node`. Raises PeerUnreachable if none responds."""
+
+        def is_other(link: Link) -> bool:
+            return link.role == "full" and link.peer != node
+
+        return await self._dial_any(self.candidates("", others=True), timeout_s, is_other)
+
     async def follow_members(self, link: Callable[[], Link], timeout_s: float) -> NoReturn:
         """Keep the member list up to date through `link()`, so that the client can use nodes that join later."""
         while True:
@@ -142,7 +154,9 @@ class Operator:
         with contextlib.suppress(PeerUnreachable):
             await (await self._dial_any(addresses, timeout_s)).close()
 
-    async def _dial_any(self, candidates: list[str], timeout_s: float) -> Link:
+    async def _dial_any(
+        self, candidates: list[str], timeout_s: float, is_wanted: Callable[[Link], bool] = lambda _: True
+    ) -> Link:
         failure: DfsError = PeerUnreachable(
             "the cluster", "no node's network address is known; give one with --connect HOST:PORT"
         )
@@ -150,10 +164,14 @@ class Operator:
         async def dial(each: str) -> Link | None:
             nonlocal failure
             try:
-                return await self._dial(each, timeout_s)
+                link = await self._dial(each, timeout_s)
             except PeerUnreachable as error:
                 failure = _operator_error(each, error)
                 return None
+            if is_wanted(link):
+                return link
+            link.drop("another node is needed")
+            return None
 
         link = await first_link(partial(dial, each) for each in candidates)
         if link is None:

@@ -81,6 +81,10 @@ async def preview_removal(
 
     Without `force`, this waits a while if the cluster cannot tell yet which files would be lost.
     """
+    if peer.liveness == "self" and (other := await client._client_for_own_removal()):
+        async with other:  # the kind of node that `remove_member` will use
+            seen = next((each for each in await other.peers() if each.node == peer.node), peer)
+            return await preview_removal(other, seen, on_progress, force=force)
     changes = [MemberChange(peer.node, state="removed")]
     layout = await client.preview_layout(changes, on_progress=on_progress)
     for _ in range(COUNT_RETRIES):

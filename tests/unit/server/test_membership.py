@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
+from dfs_core.client import Client
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.invitation import Invitation, redeem_proof
 from dfs_core.crypto.secrets import ClusterSecrets
@@ -20,6 +21,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.replication.log.member_admission import TimedInvitations
 from dfs_core.replication.log.member_list import MemberList
+from dfs_core.server.creation.cluster_join import join
 from dfs_core.server.members.membership import NAMED_MAX, ClusterApi, RemovalCheck
 from dfs_core.server.node_names import NameRegistry
 from tests.support.context import context
@@ -38,6 +40,20 @@ async def test_a_node_removes_neither_itself_nor_unknown_nodes(world):
     with world.without_leader() as asked, pytest.raises(InvalidInput):
         await world.client.remove_member("attic")
     asked.assert_awaited()  # the node looks first who is a member now
+
+
+async def test_an_operator_removes_its_own_node_through_another_full_node(own_world):
+    folder, first = own_world.place / "laptop", own_world.node
+    await asyncio.to_thread(join, await first.invite("operator", 600.0), folder)
+    async with Client.connect_tls(folder) as laptop:
+        with pytest.raises(Refused, match="only another full node"):
+            await laptop.remove_member(str(first.node_id), force=True)
+    second = await own_world.join("full")
+    await (await Client.connect_tls(folder)).close()  # the operator learns of the new node
+    place = ("--connect", str(second.ready_line["listen"]), "--operator-dir", str(folder))
+    code, output = await own_world.run("remove", second.node_id.short, *place)
+    assert code == 0, output
+    assert [peer.node for peer in await own_world.client.peers()] == [str(first.node_id)]
 
 
 async def test_the_event_of_an_invitation_does_not_contain_the_invitation(world):
