@@ -54,7 +54,7 @@ PERMISSION_NEEDED = dict.fromkeys(
     ("store", "store_these", "new_name", "new_folder", "paste", "remove", "rename", "duplicate", "restore"), "store"
 ) | dict.fromkeys(
     (
-        *("copies", "drain", "remove_node", "disconnect", "ban", "free_space", "free_selected"),
+        *("copies", "drain", "remove_node", "rename_node", "disconnect", "ban", "free_space", "free_selected"),
         *("revoke", "share", "share_folders", "add_access", "resume_link"),
     ),
     "manage",
@@ -184,6 +184,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("operators", "", "Operators", "list the operators, or remove one"),
         ReadAction("disks", "", "Disks", "add, replace or remove a disk of the node"),
         ReadAction("autolock", "", "Autolock", "encrypt the node, in case it is stolen"),
+        Action("rename_node", "", "Rename machine", "give the node another name"),
         Action("disconnect", "", "Disconnect", "drop the connection; the nodes reconnect", _PEERS),
         Action("ban", "", "Ban", "block this connection for a while, or lift the ban", _PEERS),
     ),
@@ -332,8 +333,8 @@ FIRST_HINTS: dict[str, tuple[str, ...]] = {
     TWO_PANES: ("across", "compare", "synchronise", "mark", "retrieve", "look", "filter", "machine", "remove"),
     MACHINE: ("across", "compare", "synchronise", "mark", "store_these", "look_here", "filter", "machine", "sort"),
     "keys": (
-        *("retrieve", "look", "filter", "new_name", "remove", "file_actions", "mark", "cut", "paste", "new_folder"),
-        *("undo", "share", "history", "machine", "folders", "sort", "copy"),
+        *("retrieve", "look", "filter", "share", "remove", "file_actions", "new_name", "mark", "cut", "paste"),
+        *("new_folder", "undo", "history", "machine", "folders", "sort", "copy"),
     ),
     "transfers": ("hold", "cancel", "retry", "filter", "menu", "mark", "open", "transfer_detail"),
     **dict.fromkeys(("logs", "timeline", "activity"), ("filter", "kind_after", "level", "node_lines", "menu", "copy")),

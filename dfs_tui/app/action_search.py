@@ -40,6 +40,7 @@ SYNONYMS: Mapping[str, str] = {
     "alerts": "notifications notify mail email webhook ntfy slack discord receivers monitoring heartbeat mute",
     "disks": "disk ssd storage capacity",
     "autolock": "encrypt stolen theft rotate",
+    "rename_node": "node name hostname computer",
     "save_sheet": "export print",
     "drill": "yearly disaster rehearse",
     "doctor": "diagnose troubleshoot",

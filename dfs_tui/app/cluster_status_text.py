@@ -12,7 +12,7 @@ from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.connect import is_path
 from dfs_tui.cluster.empty_view_placeholders import how_to_unlock
 from dfs_tui.cluster.events import Noted
-from dfs_tui.cluster.known_clusters import title_of
+from dfs_tui.cluster.known_clusters import JOINED_LABEL, title_of
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.home.health import HEALTH_TONES
@@ -21,6 +21,8 @@ from dfs_tui.nodes.state import GONE, HEALTH_LAG_S, RESPONDING, UNRESPONSIVE, No
 from dfs_tui.transfers.state import summarise
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of, wrap_cell
+
+_TITLE_MAX = 28
 
 
 def headline(view_model: ViewModel, width: int, *, frozen: bool = False, on_home: bool = False) -> Cell:
@@ -32,8 +34,9 @@ def headline(view_model: ViewModel, width: int, *, frozen: bool = False, on_home
     glyphs = view_model.glyphs
     clock = fmt.clock(view_model.wall_s)
     held: list[Cell] = [(("FROZEN", "warn"),)] if frozen else []
-    label = fmt.clip_middle(fmt.printable(_cluster_title(view_model)), 28, glyphs.ellipsis) or "dfs"
-    title: Cell = (("dfs", "accent"), (f" {glyphs.crumb} ", "dim"), (label, "strong"))
+    name, note = _cluster_title(view_model.view)
+    label = fmt.clip_middle(fmt.printable(name), _TITLE_MAX - len(note), glyphs.ellipsis) or "dfs"
+    title: Cell = (("dfs", "accent"), (f" {glyphs.crumb} ", "dim"), (label, "strong"), (note, "dim"))
     parts = [title, *held, *_state(view_model), *_statistics(view_model, on_home=on_home)]
     available = width - len(clock) - 2
     used = 1
@@ -51,12 +54,13 @@ def headline(view_model: ViewModel, width: int, *, frozen: bool = False, on_home
     return tuple(spans)
 
 
-def _cluster_title(view_model: ViewModel) -> str:
-    """Return the cluster's label or, in place of the path of a socket, the name of the node that answers there."""
-    view = view_model.view
-    if is_path(view.attached) and view.reference is not None and view.reference.name:
-        return view.reference.name
-    return title_of(view.label, view.reference)
+def _cluster_title(view: ClusterView) -> tuple[str, str]:
+    """Return the name that this machine has in the cluster and a note that says so, or else the cluster's label."""
+    if view.reference is not None and view.reference.name and (view.is_here or is_path(view.attached)):
+        return view.reference.name, " (this machine)" * view.is_here
+    if view.label == JOINED_LABEL and view.operator_name:
+        return view.operator_name, " (operator)"
+    return title_of(view.label, view.reference), ""
 
 
 def _state(view_model: ViewModel) -> list[Cell]:
@@ -231,15 +235,17 @@ def banner(view_model: ViewModel) -> Cell:
             return ((text, "warn"), (f" {fmt.printable(link.reason)}", ""))
 
 
-def idle_text(connection: Connection, *, storing: bool, read_only: bool) -> str:
+def idle_text(view: ClusterView, *, storing: bool, read_only: bool) -> str:
     """Return the hint to show in the message line while there is no message.
 
     `storing` is true if pressing `s` starts an upload in the current view.
     """
     if read_only:
         return "Nothing can be changed: dfs-tui was started with --read-only or --replay."
-    if connection is not Connection.LIVE:
+    if view.connection is not Connection.LIVE:
         return "Files can be stored as soon as a node answers."
+    if view.is_of_vault:
+        return "A vault keeps encrypted copies. Store and read files on another machine."
     return f"Drop a file or a folder on this window to store it{', or press s' if storing else ''}."
 
 

@@ -510,6 +510,8 @@ class DfsApp(BaseApp):
         known = self.settings.table.by_id[action]
         if why := permission_refusal(self.bridge.source.permission, PERMISSION_NEEDED.get(action, "read"), known.label):
             return sentence(why)
+        if known.group == "Files" and self.bridge.view.is_of_vault:
+            return f"{known.label} needs a full node: a vault cannot read or store files."
         off = f"{known.label} is disabled by --read-only or --replay: restart dfs-tui without them."
         return off if self.read_only and not known.reads else ""
 
@@ -632,6 +634,8 @@ class DfsApp(BaseApp):
                 self.enter("transfers", self.pane.selected_transfer())
             case "home-log":
                 self.enter("logs")
+            case "space":
+                self.perform("free_selected" if self.space.can_free_selected() else "free_space")
             case "synced":
                 self.synced.open()
             case "matters":

@@ -127,7 +127,7 @@ class Status(Controller):
             return f"{restores}esc shows the current files."
         action = self.app.settings.table.action_for("s", self.app.view_name)
         storing = action is not None and action.id == "store"
-        return idle_text(self.bridge.view.connection, storing=storing, read_only=self.app.read_only)
+        return idle_text(self.bridge.view, storing=storing, read_only=self.app.read_only)
 
     def dock(self, view: str) -> None:
         """Update the transfer dock below `view`, showing it only if transfers are running and the screen is tall

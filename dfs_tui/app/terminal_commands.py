@@ -133,13 +133,24 @@ class TerminalCommands(Controller):
             return
 
         async def run() -> None:
-            outcome = await self.hand_over(command)
+            outcome = await (self._show_report(title, command) if command.is_report else self.hand_over(command))
             if then is not None:
                 then(outcome)
 
         where = "The dashboard runs this in the terminal, and then comes back:"
         start = Answer("Run it", lambda: self.run(run(), "command"), harmless)
         self.confirm(title, [*lines, "", where, shown], start)
+
+    async def _show_report(self, title: str, command: CoreCommand) -> Outcome:
+        """Run `command`, and show its output in a dialog, because it would scroll off the terminal."""
+        from dfs_tui.app.doctor_report import report_lines
+        from dfs_tui.widgets.text_dialog import TextDialog
+
+        outcome = await self.hand_over(command, capture=True, pause=False)
+        if outcome.output:
+            self.renew_origin()  # it only shows text, so keys that were pressed meanwhile do no harm
+            self.show_dialog(TextDialog(title, report_lines(outcome.output, self.app.size.width), self.glyphs))
+        return outcome
 
     async def hand_over(
         self, command: CoreCommand, *, stdin: str = "", capture: bool = False, pause: bool = True
@@ -157,7 +168,8 @@ class TerminalCommands(Controller):
         ):
             terminal.write(f"\n$ {printable(line)}\n")
             outcome = await _run(self.argv_of(command), terminal, stdin, capture=capture)
-            if outcome.code == 0:
+            is_done = outcome.code == 0 or (command.is_report and bool(outcome.output))
+            if is_done:
                 action.outcome = "Done"
             else:
                 is_interrupted = terminal.is_interrupted or outcome.code in INTERRUPTED
@@ -166,7 +178,7 @@ class TerminalCommands(Controller):
                 action.level = Level.WARNING
             action.message = f"{action.outcome}: {line}"
             terminal.discard_input()
-            if pause or outcome.code:
+            if pause or not is_done:
                 terminal.write(f"\n{action.outcome}. Press enter to return to the dashboard. ")
                 await terminal.wait_for_enter()
                 terminal.discard_input()

@@ -28,7 +28,7 @@ class ViewSwitcher(Controller):
     @property
     def node(self) -> str:
         """The selected node, as a row id of the Nodes view. A view without nodes keeps the previous selection."""
-        if self.app.is_drawn:
+        if self.app.is_drawn and (self._node or self.app.pane.lists_nodes):  # a view's first row is nobody's choice
             nodes = self.app.pane.nodes_of(self.app.pane.main_table().cursor_id)
             if nodes and (nodes != self._nodes_seen or not self._node):
                 self._node, self._nodes_seen = nodes[0], nodes

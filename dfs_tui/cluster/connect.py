@@ -130,7 +130,8 @@ def attached(
     from dfs_tui.cluster.live_source import LiveSource
 
     if control:
-        source = LiveSource(clock, label or control, dial=partial(Client.connect, control, timeout_s=DIAL_S))
+        connect = partial(Client.connect, control, timeout_s=DIAL_S)
+        source = LiveSource(clock, label or control, dial=connect, is_here=True)
         source.selected_by = ("--control", str(Path(control).absolute()))
         return source
     directory = expand_home(data_dir)
@@ -139,7 +140,7 @@ def attached(
     except DfsError as error:
         raise SourceError(str(error)) from error
     # Look up the socket on every connection attempt, because a restart may move it.
-    source = LiveSource(clock, shown, dial=partial(_dial_node_in, directory, can_start=can_start))
+    source = LiveSource(clock, shown, dial=partial(_dial_node_in, directory, can_start=can_start), is_here=True)
     source.selected_by = () if directory == _default_node() else ("--data-dir", str(directory.absolute()))
     return source
 
@@ -190,6 +191,8 @@ def connected(clock: Clock, address: str, operator_folder: str = "", label: str 
             if not has_connected:
                 raise
             client = await Client.connect_tls(directory, timeout_s=DIAL_S)
+        if not has_connected:
+            source.name_operator(await _operator_name(client, directory))
         has_connected = True
         source.operator_can = client.permission
         return client
@@ -201,6 +204,17 @@ def connected(clock: Clock, address: str, operator_folder: str = "", label: str 
         *(("--operator-dir", str(directory.absolute())) if operator_folder else ()),
     )
     return source
+
+
+async def _operator_name(client: Client, directory: Path) -> str:
+    """Return the cluster's name for the operator in `directory`, or "" if the node does not tell it."""
+    from dfs_core.client.connections.operator_connection import Operator
+
+    with suppress(DfsError, TimeoutError):
+        async with asyncio.timeout(DIAL_S):
+            own = str((await asyncio.to_thread(Operator.load, directory)).node_id)
+            return next((each.name for each in await client.operators() if each.node == own), "")
+    return ""
 
 
 @lazy

@@ -25,6 +25,11 @@ class CoreCommand(NamedTuple):
             return False
         return self.arguments[0] in ("autolock", "init", "invite", "join", "recovery", "unlock")
 
+    @property
+    def is_report(self) -> bool:
+        """Whether it prints more than a screen holds, asks nothing, and has an exit code that only sums that up."""
+        return self.arguments[0] == "doctor"
+
     def words(self, program: Sequence[str], node_options: Sequence[str]) -> list[str]:
         """Return the whole command line."""
         arguments = list(self.arguments)

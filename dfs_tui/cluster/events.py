@@ -22,6 +22,7 @@ class SourceOpened(msgspec.Struct, frozen=True):
     label: str
     can_run_nodes: bool  # the dashboard can start, stop, kill and add nodes
     attached: str = ""  # address, socket or directory of the cluster; empty for the local cluster
+    is_here: bool = False  # the attached node runs on this machine
 
 
 class SourceFailed(msgspec.Struct, frozen=True):
@@ -116,6 +117,12 @@ class OperatorsListed(msgspec.Struct, frozen=True):
     operators: tuple[OperatorStatus, ...]
 
 
+class OperatorNamed(msgspec.Struct, frozen=True):
+    """The dashboard has connected as the operator `name`."""
+
+    name: str
+
+
 class CopiesChosen(msgspec.Struct, frozen=True):
     """The folders and keys that override the cluster's number of copies, with the number set for each."""
 
@@ -198,6 +205,7 @@ ClusterEvent = (
     | RepairLimitAsked
     | AccessListed
     | OperatorsListed
+    | OperatorNamed
     | SpaceMeasured
     | CopiesChosen
 )

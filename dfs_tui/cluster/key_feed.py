@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from operator import methodcaller
 
-from dfs_core.client import Client, KeyPage, NodeLocked
+from dfs_core.client import Client, KeyPage, NodeLocked, NotAllowed
 from dfs_core.client.connections.read_scope import track_reads
 from dfs_tui.cluster import events
 from dfs_tui.cluster.node_link import NodeLink
@@ -60,7 +60,7 @@ class KeyFeed:
             self._wake.clear()
             if self._is_cut_off():
                 await self._clock.sleep(ELECTION_S)
-            if (link := self._best_link()) is None or not self._needs_listing(link):
+            if (link := self._best_link()) is None or not link.has_catalog or not self._needs_listing(link):
                 continue
             self._name, self._client, self._missed = link.name, link.client, False
             try:
@@ -68,8 +68,8 @@ class KeyFeed:
                     await self._list(link.name)
                 self._stale = reads.stale
             except SourceError as error:
-                # A lost connection and a locked node are reported already.
-                if self._followed() is not None and not isinstance(error.__cause__, NodeLocked):
+                # A lost connection and a locked node are reported already. A vault refuses, and the lists say so.
+                if self._followed() is not None and not isinstance(error.__cause__, NodeLocked | NotAllowed):
                     self._emit(events.Noted(Level.WARNING, f"The files could not be listed: {error}"))
                 await self._clock.sleep(RETRY_S)
                 self.list_again()

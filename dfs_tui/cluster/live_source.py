@@ -154,17 +154,19 @@ class LiveSource(Source):
         dial: Callable[[], Awaitable[Client]] | None = None,
         start: bool = True,
         dial_work: Callable[[], Awaitable[Client]] | None = None,
+        is_here: bool = False,
     ) -> None:
         """Prepare to watch either the local `cluster` or the cluster that `dial` connects to.
 
         See `connect.local` for `nodes`, `base_port` and `start`. `dial_work` replaces `dial` for long work, and returns
-        a client that fails over to other nodes.
+        a client that fails over to other nodes. `is_here` is true if `dial` reaches a node of this machine.
         """
         self._clock = clock
         self._label = label
         self._nodes_wanted = nodes
         self._base_port = base_port
         self._dial = dial
+        self._is_here = is_here
         self._work = WorkConnection(dial_work or dial or partial(connect_to_any, self._controls))
         self._start = start
         self._emit: Emit = lambda _: None
@@ -192,7 +194,8 @@ class LiveSource(Source):
     async def watch(self, emit: Emit) -> None:
         self._emit = emit
         attached = self._label if self._supervisor is None else ""
-        emit(events.SourceOpened(self._label, self._supervisor is not None and self._start, attached=attached))
+        can_run_nodes = self._supervisor is not None and self._start
+        emit(events.SourceOpened(self._label, can_run_nodes, attached=attached, is_here=self._is_here))
         async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
             stack.push_async_callback(self._work.close)
             group.create_task(self._keys.run(), name="keys")
@@ -204,6 +207,9 @@ class LiveSource(Source):
             if self._start:
                 self._start_task = group.create_task(self._bring_up(self._supervisor), name="up")
             await self._poll_processes(group, self._supervisor)
+
+    def name_operator(self, name: str) -> None:
+        self._emit(events.OperatorNamed(name))
 
     async def _bring_up(self, supervisor: Supervisor) -> None:
         """Start the local cluster. If this is cancelled, stop the nodes that it has started, unless they may stay."""

@@ -133,6 +133,8 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
     opened: bool = False
     can_run_nodes: bool = False
     attached: str = ""
+    is_here: bool = False  # the attached node runs on this machine
+    operator_name: str = ""  # of this machine, if the dashboard connects as an operator
     failure: str = ""
     locked: str = ""  # why the attached node waits for its key; empty if it does not
     local: Mapping[str, LocalNode] = {}  # by name
@@ -179,6 +181,11 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
     def reference(self) -> NodeStatus | None:
         """The status in `freshest`. Its `keys` and `logical_bytes` are the cluster's totals."""
         return found.report if (found := self.freshest) is not None else None
+
+    @property
+    def own_node(self) -> str:
+        """The id of this machine's node. Empty for an operator, and for a local cluster, whose nodes are all here."""
+        return self.reference.node if self.is_here and self.reference is not None else ""
 
     @property
     def is_of_vault(self) -> bool:
@@ -265,6 +272,7 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
                 opened=True,
                 can_run_nodes=event.can_run_nodes,
                 attached=event.attached,
+                is_here=event.is_here,
                 failure="",
             )
         case events.SourceFailed():
@@ -313,6 +321,8 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
             return replace(view, space=event)
         case events.OperatorsListed():
             return replace(view, operators=event.operators)
+        case events.OperatorNamed():
+            return replace(view, operator_name=event.name)
         case events.CopiesChosen():
             return replace(view, copies_chosen=event.numbers)
 

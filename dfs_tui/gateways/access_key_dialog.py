@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 from textual import events
@@ -14,6 +14,7 @@ from dfs_tui.gateways.state import CreatedKey, NewAccessKey, Permission
 from dfs_tui.widgets.cells import Glyphs, cell
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.form_dialog import FormDialog
+from dfs_tui.widgets.format import printable
 from dfs_tui.widgets.text_lines import Lines
 
 
@@ -22,9 +23,15 @@ class AccessKeyDialog(FormDialog[Permission, CreatedKey]):
 
     heading = "New access key"
 
-    def __init__(self, create: Callable[[NewAccessKey], Coroutine[Any, Any, CreatedKey | str]], glyphs: Glyphs) -> None:
+    def __init__(
+        self,
+        create: Callable[[NewAccessKey], Coroutine[Any, Any, CreatedKey | str]],
+        endpoints: Sequence[str],
+        glyphs: Glyphs,
+    ) -> None:
         super().__init__(tuple(Permission), Permission.OBJECTS, glyphs)
         self._create = create
+        self._endpoint = printable(endpoints[0]) if endpoints else "none yet: B in Sharing turns S3 on"
         self._key_name = Field(id="name", compact=True, placeholder="the program or machine that will use it")
         self._bucket = Field(id="bucket", compact=True, placeholder="all, or top-level folders with commas")
         self._rows = self.field("name", self._key_name), self.field("bucket", self._bucket)
@@ -76,7 +83,8 @@ class AccessKeyDialog(FormDialog[Permission, CreatedKey]):
             if self._hidden
             else unbroken(key.secret_access_key, width)
         )
-        lines = [cell("access key id", "dim"), *unbroken(key.access_key_id, width), cell("secret access key", "dim")]
+        lines = [cell("endpoint (region us-east-1)", "dim"), *unbroken(self._endpoint, width)]
+        lines += [cell("access key id", "dim"), *unbroken(key.access_key_id, width), cell("secret access key", "dim")]
         notes = [cell("Save the secret now: it will not be shown again.", "warn"), cell(self._copied, "dim")]
         if grants := created.grants:  # only one, so that the secret stays on a small screen
             more = f" The log of your actions (@) has {len(grants) - 1} more." * (len(grants) > 1)

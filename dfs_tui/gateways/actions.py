@@ -13,8 +13,9 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import AccessListed
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.gateways.detail import client_endpoints
 from dfs_tui.gateways.s3_actions import STARTED_BY_HAND
-from dfs_tui.gateways.state import CreatedKey, Gateway, NewAccessKey, Permission
+from dfs_tui.gateways.state import CreatedKey, Gateway, NewAccessKey, Permission, gateways
 from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.nodes.actions import list_operators
 from dfs_tui.widgets.answers import Answer
@@ -57,7 +58,8 @@ class AccessActions(Controller):
 
         if self.refuse_without_majority("create an access key"):
             return
-        dialog = AccessKeyDialog(partial(self._create, self.bridge), self.glyphs)
+        endpoints = client_endpoints(gateways(self.bridge.view))
+        dialog = AccessKeyDialog(partial(self._create, self.bridge), endpoints, self.glyphs)
         self.show_dialog(dialog, lambda _: self.app.access.poll_now())
 
     async def _create(self, bridge: Bridge, new: NewAccessKey) -> CreatedKey | str:

@@ -88,7 +88,7 @@ def _key_fields(key: AccessEntry) -> list[tuple[str, str]]:
 
 def client_section(gateways: Iterable[Gateway], width: int) -> Section:
     """Return the settings with which an S3 client connects."""
-    endpoints = "  ".join(dict.fromkeys(client_endpoint(each.address) for each in gateways if each.serves_s3))
+    endpoints = "  ".join(client_endpoints(gateways))
     return Section(
         "Settings for an S3 client",
         [
@@ -100,6 +100,10 @@ def client_section(gateways: Iterable[Gateway], width: int) -> Section:
             *labelled("secret", "shown once, when the access key is created", width),
         ],
     )
+
+
+def client_endpoints(gateways: Iterable[Gateway]) -> list[str]:
+    return list(dict.fromkeys(client_endpoint(each.address) for each in gateways if each.serves_s3))
 
 
 def client_endpoint(address: str) -> str:

@@ -54,7 +54,9 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     ) -> None:
         is_open = route_to(DriveAudience.NETWORK).running is not None  # the user has made that choice before
         choices = (DriveAudience.NETWORK,) if is_open else tuple(DriveAudience)
-        super().__init__(choices, choices[0], glyphs)
+        # Enter must not replace a drive that the user has limited to its machine.
+        is_limited = not is_open and route_to(DriveAudience.MACHINE).running is not None
+        super().__init__(choices, DriveAudience.MACHINE if is_limited else DriveAudience.NETWORK, glyphs)
         self._route_to, self._doubts, self._add, self._now_s = route_to, doubts, add, now_s
         self._key_named = key_named
         self._shown_doubts: list[str] = []

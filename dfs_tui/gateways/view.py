@@ -11,7 +11,7 @@ from textual.app import ComposeResult
 
 from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus
 from dfs_core.client.texts.change_preview_text import describe_access
-from dfs_core.client.texts.link_issuers import is_issuer, maker_of
+from dfs_core.client.texts.link_issuers import is_issuer, link_name
 from dfs_core.client.texts.shared_address_text import holder_text
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
@@ -57,13 +57,13 @@ def gateway_cells(gateway: Gateway) -> Row:
 def access_cells(grant: Grant, operators: Iterable[OperatorStatus] = ()) -> Row:
     """Return the cells of one row in the table "Who has access"."""
     if isinstance(grant, LinkEntry):
-        return _link_cells(grant, maker_of(grant, operators))
+        return _link_cells(grant, link_name(grant, operators))
     return _key_cells(grant) if isinstance(grant, AccessEntry) else _operator_cells(grant)
 
 
-def _link_cells(link: LinkEntry, maker: str) -> Row:
+def _link_cells(link: LinkEntry, name: str) -> Row:
     return {
-        "name": cell(f"by {fmt.printable(maker)}"),
+        "name": cell(fmt.printable(name), "strong"),
         "kind": cell("link"),
         "rights": cell("read (paused)", "dim") if link.paused else cell("read"),
         "bucket": cell(fmt.printable(link.path)),

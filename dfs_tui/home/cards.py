@@ -48,9 +48,19 @@ def card(
     for content in (*_contents(row, inner, height - 2, glyphs), *[()] * height)[: height - 2]:
         clipped, used = clip_cell(content, inner, glyphs.ellipsis)
         lines.append(((upright + margin, border), *clipped, (" " * (inner - used) + margin + upright, border)))
-    role = row.duty if row.duty != "leader" or height > 4 else ""
+    role = _role(row, width - 4, height)
     lines.append(edge(cell(f" {role} ", "dim") if role else (), bottom_left, bottom_right))
     return Card(tuple(lines), border)
+
+
+def _role(row: NodeRow, width: int, height: int) -> str:
+    """Return the label of the lower border: the node's duty, and whether it is on this machine."""
+    duty = row.duty if row.duty != "leader" or height > 4 else ""
+    if not row.is_own:
+        return duty
+    places = ("this machine", "here")
+    labels = [f"{duty}, {place}" for place in places if row.role == "vault"]  # the title marks the leader
+    return next((label for label in (*labels, *places) if len(label) <= width), places[-1])
 
 
 def _title(row: NodeRow, width: int, glyphs: Glyphs, *, selected: bool, marked: bool) -> Cell:

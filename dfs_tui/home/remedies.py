@@ -107,6 +107,10 @@ def _setting(label: str, name: str) -> Step:
     return lambda app, _: Choice(label, lambda: app.cluster_settings.open(name))
 
 
+def _upgrade(app: DfsApp, _: Problem) -> Choice:
+    return Choice("Show how to upgrade", app.upkeep.show_upgrade)
+
+
 def _quota(app: DfsApp, problem: Problem) -> Choice | None:
     return Choice("Change the quota", partial(app.quotas.open, problem.subject)) if problem.subject else None
 
@@ -291,7 +295,7 @@ STEPS: Mapping[Kind, Sequence[Step]] = {
     suggestion.NO_ALERTS: [_ALERTS],
     suggestion.NO_AUTOLOCK: [_AUTOLOCK],
     suggestion.NO_KEEPER: [_ADD_NODE],
-    suggestion.MIXED_RELEASES: [_action("Show each node's release", "view_nodes")],
+    suggestion.MIXED_RELEASES: [_upgrade, _action("Show each node's release", "view_nodes")],
     suggestion.TWO_VOTERS: [_command("Let the vault vote"), _add("Add a witness", "witness")],
     suggestion.LONE_GATEWAY: [_action("Set the shared address", "shared_address", "gateways"), _TAKE_ADDRESS],
     suggestion.SHARED_MACHINE: [_command("Put them into one zone")],

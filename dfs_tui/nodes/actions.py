@@ -253,7 +253,7 @@ class NodeActions(Controller):
         if self.app.own_node.is_selected:
             items += self.menu_items("node_log")
         if len(found) == 1 and found[0].node:
-            items += self.menu_items("disks", "autolock")
+            items += self.menu_items("disks", "autolock", "rename_node")
         if self.app.key_context == BOARD:
             items += self.menu_items("limit_less", "limit_more")
         items += self.menu_items("settings", "alerts", "recovery", "drill", "doctor", "operators")

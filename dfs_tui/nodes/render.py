@@ -59,6 +59,7 @@ NODE_COLUMNS_WIDE = (
     Column("up", "UP FOR", 9, align="right", priority=15),
     Column("pid", "PID", 7, align="right", priority=16),
 )
+_OWN = " (here)"  # follows the name of this machine's node
 STATES: dict[NodeState, tuple[str, Tone]] = {  # the name of the state's glyph, and its tone
     NodeState.UP: ("up", "good"),
     NodeState.STARTING: ("starting", "accent"),
@@ -79,7 +80,7 @@ STATES: dict[NodeState, tuple[str, Tone]] = {  # the name of the state's glyph, 
 
 def fit_names(columns: Sequence[Column], rows: Sequence[NodeRow], name_max: int) -> tuple[Column, ...]:
     """Return `columns` widened to fit the nodes' addresses, and their names up to `name_max` cells."""
-    columns = widen_column(columns, "node", [f"{row.name}  " for row in rows], name_max)
+    columns = widen_column(columns, "node", [f"{row.name}{_OWN * row.is_own}  " for row in rows], name_max)
     return widen_column(columns, "address", [row.address for row in rows], len("255.255.255.255:65535"))
 
 
@@ -117,6 +118,7 @@ def node_cells(
         "node": (
             (fmt.printable(row.name), row_tone or "strong"),
             (f" {glyphs.leader}" if row.leader else "", row_tone or "accent"),
+            (_OWN * row.is_own, "dim"),
         ),
         "=id": cell(row.node),  # not shown, but filters can match it
         "state": ((state, "dim" if row.stale else tone),),

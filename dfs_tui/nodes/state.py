@@ -52,6 +52,7 @@ class NodeRow(msgspec.Struct, frozen=True):
     leader: bool = False
     voter: bool = False
     local: bool = False
+    is_own: bool = False  # see `ClusterView.own_node`
     chunks: int = -1
     size_bytes: int = -1
     capacity_bytes: int = 0
@@ -296,6 +297,7 @@ def _other_row(view: ClusterView, peer: PeerStatus, own: tuple[str, ReceivedRepo
         name=name,
         state=state,
         node=peer.node,
+        is_own=peer.node == view.own_node,
         address=address_of(peer) or (received.report.listen if received is not None else ""),
         pid=received.report.pid if received is not None else 0,
         note=note,

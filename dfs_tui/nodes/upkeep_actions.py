@@ -1,21 +1,33 @@
-"""Change the disks and the autolock of a node. The real commands do it: they may need sudo, and have the warnings."""
+"""Change the name, the disks and the autolock of a node, and show how to upgrade it.
+
+The real commands change disks and autolock: they may need sudo, and have the warnings.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Literal
 
 from dfs_core.client import DiskReport
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.core_command import CoreCommand
+from dfs_tui.cluster.core_command import CoreCommand, Outcome
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.nodes.state import NodeRow, node_rows
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.nodes.state import RESPONDING, NodeRow, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.confirm_dialogs import Choice
+from dfs_tui.widgets.shell_commands import operands
+
+if TYPE_CHECKING:
+    from dfs_tui.app.event_bridge import Bridge
+
+_NEW_DISK = "A new or empty directory on the disk, which must be mounted."
 
 
 class UpkeepActions(Controller):
-    """The controller for disks and autolock. They act on the selected node, or in other views on this machine's."""
+    """The controller for the upkeep of one node. It acts on the selected node, or in other views on this machine's."""
 
     def _with_node(self, action: Callable[[NodeRow], None]) -> None:
         rows = [row for row in node_rows(self.bridge.view) if row.node]
@@ -25,19 +37,73 @@ class UpkeepActions(Controller):
         else:
             self.show_message("Select a node first, in Home or Nodes.", Level.WARNING)
 
-    def _offer(self, row: NodeRow, title: str, text: str, *arguments: str, harmless: bool = True) -> None:
+    def _offer(
+        self,
+        row: NodeRow,
+        title: str,
+        text: str,
+        *arguments: str,
+        harmless: bool = True,
+        then: Callable[[Outcome], None] | None = None,
+    ) -> None:
         command = self.app.terminal.on_node(row, *arguments, needs_root=True)
         lines = [text]
         if command.machine:
             lines.append(f"The dashboard on {row.name} can do it, too. A system service needs sudo.")
-        self.app.terminal.offer(title, lines, command, harmless=harmless)
+        self.app.terminal.offer(title, lines, command, then, harmless=harmless)
+
+    def _can_run_on(self, row: NodeRow) -> bool:
+        return self.app.terminal.can_hand_over and self.app.terminal.is_here(row)
 
     def _ask_path(self, row: NodeRow, title: str, about: str, then: Callable[[str], None]) -> None:
         """Ask for a path on the machine of `row`. If the command can only be shown, it gets a placeholder."""
-        if self.app.terminal.can_hand_over and self.app.terminal.is_here(row):
+        if self._can_run_on(row):
             self.app.terminal.ask_path(title, about, then)
         else:
             then("PATH")
+
+    # -- the name
+
+    def can_rename_node(self) -> bool:
+        return not self.bridge.view.local
+
+    def do_rename_node(self) -> None:
+        if self.can_rename_node():
+            self._with_node(self._ask_name)
+        else:
+            self.show_message("The nodes of a local cluster keep the names that they were added with.", Level.WARNING)
+
+    def _ask_name(self, row: NodeRow) -> None:
+        from dfs_tui.widgets.value_dialog import ValueDialog
+
+        if row.state not in RESPONDING:
+            self.show_message(f"{row.name} can be renamed only while it is running.", Level.WARNING)
+            return
+        text = ["All machines then show the new name. The host name does not change."]
+        submit = partial(rename_node, self.bridge, row)
+        self.show_dialog(ValueDialog(f"Rename {row.name}", text, submit, self.glyphs, label="name", verb="Rename"))
+
+    # -- the release
+
+    def show_upgrade(self) -> None:
+        """Show how to upgrade a node with an older release: that of this machine, if it is one."""
+        from dfs_core.client.folders.batch_listing_and_hashing import release_of  # imported here for a faster start
+
+        rows = [row for row in node_rows(self.bridge.view) if row.version]
+        newest = max((row.version for row in rows), key=release_of, default="")
+        if not (older := [row for row in rows if row.version != newest]):
+            self.show_message("All nodes that answer run the same release.")
+            return
+        row = max(older, key=lambda each: each.is_own)
+        text = [
+            f"{newest} is missing on {fmt.join_names([each.name for each in older])}. Upgrade one machine at a time,"
+            " while the cluster is HEALTHY, in a shell on that machine.",
+            "",
+            "With the Debian package, 'sudo apt install ./dfs_*.deb' is all. Otherwise install the new release as you"
+            " did the old one, and then restart its services.",
+        ]
+        command = self.app.terminal.on_node(row, "service", "restart", needs_root=True)
+        self.app.terminal.offer(f"Upgrade {row.name}", text, command._replace(machine=row.name))
 
     # -- disks
 
@@ -45,9 +111,8 @@ class UpkeepActions(Controller):
         self._with_node(self._open_disks)
 
     def _open_disks(self, row: NodeRow) -> None:
-        about = "A new or empty directory on the disk, which must be mounted."
-        add = partial(self._ask_path, row, f"Add a disk to {row.name}", about, partial(self._add_disk, row))
-        choices = [Choice("Add a disk", add, "for more space, or as a replacement")]
+        add = partial(self._ask_path, row, f"Add a disk to {row.name}", _NEW_DISK, partial(self._add_disk, row))
+        choices = [Choice("Add a disk", add, "for more space")]
         for disk in row.disks:
             path = fmt.clip_middle(disk.path, 30, self.glyphs.ellipsis)
             state = disk.shown_state if disk.is_lost else f"{disk.shown_state}, holds {fmt.size(disk.bytes)}"
@@ -55,21 +120,50 @@ class UpkeepActions(Controller):
                 choices.append(Choice(f"Keep {path}", partial(self._add_disk, row, disk.path), state))
             else:
                 choices.append(Choice(f"Remove {path}", partial(self._remove_disk, row, disk), state))
+        if self._can_run_on(row):
+            for old in [disk.path for disk in row.disks] or self._data_dirs(row):
+                replace = partial(self._ask_path, row, "The new disk", _NEW_DISK, partial(self._replace_disk, row, old))
+                path = fmt.clip_middle(old, 29, self.glyphs.ellipsis)
+                choices.append(Choice(f"Replace {path}", replace, "move its data to a new disk"))
         self.choose_from(f"Disks of {row.name}", choices)
+
+    def _data_dirs(self, row: NodeRow) -> list[str]:
+        """Return a list with the node's data directory, or an empty one if the node does not report to us."""
+        return [each.report.data_dir for each in self.bridge.view.live if each.report.node == row.node]
 
     def _add_disk(self, row: NodeRow, path: str) -> None:
         text = "The node's capacity grows, and a share of its data moves to the disk in the background."
         self._offer(row, f"Add a disk to {row.name}", text, "disk", "add", "--", path)
 
+    def _replace_disk(self, row: NodeRow, old: str, new: str) -> None:
+        def remove_old(added: Outcome) -> None:
+            if added.code == 0:
+                self._offer_removal(row, old)
+
+        if Path(new) == Path(old):
+            self.show_message("That is the old disk. Mount the new one at another path.", Level.WARNING)
+            return
+        text = f"First the node gets the new disk. You are then asked about removing {old}."
+        self._offer(row, f"Replace a disk of {row.name}", text, "disk", "add", "--", new, then=remove_old)
+
     def _remove_disk(self, row: NodeRow, disk: DiskReport) -> None:
-        if disk.is_lost:
-            text = "The node stops using this disk at once, and does not change it."
-        elif any(not (each.is_lost or each.leaving) for each in row.disks if each.path != disk.path):
-            text = "The node moves the data to its other disks. Ctrl+C returns earlier, and the node goes on."
+        if disk.is_lost or any(not (each.is_lost or each.leaving) for each in row.disks if each.path != disk.path):
+            self._offer_removal(row, disk.path)
         else:
             self.show_message(f"{row.name} has no other disk for the data. Add one first.", Level.WARNING)
-            return
-        self._offer(row, f"Remove a disk from {row.name}", text, "disk", "remove", "--", disk.path, harmless=False)
+
+    def _offer_removal(self, row: NodeRow, path: str) -> None:
+        disk = next((each for each in row.disks if each.path == path), None)
+        if disk is not None and disk.is_lost:
+            text = "The node stops using this disk at once, and does not change it."
+        else:
+            text = "The node moves the data to its other disks. Ctrl+C returns earlier, and the node goes on."
+        if disk is None or disk.is_data_dir:
+            text += (
+                " The node's own directory stays here, so keep this disk. To move that too, see \"Moving a node to"
+                ' another disk" in the manual.'
+            )
+        self._offer(row, f"Remove a disk from {row.name}", text, "disk", "remove", "--", path, harmless=False)
 
     # -- autolock
 
@@ -111,3 +205,18 @@ class UpkeepActions(Controller):
                 Choice("Turn on with a key file", key_file, "that unlocks it, too"),
             ]
         self.choose_from(title, choices)
+
+
+async def rename_node(bridge: Bridge, row: NodeRow, name: str) -> Literal[True] | str:
+    """Rename the node of `row`. Returns a message if the cluster refuses the name."""
+    failure = ""
+    line = f"dfs-core rename {operands(fmt.short_id(row.node), name)}"
+    with bridge.track_action(line, f"{row.name} was not renamed") as action:
+        try:
+            await bridge.source.call(lambda client: client.rename_node(row.node, name))
+        except SourceError as error:
+            failure = str(error)
+            raise
+        action.message = f"Renamed {row.name} to {name}"
+        return True
+    return failure

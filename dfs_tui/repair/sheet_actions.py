@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client import NotAllowed, Refused
+from dfs_core.disk.mounts import Mount, mount_table
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand, Outcome
 from dfs_tui.cluster.shared_value_types import Level, Sheet
@@ -17,6 +20,8 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
 _CONFIRMED = "confirmed: the recovery sheet is in a safe place"
+_REMOVABLE_PLACES = ("/media", "/run/media")
+_STICK_FORMATS = ("vfat", "exfat")  # a disk with another one may well hold the node's data
 
 
 class SheetActions(Controller):
@@ -82,8 +87,10 @@ class SheetActions(Controller):
         if self._with_secrets().machine or not self.app.terminal.can_hand_over:
             self._save("recovery-sheet.txt")
             return
-        about = "A new file, best on a USB stick. A name that ends in .png or .svg gets the QR code."
-        self.app.terminal.ask_path("Save the recovery sheet", about, self._save, "~/recovery-sheet.txt")
+        stick = removable_disk(mount_table())
+        where = "A new file on the USB stick." if stick else "No USB stick found: print it, then delete it."
+        about = f"{where} A .png is a QR code."
+        self.app.terminal.ask_path("Save the recovery sheet", about, self._save, f"{stick or '~'}/recovery-sheet.txt")
 
     def _save(self, path: str) -> None:
         text = ["Anyone who has this file can read every stored file. Print it, or keep it away from these machines."]
@@ -107,6 +114,15 @@ class SheetActions(Controller):
             " for that sheet, and changes nothing."
         ]
         self.app.terminal.offer("Drill", text, CoreCommand(("recovery", "drill")))
+
+
+def removable_disk(mounts: Iterable[Mount]) -> Path | None:
+    """Return the mount point of a writable USB stick: a disk in the folders where desktops mount such disks."""
+    for mount in mounts:
+        is_removable = any(mount.path.is_relative_to(place) for place in _REMOVABLE_PLACES)
+        if is_removable and mount.kind in _STICK_FORMATS and "ro" not in mount.options:
+            return mount.path
+    return None
 
 
 async def confirm_recovery(bridge: Bridge) -> bool:

@@ -103,5 +103,5 @@ def test_a_pasted_command_joins_and_its_invitation_is_kept_nowhere(dashboard, ma
     assert secret not in terminal.raw
     assert not [path for path in tmp_path.glob("second/**/*") if path.is_file() and secret in path.read_bytes()]
     terminal = dashboard("second", practice=False)
-    terminal.sees("joined cluster" if role == "operator" else "this machine")
+    terminal.sees("(operator)" if role == "operator" else "(this machine)")
     terminal.sees("nodes 1/1" if role == "operator" else "nodes 2/2")

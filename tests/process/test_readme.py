@@ -76,7 +76,7 @@ def test_the_dashboard_attaches_to_a_headless_node_which_outlasts_it(shell, tmp_
     terminal = Terminal(["-ec", script], shell | TERMINAL_VARIABLES, program="sh")
     try:
         terminal.sees("nodes 1/1")
-        terminal.sees("dfs ▸ this machine")
+        terminal.sees("(this machine)")
         terminal.press("q")
         terminal.sees("the node answers")
     finally:

@@ -2,7 +2,9 @@
 
 import asyncio
 import os
-from contextlib import asynccontextmanager
+import re
+from contextlib import asynccontextmanager, nullcontext
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
@@ -10,8 +12,9 @@ from msgspec.structs import replace
 from dfs_core.client import LayoutPreviewed
 from dfs_core.server.creation.cluster_join import join
 from dfs_tui.app.terminal_commands import TerminalCommands
-from dfs_tui.cluster.connect import attached
+from dfs_tui.cluster.connect import attached, connected
 from dfs_tui.cluster.core_command import Outcome
+from dfs_tui.cluster.known_clusters import JOINED_LABEL
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.nodes.state import node_rows
 from tests.support.virtual_time import advance, advance_until
@@ -181,3 +184,84 @@ async def test_the_system_node_invites_with_sudo_also_after_a_failure_or_the_exp
         monkeypatch.setattr(TerminalCommands, "can_hand_over", False)
         await drive.press("A", "enter")
         assert "$ sudo dfs-core invite --role full" in drive.text
+
+
+@asynccontextmanager
+async def operator_dashboard(world, node):
+    """Yield the dashboard of the operator "laptop", which is connected through `node`."""
+    folder = world.place / "laptop"
+    await asyncio.to_thread(join, await world.node.invite("operator", 600.0), folder, name="laptop")
+    await advance(2)
+    source = connected(SystemClock(), str(node.ready_line["listen"]), str(folder), JOINED_LABEL)
+    async with dashboard(source=source, clock=SystemClock(), size=(80, 24)) as drive:
+        yield drive
+
+
+async def test_an_operator_removes_the_node_that_it_is_connected_through(own_world):
+    _, pi = await three_nodes(own_world)
+    async with operator_dashboard(own_world, pi) as drive:
+        await drive.sees("dfs ▸ laptop (operator)")
+        await drive.command("node remove pi")
+        await drive.sees("Remove pi?")
+        await drive.enter("pi")
+        await drive.sees("Removed pi permanently")
+        await own_world.end(pi)  # as its process would
+        await drive.sees("nodes 2/2")
+
+
+async def test_this_machine_is_named_and_actions_open_for_it_until_another_is_chosen(own_world):
+    await own_world.client.rename_node(str(own_world.node.node_id), "desk")
+    async with dashboard_of(await own_world.join("full", name="pi")) as drive:
+        await drive.sees("dfs ▸ pi (this machine)")
+        assert re.search("[━─╰┗] this machine [━─╯┛]", drive.text)
+        for view in ("1", "2", "7"):
+            await drive.press(view)
+            drive.app.perform("autolock")
+            await drive.sees("Autolock of pi")
+            await drive.press("escape")
+        await drive.press("2", "g")
+        assert "pi (here)" in drive.text
+        await drive.press("1")
+        await drive.act("Rename machine")
+        await drive.sees("Rename desk")
+        await drive.enter("PI")
+        await drive.sees("another member is called")
+        await drive.enter("nas", instead=True)
+        await drive.sees("Renamed desk to nas")
+    assert (await own_world.client.status()).name == "nas"
+
+
+async def test_a_vault_offers_no_files(own_world):
+    async with dashboard_of(await own_world.join("vault")) as drive:
+        await drive.pass_time(3)
+        assert "A vault keeps encrypted copies" in drive.message
+        assert "s Store" not in drive.text
+
+
+async def test_a_disk_is_replaced_in_one_pass_and_doctor_fits_on_the_screen(own_world, monkeypatch):
+    async def run(argv, *_, capture):
+        return Outcome(*await own_world.run(*argv, node=nas))
+
+    monkeypatch.setattr("dfs_tui.app.terminal_commands._run", run)
+    monkeypatch.setattr("dfs_tui.app.terminal_commands.lent_terminal", lambda *_, **__: nullcontext(terminal))
+    monkeypatch.setattr(TerminalCommands, "argv_of", lambda _, command: command.arguments)
+    terminal = Mock(wait_for_enter=AsyncMock())
+    new = own_world.place / "new disk"
+    own_world.on_disk.add("n2")
+    nas = await own_world.join("full")
+    async with dashboard_of(nas) as drive:
+        await drive.act("Disks")
+        await drive.press("G", "enter")
+        await drive.enter(str(new))
+        await drive.sees("Replace a disk of")
+        await drive.press("enter")
+        await drive.sees("Remove a disk from")
+        assert "keep this disk" in dialog_text(drive)
+        assert str(new) in [disk.path for peer in (await nas.status()).peers for disk in peer.disks]
+        await drive.press("escape")
+        await drive.act("Doctor")
+        await drive.press("enter")
+        await drive.sees("esc closes")
+        marks = re.findall(r"\b(WRONG|note|ok) ", drive.text)
+        assert marks[0] != "ok"
+        assert marks == sorted(marks)

@@ -1,4 +1,4 @@
-"""Tell the access keys that only issue links from logins, and name the person behind a link."""
+"""Tell the access keys that only issue links from logins, and name a link."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ def is_issuer(key: AccessEntry) -> bool:
     return key.name in (SIGNER, issuer_name(key.made_by))
 
 
-def maker_of(link: LinkEntry, operators: Iterable[OperatorStatus]) -> str:
-    """Return the name of the login or operator that has made `link`, or "the owner"."""
+def link_name(link: LinkEntry, operators: Iterable[OperatorStatus]) -> str:
+    """Return the name of the file or folder that `link` shows, after that of its maker unless that is the owner."""
+    name = link.path.rstrip("/").rpartition("/")[2]
     if link.issuer == SIGNER:
-        return "the owner"
-    return next((each.name for each in operators if issuer_name(each.node) == link.issuer), link.issuer)
+        return name
+    maker = next((each.name for each in operators if issuer_name(each.node) == link.issuer), link.issuer)
+    return f"{maker}: {name}"

@@ -123,6 +123,8 @@ async def test_one_action_of_the_dashboard_starts_the_drive_and_signs_a_device_i
         await screen.press("7")
         await screen.sees("There are no access keys")
         await screen.press("L")
+        await screen.sees("(*) phones and other machines")
+        await screen.press("up")
         await screen.sees("(*) only the node's machine")
         await screen.enter(name := "a-name-so-long-that-the-code-needs-24-lines")
         await screen.sees("Type the folders")

@@ -16,7 +16,7 @@ from dfs_tui.app.guide import GUIDE_TEXTS, KILL, RETRIEVE, Guide
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Direction, Level, LocalNode, ProcessState, TransferState
-from dfs_tui.cluster.state import ClusterView, Connection, reduce
+from dfs_tui.cluster.state import ClusterView, reduce
 from dfs_tui.files.render import keys_empty
 from dfs_tui.nodes.render import nodes_empty
 from dfs_tui.widgets import filter as filters
@@ -54,7 +54,7 @@ def test_a_search_without_results_says_which_files_it_could_not_check():
 
 
 def test_without_messages_the_line_offers_to_store_only_if_that_works():
-    assert "press s" not in idle_text(Connection.LIVE, storing=False, read_only=False)
+    assert "press s" not in idle_text(healthy(), storing=False, read_only=False)
 
 
 def said_headline(view, now=1.0, width=120):

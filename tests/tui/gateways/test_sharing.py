@@ -102,7 +102,7 @@ async def test_sharing_lists_the_links_of_members_and_ends_one(own_world):
     async with on(own_world, (80, 24)) as (drive, _):
         await drive.press("7")
         await drive.sees("2 links, 2 access keys")
-        assert re.search(r"by tablet +link +read +family/holiday/", drive.text)
+        assert re.search(r"tablet: holid\S+ +link +read +family/holiday/", drive.text)
         await drive.press("tab", "down", "down", "delete")
         await drive.sees("1 link of other access keys will keep working.")
         await drive.press("escape", "g", "delete")
@@ -177,7 +177,7 @@ async def test_an_existing_key_gets_a_new_code_for_the_address_of_a_proxy(own_wo
         await drive.press("L", "b")
         await drive.sees("(*) read, write, delete")
         assert drive.app.focused.value == "b"
-        await drive.press("escape", "L", "down")
+        await drive.press("escape", "L")
         await drive.sees("Enter shows a new code")
         await drive.press("shift+tab")
         await drive.enter("a.org/x")

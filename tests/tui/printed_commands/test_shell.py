@@ -38,6 +38,8 @@ from dfs_tui.gateways.state import NewAccessKey, Permission, Route
 from dfs_tui.home.actions import dismiss_suggestion
 from dfs_tui.local_pane import tasks as local_tasks
 from dfs_tui.local_pane.state import Comparison
+from dfs_tui.nodes.state import NodeRow, NodeState
+from dfs_tui.nodes.upkeep_actions import rename_node
 from dfs_tui.peers import actions as peers
 from dfs_tui.peers.state import peer_links
 from dfs_tui.repair import actions as repair
@@ -216,6 +218,8 @@ async def _synced_folders(user):
 
 
 async def _cluster(user):
+    node = str(user.world.node.node_id)
+    await user.repeat(rename_node(user.bridge, NodeRow(node, "n1", NodeState.UP, node), "attic"))
     await user.repeat(dismiss_suggestion(user.bridge, "no_vault"))
     await user.repeat(repair.limit_repair(user.bridge, 1 << 20))
     await user.repeat(space.free(user.bridge, [Freeable("deleted", 0, 0)]))
