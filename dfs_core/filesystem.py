@@ -42,7 +42,7 @@ from dfs_core.client import (
     track_reads,
 )
 from dfs_core.client.api.blocking_client import run
-from dfs_core.client.connections.connection import is_node_unreachable, with_reconnect
+from dfs_core.client.connections.connection import is_node_unreachable, repeated_requests, with_reconnect
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_folder_key
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal
@@ -106,7 +106,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def _with_failover(self, call: Callable[[Client], Awaitable[Result]]) -> Result:
         """Run `call`, reconnecting and retrying if the connection is lost. `call` must be safe to repeat."""
         client = self.client.client
-        with confirmed_reads() if self._confirmed else nullcontext(), track_reads() as reads:
+        with confirmed_reads() if self._confirmed else nullcontext(), track_reads() as reads, repeated_requests():
             try:
                 result: Result = run(with_reconnect(lambda: call(client)))
             finally:
@@ -370,10 +370,12 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         client, outcome = self.client.client, Outcome()
 
         async def call(use: Callable[[Client], Awaitable[Result]], /) -> Result:
-            return await with_reconnect(lambda: use(client))
+            return await use(client)
 
         try:
-            run(self._with_failover(planning).execute(call, outcome))
+            plan = self._with_failover(planning)
+            with repeated_requests():
+                run(plan.execute(call, outcome))
             for warning in outcome.warnings:
                 if not isinstance(warning, Overwrite):  # callers of fsspec expect that
                     warnings.warn(warning.text, OperationWarning, stacklevel=2)

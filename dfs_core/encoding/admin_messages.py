@@ -263,6 +263,7 @@ class FindNeededChunks(ClientRequest, frozen=True, tag="find_needed_chunks"):
 
     addresses: bytes
     reply = ChunksNeeded
+    idempotent = True
     protocol = 11
 
 
@@ -954,6 +955,7 @@ class FindAccess(Message, frozen=True, tag="find_access"):
     limits: bool = False
     rules: bool = False
     reply = AccessKey
+    idempotent = True
     senders = LOCAL
     protocol = 2
 

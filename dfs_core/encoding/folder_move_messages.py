@@ -20,6 +20,7 @@ class PrepareFolderCopy(ClientRequest, frozen=True, tag="prepare_folder_copy"):
     record: bool = False
     check_only: bool = False
     reply = Done
+    idempotent = True
     right = "store"
     protocol = 11
     field_protocols = {"check_only": 14}
@@ -45,5 +46,6 @@ class EndFolderMove(ClientRequest, frozen=True, tag="end_folder_move"):
     target: str
     give_up: bool = False
     reply = Done
+    idempotent = True
     right = "store"
     protocol = 11

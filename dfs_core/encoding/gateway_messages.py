@@ -25,6 +25,7 @@ class GetS3(ClientRequest, frozen=True, tag="get_s3"):
     """A request for the node's own S3 gateway."""
 
     reply = S3Setting
+    idempotent = True
     protocol = 17
 
 

@@ -65,6 +65,7 @@ class FindLink(Message, frozen=True, tag="find_link"):
 
     id: str
     reply = LinkFound
+    idempotent = True
     senders = LOCAL
     protocol = 16
 
@@ -86,6 +87,7 @@ class FindLinks(Message, frozen=True, tag="find_links"):
 
     issuer_id: str
     reply = LinksFound
+    idempotent = True
     senders = LOCAL
     protocol = 17
 
@@ -103,6 +105,7 @@ class ListLinks(ClientRequest, frozen=True, tag="list_links"):
 
     issuer_id: str = ""
     reply = LinksListed
+    idempotent = True
     protocol = 16
 
 
@@ -119,6 +122,7 @@ class PauseLinks(ClientRequest, frozen=True, tag="pause_links"):
 
     paths: list[str]
     reply = Done
+    idempotent = True
     right = "store"
     protocol = 18
 

@@ -41,6 +41,7 @@ class Message(msgspec.Struct, frozen=True):
 
     reply: ClassVar[type[msgspec.Struct] | None] = None
     right: ClassVar[str] = "manage"  # permission that an operator needs to send it (`model.member.PERMISSIONS`)
+    idempotent: ClassVar[bool] = False  # a repetition does no harm, although `right` is not "read"
     senders: ClassVar[frozenset[str]] = frozenset()
     protocol: ClassVar[int] = 1  # the protocol version that introduced the message
     field_protocols: ClassVar[Mapping[str, int]] = {}  # the same for later fields that a receiver must not ignore
@@ -62,6 +63,11 @@ class Failed(Message, frozen=True, tag="failed"):
 
 class Done(Message, frozen=True, tag="done"):
     """The response to a request that succeeded and has no other result."""
+
+
+def is_repeatable(request: Message) -> bool:
+    """Return whether a client may send `request` again without knowing whether the node has carried it out."""
+    return request.right == "read" or request.idempotent or getattr(request, "dry_run", False)
 
 
 def protocol_of(kind: type[msgspec.Struct], field: str = "") -> int:

@@ -56,5 +56,6 @@ class CheckQuota(ClientRequest, frozen=True, tag="check_quota"):
     size: int
     part: str = ""
     reply = QuotaChecked
+    idempotent = True
     right = "store"
     protocol = 17

@@ -67,6 +67,7 @@ class GetSharedCertificates(Message, frozen=True, tag="get_shared_certificates")
     known: str = ""
     wait_s: float = 0.0
     reply = SharedCertificates
+    idempotent = True
     senders = LOCAL
     protocol = 18
 

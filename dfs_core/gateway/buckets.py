@@ -22,7 +22,7 @@ from dfs_core.gateway.key_mapping import FOLDER_PART, can_be_bucket, check_new_b
 from dfs_core.gateway.lifecycle_config import check_lifecycle
 from dfs_core.gateway.metadata import check_supported
 from dfs_core.gateway.operation_table import ABSENT, SETTABLE
-from dfs_core.gateway.request import S3Request, S3Response, page_of, with_failover
+from dfs_core.gateway.request import S3Request, S3Response, page_of
 from dfs_core.gateway.request_object_scope import without_taken_away
 from dfs_core.gateway.s3_xml import Element, Value, element_to_xml, read, to_xml
 from dfs_core.gateway.tags import read_tags
@@ -179,7 +179,7 @@ class Buckets:
     async def _load_and_cache(self, name: str) -> Bucket | None:
         began, found = time.monotonic(), None
         try:
-            found = await with_failover(lambda: self._load(name))
+            found = await self._load(name)
         finally:
             if self._lookups.get(name) is asyncio.current_task():  # otherwise the result may be out of date
                 del self._lookups[name]

@@ -25,6 +25,7 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.client import Client, DfsError, FileVersion, KeyEntry, KeyNotFound, NotFound, Refused
+from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.gateway import checksums, metadata
 from dfs_core.gateway.buckets import OWNER, Bucket, Buckets, timestamp
 from dfs_core.gateway.errors import S3Error
@@ -32,7 +33,7 @@ from dfs_core.gateway.key_mapping import dfs_key, is_upload_into, new_key, uploa
 from dfs_core.gateway.multipart_hashes import RunningHashes
 from dfs_core.gateway.object_lock import lock_attributes, permitted_lock, requested_lock, saved_lock_headers
 from dfs_core.gateway.objects import Objects, conditions
-from dfs_core.gateway.request import S3Request, S3Response, page_of, with_failover
+from dfs_core.gateway.request import S3Request, S3Response, page_of
 from dfs_core.gateway.s3_xml import Element, Value
 from dfs_core.gateway.tags import TAGGING
 from dfs_core.model.ids import UPLOAD_BUCKET, UPLOAD_KEY
@@ -333,16 +334,14 @@ class MultipartUploads:
                 expects = await self._objects.expected_version(request, bucket)
                 sources = await self._sources(upload, parts)
                 with conditions():
-                    stored = await with_failover(
-                        lambda: self._client.compose(
-                            dfs_key(bucket.name, request.key),
-                            sources,
-                            attributes=attributes,
-                            expects=expects,
-                            mtime_ns=metadata.mtime_of(attributes),
-                            content_hash=self._hashes.hash_of(upload.folder, [part.version for part in parts]),
-                            lock=lock,
-                        )
+                    stored = await self._client.compose(
+                        dfs_key(bucket.name, request.key),
+                        sources,
+                        attributes=attributes,
+                        expects=expects,
+                        mtime_ns=metadata.mtime_of(attributes),
+                        content_hash=self._hashes.hash_of(upload.folder, [part.version for part in parts]),
+                        lock=lock,
                     )
             except (NotFound, Refused, S3Error):
                 done = await self._completed(request)
@@ -358,7 +357,7 @@ class MultipartUploads:
         """Delete the parts of a completed upload. If this fails, the cluster deletes them after a week."""
         self._forget(upload)
         with suppress(DfsError):
-            await with_failover(lambda: self._client.remove(upload.folder, prefix=True, purge=True))
+            await with_reconnect(lambda: self._client.remove(upload.folder, prefix=True, purge=True))
 
     async def _resume_completion(
         self, request: S3Request, bucket: Bucket, upload: Upload, created: KeyEntry

@@ -6,7 +6,6 @@ import asyncio
 import secrets
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
-from functools import partial
 
 from dfs_core.client import (
     Client,
@@ -22,7 +21,7 @@ from dfs_core.client import (
     VersionLock,
     VersionNotFound,
 )
-from dfs_core.client.connections.connection import is_node_unreachable, with_reconnect
+from dfs_core.client.connections.connection import is_node_unreachable, repeated_requests
 from dfs_core.gateway import checksums, metadata
 from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.buckets import NULL, Bucket, Buckets, acl_document, timestamp
@@ -34,7 +33,7 @@ from dfs_core.gateway.null_markers import NullMarkers
 from dfs_core.gateway.object_lock import ObjectLocks, may_bypass, permitted_lock
 from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.gateway.quotas import EarlyQuotaCheck
-from dfs_core.gateway.request import S3Request, S3Response, access_denied, s3_error, with_failover
+from dfs_core.gateway.request import S3Request, S3Response, access_denied, s3_error
 from dfs_core.gateway.request_object_scope import extend_scope, without_taken_away
 from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
@@ -227,8 +226,9 @@ class Objects:
                 if not is_node_unreachable(error) or at == end:
                     raise
             opened = AsyncExitStack()
-            rest = partial(self._client.retrieve_stream, entry.key, version=entry.version, start=at, end=end)
-            retrieval = await with_reconnect(lambda: opened.enter_async_context(rest()))  # noqa: B023 - not called later
+            rest = self._client.retrieve_stream(entry.key, version=entry.version, start=at, end=end)
+            with repeated_requests():  # wait for a node, since a response that has begun cannot become an error
+                retrieval = await opened.enter_async_context(rest)
 
     async def _span(self, request: S3Request, entry: KeyEntry, headers: dict[str, str]) -> tuple[int, int] | None:
         """Return the (start, end) that `partNumber` or the Range header selects, or None for the whole object.
@@ -477,16 +477,14 @@ class Objects:
 
         async def copied() -> S3Response:
             with conditions():
-                stored = await with_failover(
-                    lambda: self._client.compose(
-                        target,
-                        [FileVersion(entry.key, entry.version)],
-                        mode=entry.mode,
-                        mtime_ns=metadata.mtime_of(attributes, entry.mtime_ns),
-                        attributes=attributes,
-                        expects=expects,
-                        lock=lock,
-                    )
+                stored = await self._client.compose(
+                    target,
+                    [FileVersion(entry.key, entry.version)],
+                    mode=entry.mode,
+                    mtime_ns=metadata.mtime_of(attributes, entry.mtime_ns),
+                    attributes=attributes,
+                    expects=expects,
+                    lock=lock,
                 )
             result = (await self._client.stat(target, stored.version, holders=False)).entry
             value: dict[str, Value] = {"LastModified": timestamp(result.stored_ms), "ETag": metadata.etag_of(result)}

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from dfs_core.client import Client, QuotaExceeded
-from dfs_core.gateway.request import with_failover
 
 NO_QUOTAS_TTL_S = 1.0
 
@@ -23,7 +22,7 @@ class EarlyQuotaCheck:
         now = asyncio.get_running_loop().time()
         if now < self._skips_until:
             return
-        if not await with_failover(lambda: self._client.check_quota(key, max(size, 0), part=part)):
+        if not await self._client.check_quota(key, max(size, 0), part=part):
             self._skips_until = now + NO_QUOTAS_TTL_S
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import aclosing
+from contextlib import AbstractContextManager, aclosing
 from dataclasses import dataclass, field
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from dfs_core.client import (
     BucketScope,
@@ -23,12 +23,11 @@ from dfs_core.client import (
     NotFound,
     OutcomeUnknown,
     PeerError,
-    PeerUnreachable,
     QuotaExceeded,
     Refused,
     StoreFull,
 )
-from dfs_core.client.connections.connection import is_node_unreachable
+from dfs_core.client.connections.connection import repeated_requests
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.errors import S3Error, slow_down
 from dfs_core.gateway.key_mapping import CopySource, copy_source, has_prefix
@@ -36,7 +35,6 @@ from dfs_core.gateway.s3_xml import BYTES_MAX, Element, Value, read, to_xml
 from dfs_core.model.access_rules import ADD, OBJECTS
 from dfs_core.model.working_files import is_restic_lock
 
-T = TypeVar("T")
 _MAKE_ROOM = "Ask for a larger quota, or delete files (a backup only with its own program)."
 _FREE_HISTORY = "Deleting files does not help; ask the person who runs dfs to free that history."
 _OPERATION = re.compile(r"(?!x-|content-|versionId)[a-z-]+", re.IGNORECASE)
@@ -383,18 +381,13 @@ async def page_of(
     return await client.list_level(prefix, delimiter, after, limit, removed, folders=True, hashes=True, above=above)
 
 
-async def with_failover(call: Callable[[], Awaitable[T]]) -> T:
-    """Await `call()`, and retry once if the connection to the node is lost.
+def failing_over() -> AbstractContextManager[None]:
+    """Return the block in which a request is handled. A call that loses the node is repeated once, if that is safe.
 
-    The client reconnects to the same node or another one for the retry. Retrying is safe for reads. It is also safe for
-    uploads, because the client raises PeerUnreachable only if nothing was stored.
+    The client reconnects to the same node or another one. Waiting for a node is left to the program that sent the
+    request, which has its own timeouts and retries.
     """
-    try:
-        return await call()
-    except PeerUnreachable as error:
-        if not is_node_unreachable(error):
-            raise
-    return await call()
+    return repeated_requests(1)
 
 
 def s3_error(error: DfsError) -> S3Error:

@@ -39,10 +39,10 @@ from dfs_core.gateway.request import (
     GrantedAccess,
     S3Request,
     S3Response,
+    failing_over,
     page_of,
     s3_error,
     subresources,
-    with_failover,
 )
 from dfs_core.gateway.s3_xml import to_xml
 from dfs_core.gateway.signing import V2_RESOURCE, Claim, SignedRequest, read_claim
@@ -161,10 +161,11 @@ class S3Gateway:
         try:
             if self._in_flight > REQUESTS_MAX and not request.raw_path.startswith(_HEALTH):
                 raise slow_down()
-            if asked := request.headers.get(own_cluster.ASKS):
-                self._cluster_mark = self._cluster_mark or await own_cluster.cluster_mark(self._client)
-                headers |= {own_cluster.CONFIRMS: asked} if asked == self._cluster_mark else {}
-            return await self._respond(request, content, headers)
+            with failing_over():
+                if asked := request.headers.get(own_cluster.ASKS):
+                    self._cluster_mark = self._cluster_mark or await own_cluster.cluster_mark(self._client)
+                    headers |= {own_cluster.CONFIRMS: asked} if asked == self._cluster_mark else {}
+                return await self._respond(request, content, headers)
         except S3Error as error:
             return await self._error_response(request, content, error, headers)
         except DfsError as error:
@@ -359,10 +360,10 @@ class _Responder:
         peer = sender_of(request).peer
         if claim is None:
             if signed.path.startswith(_HEALTH) and request.method in ("GET", "HEAD"):
-                await with_failover(lambda: page_of(self._client, "", limit=1))  # a read that needs confirmation
+                await page_of(self._client, "", limit=1)  # a read that needs confirmation
                 return S3Response()
             body = NO_BODY if request.method in _WITHOUT_BODY else _with_md5(Body(content, headers))
-            return await self._execute(
+            return await self.dispatcher.execute(
                 S3Request(
                     request.method,
                     bucket,
@@ -398,12 +399,6 @@ class _Responder:
         parsed = S3Request(
             request.method, bucket, key, dict(query), headers, access, body, None, peer, url=_url(request)
         )
-        return await self._execute(parsed)
-
-    async def _execute(self, parsed: S3Request) -> S3Response:
-        """Execute a request. A GET or HEAD is retried on another node if the current node is lost."""
-        if parsed.method in ("GET", "HEAD"):
-            return await with_failover(lambda: self.dispatcher.execute(parsed))
         return await self.dispatcher.execute(parsed)
 
     async def _post_object(self, request: BaseRequest, content: RequestContent, bucket: str) -> S3Response:
@@ -449,7 +444,7 @@ class LookupCache(Generic[Found]):
         if found is None or now - at >= ACCESS_CACHE_TTL_S:
             self._cache.pop(id_, None)
             if id_ not in self._lookups:  # concurrent requests share one lookup
-                self._lookups[id_] = asyncio.ensure_future(with_failover(lambda: self._look_up(id_)))
+                self._lookups[id_] = asyncio.ensure_future(self._look_up(id_))
                 self._lookups[id_].add_done_callback(lambda _: self._lookups.pop(id_, None))
             found = await shield(self._lookups[id_])
             self._cache[id_] = now, found

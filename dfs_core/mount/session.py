@@ -21,6 +21,7 @@ from dfs_core.client import (
     PeerError,
 )
 from dfs_core.client.api.version_history import wall_ms
+from dfs_core.client.connections.connection import repeated_requests
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.disk.mounts import DFS_FOLDER_LENGTH_MAX
 from dfs_core.mount import mount_point
@@ -134,7 +135,8 @@ async def _checked_prefix(client: Client, options: MountOptions) -> str:
             f"the history is only complete since {since.astimezone():%Y-%m-%d %H:%M:%S}; choose a later time"
             " (see the settings history_ms and removed_ms)"
         )
-    prefix = f"{(await find_folder(client, options.folder))[0]}/" if options.folder else ""
+    with repeated_requests():
+        prefix = f"{(await find_folder(client, options.folder))[0]}/" if options.folder else ""
     if not (await client.page_keys(prefix, limit=1, folders=True, at=options.at)).entries and prefix:
         if options.at:
             raise NotFound(f"there was no folder {prefix!r} at that time")

@@ -21,7 +21,7 @@ from dfs_core.client import (
     DfsError,
     LayoutFound,
 )
-from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.connections.connection import repeated_requests, with_reconnect
 from dfs_core.client.progress.error_text import plain_message
 from dfs_core.client.texts.change_preview_text import drain_needs, drain_targets
 from dfs_core.client.texts.drain_result import describe_unmoved_files
@@ -412,12 +412,12 @@ class LiveSource(Source):
             raise NoResponse(f"the node did not answer within {wait_s:.0f} s") from None
 
     async def _run_work(self, use: Callable[[Client], Awaitable[R]], *, repeat: bool) -> R:
-        """Call `use` with the client for long work. With `repeat`, call it again after a lost connection."""
+        """Call `use` with the client for long work. With `repeat`, a lost connection repeats all of it, not a read."""
 
         async def once() -> R:
             return await use(await self._work.client())
 
         if not self._work.in_use:
             self._client()  # new work fails immediately if no node is connected
-        with self._work.using():
+        with self._work.using(), repeated_requests():
             return await (with_reconnect(once) if repeat else once())

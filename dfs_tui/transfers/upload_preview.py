@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client import InvalidInput
+from dfs_core.client.connections.connection import reconnecting
 from dfs_core.client.exclusions.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.routine_notes import SpecialFileSkipped
@@ -96,6 +97,7 @@ class Preview:
         """Yield the path and size of each file, also of those that the user has deselected."""
         return zip(os.fsdecode(bytes(self._paths)).split("\0"), self._sizes, strict=False)
 
+    @reconnecting
     async def run(self, client: Client) -> None:
         from dfs_core.client.folders.store import compared_files  # imported here for a faster start
 

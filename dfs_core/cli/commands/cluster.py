@@ -37,6 +37,7 @@ from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, ou
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, printable, say
+from dfs_core.client.connections.connection import repeated_requests
 from dfs_core.client.texts.change_preview_text import (
     changed_shares,
     drain_needs,
@@ -86,7 +87,9 @@ async def status(client: Client, as_json: bool) -> None:
     """Show the state of a node, and of the cluster as this node sees it. Your mounts are listed too."""
     from dfs_core.doctor.mount_report import describe, mount_statuses
 
-    found, mounts = await client.status(), await asyncio.to_thread(mount_statuses)
+    with repeated_requests(0):  # a lost node is the news that the user wants, and at once
+        found = await client.status()
+    mounts = await asyncio.to_thread(mount_statuses)
     if as_json:
         out_json(found, mounts=msgspec.to_builtins(mounts))
     else:

@@ -10,6 +10,8 @@ from dfs_core.cli.options import json_option, node_options
 from dfs_core.cli.output import out_json
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable
+from dfs_core.client import Client
+from dfs_core.client.connections.connection import repeated_requests
 from dfs_core.doctor.diagnosis import Examination, diagnose, diagnose_operator, diagnose_stopped, examine
 from dfs_core.doctor.finding import Finding
 from dfs_core.errors import NodeNotRunning
@@ -47,18 +49,23 @@ def _show(finding: Finding) -> None:
         out(f"{'':24}→ {printable(with_sudo(finding.advice))}")
 
 
+async def _examine(client: Client) -> Examination:
+    with repeated_requests(0):  # a lost connection is a finding
+        return await examine(client)
+
+
 def _findings(where: NodeSelector) -> list[Finding]:
     if where.is_default and where.is_remote:
         return diagnose_operator(operator_dir(), _examine_as_operator)
     try:
-        found = with_client(where, examine)
+        found = with_client(where, _examine)
     except NodeNotRunning as error:
         return diagnose_stopped(error, _data_dir(where))
     return diagnose(found, is_remote=where.is_remote)
 
 
 def _examine_as_operator(addresses: list[str]) -> Examination:
-    return with_client(NodeSelector(None, None, ",".join(addresses), operator_dir()), examine)
+    return with_client(NodeSelector(None, None, ",".join(addresses), operator_dir()), _examine)
 
 
 def _data_dir(where: NodeSelector) -> Path | None:

@@ -34,7 +34,6 @@ from dfs_core.cli.run import OK, PARTIAL, NodeSelector, exit_code_of, exit_code_
 from dfs_core.cli.terminal import printable, say
 from dfs_core.cli.transfer_arguments import Download, KeyOptions, plan_download
 from dfs_core.client import Client, IfExists, Place
-from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name
 from dfs_core.client.progress.job_progress import job_name
 from dfs_core.client.progress.jobs import RunningJob
@@ -253,15 +252,11 @@ async def _retrieve_file(
         version = (await client.version_at(name, at)).version
     progress = job.file_progress()
     job.started(name)
-
-    async def retrieve() -> Retrieved:
-        start, end = await _bounds(client, name, version, part)
-        return await client.retrieve_path(
+    start, end = await _bounds(client, name, version, part)
+    try:
+        done = await client.retrieve_path(
             name, target.path, version=exact, at=at, start=start, end=end, progress=progress, if_exists=target.if_exists
         )
-
-    try:
-        done = await with_reconnect(retrieve)
     except FileThere as error:
         job.file_failed(name, error)
         say(f"{error}; {IF_EXISTS_HINT}")

@@ -6,6 +6,7 @@ import math
 import os
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -802,6 +803,9 @@ class AdministrationCalls(Calls):
         `progress` is called with the number of chunks checked and the total. Raises KeyNotFound or VersionNotFound if
         the key or version does not exist.
         """
+        return await self._repeated(partial(self._verify, key, version, progress))
+
+    async def _verify(self, key: str, version: int, progress: Callable[[int, int], None] | None) -> KeyVerified:
         await self._confirm_unmarked_read()
         link = await self._open_link()
         with label_link_errors(link):

@@ -13,7 +13,6 @@ import msgspec
 from dfs_core.client.connections.connection import Calls
 from dfs_core.client.connections.read_scope import confirmed_reads, track_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.transfers import upload
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding.control_messages import (
     CopyKey,
@@ -171,7 +170,7 @@ class HistoryCalls(Calls):
             if len(normal_forms(key)) > 1:  # the cluster may have the key in the other Unicode normal form
                 key = (await self.page_history(key, limit=1)).entries[0].key
             version = await self._version(key, version, at) or await self._before_removal(key)
-        return await self._copy(CopyKey(key, check_key(key), False, version, upload.new_upload_id()))
+        return await self._copy(CopyKey(key, check_key(key), False, version))
 
     async def _before_removal(self, key: str) -> int:
         removed = False

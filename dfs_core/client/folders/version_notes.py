@@ -10,13 +10,11 @@ import contextlib
 import secrets
 import struct
 from collections.abc import Iterable, Mapping
-from functools import partial
 
 from blake3 import blake3
 
 from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
-from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import NotEnoughCopies
 from dfs_core.model.ids import UPLOADS
@@ -52,7 +50,7 @@ class VersionNotes:
             async for note in client.keys(self._prefix):
                 if note.size % _ITEM.size or note.size > _ITEMS_MAX * _ITEM.size:
                     continue
-                data = await with_reconnect(partial(client.retrieve, note.key, version=note.version))
+                data = await client.retrieve(note.key, version=note.version)
                 for name, version in _ITEM.iter_unpack(data):
                     if name in wanted and wanted[name][1] <= version:
                         found.add(wanted[name][0])

@@ -6,6 +6,7 @@ import contextlib
 import secrets
 from typing import TYPE_CHECKING
 
+from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.errors import DfsError, NotFound, Refused, VersionChanged
 from dfs_core.model.ids import UPLOADS
 
@@ -29,7 +30,7 @@ class Remover:
         """Remove `key`. Raises VersionChanged if `version` is no longer its current version."""
         if self._can_mark_removed:
             try:
-                await self._client.mark_removed(key, version)
+                await self._mark_removed(key, version)
                 return
             except Refused as error:
                 if error.reason not in _TOO_OLD:
@@ -45,3 +46,18 @@ class Remover:
             raise VersionChanged(f"version {version} of {key!r} is no longer the current one") from error
         with contextlib.suppress(DfsError):  # a leftover hidden key is purged after a week
             await self._client.remove(hidden, purge=True)
+
+    async def _mark_removed(self, key: str, version: int) -> None:
+        """Add the tombstone. Its condition makes a repetition safe, but also fails if the lost request has added it."""
+        attempts = 0
+
+        async def attempt() -> None:
+            nonlocal attempts
+            attempts += 1
+            await self._client.mark_removed(key, version)
+
+        try:
+            await with_reconnect(attempt)
+        except VersionChanged:
+            if attempts == 1 or not (await self._client.page_history(key, limit=1)).entries[0].removed:
+                raise

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
@@ -72,32 +73,60 @@ class RemovalPlan:
         async def send(client: Client) -> KeysRemoved:
             nonlocal was_lost
             try:
+                left = await self._unchanged(client, names, prefix=prefix) if was_lost else names
+                if not left:
+                    return KeysRemoved([], [])
                 if not self.purge:
-                    return await client.remove(names)
+                    return await client.remove(left)
                 if self.up_to:
-                    return await client.purge_planned(names, self.up_to)
-                return await client.remove(names, prefix=prefix, purge=True)
+                    return await client.purge_planned(left, self.up_to)
+                return await client.remove(left, prefix=prefix and not was_lost, purge=True)
             except PeerError:
                 was_lost = True
                 raise
 
         try:
-            reply = await call(send)
+            reply = await call(lambda client: with_reconnect(partial(send, client)))
         except DfsError as error:
             if was_lost or isinstance(error, UNANSWERED):
                 outcome.unanswered |= {key: self.entries[key].version for key in names if key in self.entries}
             raise
-        for key in (
-            (*reply.removed, *reply.missing) if was_lost else reply.removed
-        ):  # the lost reply may have listed any
+        for key in self._keys_of(names, prefix=prefix) if was_lost else reply.removed:
             outcome.add(KeyEffect(key, None, self.entries[key].version if key in self.entries else 0))
         outcome.missing += [] if was_lost else reply.missing
         return reply
 
+    def _keys_of(self, names: list[str], *, prefix: bool) -> list[str]:
+        return [key for folder in names for key in self.folders[folder]] if prefix else names
+
+    async def _unchanged(self, client: Client, names: list[str], *, prefix: bool) -> list[str]:
+        """Return the keys of a lost request that still have their planned versions.
+
+        Any other key was removed, and may have been stored again since. A repetition must not remove that new file.
+        """
+        now: list[PlannedRemoval] = []
+        with confirmed_reads():
+            for batch in _batches(self._keys_of(names, prefix=prefix)):
+                listing = await _pages(client, batch, prefix=False, purge=self.purge)
+                now += [entry for page in listing for entry in page.entries if entry.key in self.entries]
+        unchanged = [entry.key for entry in now if entry.version == self.entries[entry.key].version]
+        return sorted(unchanged, key=_removal_order)
+
+
+async def remove_listed(client: Client, entries: Iterable[KeyEntry]) -> None:
+    """Remove the keys of a listing. Unlike `Client.remove`, this is repeated within `repeated_requests`."""
+    plan = RemovalPlan(entries={entry.key: PlannedRemoval(entry.key, entry.version) for entry in entries})
+    outcome = Outcome()
+    await plan.execute(lambda use: use(client), outcome)
+    outcome.raise_first_error()
+
 
 def _removal_order(key: str) -> int:
     """Return 0 for a file, and a higher number for a folder entry, the highest for that of a top-level folder."""
-    return is_folder_key(key) and 1 + (key.count("/") == 1)
+    if not is_folder_key(key):
+        return 0
+    is_top_level = key.count("/") == 1
+    return 2 if is_top_level else 1
 
 
 def _batches(names: list[str]) -> list[list[str]]:

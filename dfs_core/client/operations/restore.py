@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, run_concurrently
+from dfs_core.client.connections.connection import reconnecting
 from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.operations.journal_files import main_file_of
@@ -79,6 +80,7 @@ def _without_renamed_folders(plan: DeletedSelection) -> DeletedSelection:
     return plan._replace(entries=kept)
 
 
+@reconnecting
 async def restore_all(
     tombstones: AsyncIterator[KeyEntry], watcher: RestoreWatcher, restore: Callable[[str], Awaitable[FileStored]]
 ) -> None:

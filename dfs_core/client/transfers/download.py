@@ -484,7 +484,7 @@ async def retrieve_to(
     place: Place,
     progress: Progress | None,
     *,
-    with_reconnect: ReconnectingRunner,
+    resume: ReconnectingRunner,
     follow: bool = True,
     afterwards: Afterwards | None = None,
 ) -> Retrieved:
@@ -494,7 +494,7 @@ async def retrieve_to(
     a failure or cancellation the target is unchanged, and the received part of a whole file is kept in a hidden file
     for the next attempt.
 
-    If the target is a device or fifo, the data is written into it, and `with_reconnect` handles lost connections. A
+    If the target is a device or fifo, the data is written into it, and `resume` handles lost connections. A
     stored symlink is recreated as a symlink. With `follow=False`, a symlink at the target is itself replaced, instead
     of the file that it points to. Callers that download many files should share one `afterwards`.
 
@@ -518,7 +518,7 @@ async def retrieve_to(
                 return await _retrieve_range(retrieval, final_name, progress)
         await retrieval.stop()
     if special:
-        return await retrieve_special(request, target, progress, with_reconnect)
+        return await retrieve_special(request, target, progress, resume)
     if place.if_exists is IfExists.SKIP:
         return Retrieved(retrieval.entry, target, 0, 0, retrieval.stale, skipped=True)
     if not whole:
@@ -790,7 +790,7 @@ class PipeDownload:
 
 
 async def retrieve_special(
-    request: RetrieveFile, path: Path, progress: Progress | None, with_reconnect: ReconnectingRunner
+    request: RetrieveFile, path: Path, progress: Progress | None, resume: ReconnectingRunner
 ) -> Retrieved:
     """Download a file or range into the device or fifo at `path`."""
     try:
@@ -802,7 +802,7 @@ async def retrieve_special(
     with file:
         delivery = PipeDownload(request, file.write, progress)
         try:
-            return (await with_reconnect(delivery.run))._replace(path=path)
+            return (await resume(delivery.run))._replace(path=path)
         except (NodeNotRunning, PeerUnreachable, PeerTimeout) as error:
             if not delivery.done:
                 raise

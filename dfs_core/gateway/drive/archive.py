@@ -21,7 +21,6 @@ from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Item, is_file
 from dfs_core.gateway.drive.zip_format import Directory, Member
-from dfs_core.gateway.request import with_failover
 from dfs_core.gateway.spool import Spool
 from dfs_core.gateway.transfer_buffers import TransferBuffers
 
@@ -146,7 +145,7 @@ class Archive:
     async def _small_contents(self, batch: list[KeyEntry]) -> dict[str, bytes]:
         """Return the contents that the node sends with one request. The other files must be read one by one."""
         small = [entry for entry in batch if is_file(entry) and 0 < entry.size <= _SMALL_BYTES]
-        found = await with_failover(partial(self._files.client.retrieve_files, small)) if small else []
+        found = await self._files.client.retrieve_files(small) if small else []
         return {entry.key: one.content for entry, one in zip(small, found, strict=True) if one.known}
 
 

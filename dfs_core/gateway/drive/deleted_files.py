@@ -15,7 +15,6 @@ from dfs_core.gateway.drive.files import is_file
 from dfs_core.gateway.drive.history import History
 from dfs_core.gateway.drive.name_search import Words
 from dfs_core.gateway.drive.paths import is_shown
-from dfs_core.gateway.request import with_failover
 
 
 class DeletedFiles:
@@ -50,7 +49,7 @@ class DeletedFiles:
         found: list[DeletedEntry] = []
         while True:
             self._request.check_connected()
-            page = await with_failover(partial(read, before))
+            page = await read(before)
             entries = [entry for entry in page.entries if words is None or words.match(entry.key[start:])]
             shown = await gather_each(entries, partial(self._shows, prefix))
             found += compress(entries, shown)

@@ -22,7 +22,7 @@ from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.paths import name_of, new_path, parent_of
 from dfs_core.gateway.drive.permissions import Permissions
-from dfs_core.gateway.request import S3Response, page_of, with_failover
+from dfs_core.gateway.request import S3Response, page_of
 from dfs_core.gateway.server import EmptyContent
 
 T = TypeVar("T")
@@ -75,7 +75,7 @@ class Files:
 
     async def look_up(self, call: Callable[[], Awaitable[T]]) -> T:
         """Read names or versions from the node. Everything that the visitor of a link sees must be found this way."""
-        found = await with_failover(call)
+        found = await call()
         await self.permissions.confirm_lookup()
         return found
 
@@ -174,7 +174,7 @@ class Files:
         """Answer a GET or HEAD for a file. `headers` are its range and conditions."""
         assert item.entry is not None
         request = await self.permissions.require(method, item.path, headers)
-        return await with_failover(partial(self.objects.get_entry, request, item.entry, item.content))
+        return await self.objects.get_entry(request, item.entry, item.content)
 
     async def write(
         self, key: str, headers: Mapping[str, str], body: Body | None = None, replaced: Item | None = None

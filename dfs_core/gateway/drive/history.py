@@ -10,14 +10,13 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import aclosing
-from functools import partial
 
 from dfs_core.client import KeyEntry, VersionPage
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Files, is_file
 from dfs_core.gateway.drive.permissions import is_allowed
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.request import S3Request, S3Response, access_denied, with_failover
+from dfs_core.gateway.request import S3Request, S3Response, access_denied
 
 LISTED_MAX = 1000
 _FIRST_DELETIONS = 10  # most callers of `deletions` need only one
@@ -56,7 +55,7 @@ class History:
 
     async def read(self, method: str, entry: KeyEntry, headers: Mapping[str, str]) -> S3Response:
         request = await self._require(entry, method, headers)
-        return await with_failover(partial(self._files.objects.get_entry, request, entry))
+        return await self._files.objects.get_entry(request, entry)
 
     async def restore(self, path: str, entry: KeyEntry, conditions: Mapping[str, str]) -> None:
         """Make a result of `version` the current version of `path`, if the headers in `conditions` hold."""
@@ -84,7 +83,7 @@ class History:
         before = 0
         while True:
             limit = LISTED_MAX if before else _FIRST_DELETIONS
-            page = await with_failover(partial(self._client.page_deleted, prefix, before, limit, flat=True))
+            page = await self._client.page_deleted(prefix, before, limit, flat=True)
             for entry in page.entries:
                 assert entry.last is not None
                 yield entry.deleted_ms, entry.last
@@ -108,8 +107,7 @@ class History:
                 return
 
     async def _page(self, path: str, before: int, limit: int, *, follow: bool = True) -> VersionPage:
-        read = partial(self._client.page_history, path, before, limit, hashes=True, follow=follow, latest_keys=True)
-        return await with_failover(read)
+        return await self._client.page_history(path, before, limit, hashes=True, follow=follow, latest_keys=True)
 
     async def _require_name(self, key: str) -> S3Request:
         await self._permissions.require("DELETE", key)

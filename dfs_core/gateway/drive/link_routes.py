@@ -16,7 +16,6 @@ from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.responses import json_reply, reply
 from dfs_core.gateway.drive.selections import read_selection, selected_paths
 from dfs_core.gateway.drive_links import url_of_link
-from dfs_core.gateway.request import with_failover
 from dfs_core.model.shared_links import PER_ISSUER_MAX, VALID_S_MAX
 
 _Link = TypeVar("_Link", LinkEntry, LinkFound)
@@ -126,7 +125,7 @@ async def _may_see(request: DriveRequest, path: str) -> bool:
 
 async def _listed(links_of: Callable[[str], Awaitable[list[_Link]]], issuer_id: str = "") -> list[_Link]:
     try:
-        return await with_failover(partial(links_of, issuer_id))
+        return await links_of(issuer_id)
     except Refused as error:
         if error.reason != "version":
             raise

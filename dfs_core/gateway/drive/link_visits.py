@@ -30,7 +30,6 @@ from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.drive_links import url_of_link as url_of_link  # 0.13.0 has it here
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.http_sender import sender_of
-from dfs_core.gateway.request import with_failover
 from dfs_core.gateway.server import AccessCache, LookupCache
 from dfs_core.model.shared_links import ID_PATTERN
 
@@ -115,7 +114,7 @@ class LinkVisits:
     async def _working_link(self, id_: str) -> LinkFound:
         """Look up a link. Raises DriveError if it is paused or has ended."""
         try:
-            found = await with_failover(partial(self._client.find_link, id_))
+            found = await self._client.find_link(id_)
         except KeyNotFound:
             raise DriveError(410, ENDED) from None
         if found.link.paused:

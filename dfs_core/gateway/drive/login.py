@@ -15,7 +15,6 @@ from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.login_token import COOKIE, COOKIE_S, LINK
 from dfs_core.gateway.drive.login_token import SECRET_CHARS_MIN as SECRET_CHARS_MIN  # release 0.11 has it here
 from dfs_core.gateway.http_sender import sender_of
-from dfs_core.gateway.request import with_failover
 from dfs_core.gateway.server import AccessCache
 
 PAGE_HEADER = "x-dfs-page"  # a form or a link on another site cannot send it
@@ -124,9 +123,7 @@ class Logins:
         if not name:
             return None
         if (key := await self._known(name)) is None:
-            ids = {
-                one.name: one.access_key_id for one in await with_failover(self._client.list_access) if not one.public
-            }
+            ids = {one.name: one.access_key_id for one in await self._client.list_access() if not one.public}
             self._ids = {id_: id_ for id_ in ids.values()} | ids
             key = await self._known(name)
         return key if key and login_token.can_sign_in(key) else None

@@ -40,6 +40,7 @@ from dfs_core.gateway.drive.unfilled_records import write_records
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.http_sender import sender_of
 from dfs_core.gateway.quotas import disclose
+from dfs_core.gateway.request import failing_over
 from dfs_core.model.shared_links import check_drive_url
 
 LINGER_S = 30.0  # a browser shows the status of a refused upload only if it can finish sending
@@ -118,7 +119,7 @@ class Drive:
         """Handle one HTTP request and return its response. A client that disconnects is not treated as an error."""
         self._in_flight += 1
         try:
-            with self._failed_uploads.watching(request), confirmed_reads():
+            with self._failed_uploads.watching(request), confirmed_reads(), failing_over():
                 if self._in_flight > s3_server.REQUESTS_MAX:
                     raise DriveError(503, "The drive is busy. Try again in a moment.", {"retry-after": "1"})
                 response = await self._respond(request)

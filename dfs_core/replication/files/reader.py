@@ -2,6 +2,9 @@
 
 Chunks are fetched in parallel and returned in order. Decryption authenticates each chunk, so a download returns exactly
 the stored data or fails. The client also verifies the whole file against the hash in the manifest's head.
+
+A node that is still catching up may lack a file's cluster secret, or know a version that the others have deleted.
+Neither is damage, so neither may be reported as IntegrityError or ChunkNotFound.
 """
 
 from __future__ import annotations
@@ -19,10 +22,12 @@ from dfs_core.crypto.seal import content_tokens, open_chunk, open_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import ManifestPage
 from dfs_core.errors import (
+    ChunkNotFound,
     IntegrityError,
     InvalidInput,
     KeyNotFound,
     NotFound,
+    PeerError,
     SealBroken,
     VersionNotFound,
 )
@@ -32,6 +37,7 @@ from dfs_core.model.compression import decompress
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, ClusterId, VersionId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Head, Page, check_lengths, decode_head, decode_page
+from dfs_core.problems.advice import Explanation
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.files.client_memory import ClientMemory, OutgoingContent
 from dfs_core.replication.files.recent_content import RecentContent
@@ -67,6 +73,12 @@ class OpenVersion:
     version: Version
     head: Head
     stale: bool
+
+
+def not_caught_up(key: str) -> PeerError:
+    """Return the error for a file that seems damaged to a node that has not caught up with the others."""
+    problem = f"cannot read {key!r} until it has caught up with the cluster"
+    return PeerError("this node", Explanation(problem, "try again in a moment, or use another node", "; "))
 
 
 class _ChunkRange(NamedTuple):
@@ -130,9 +142,13 @@ class FileReader:
         windows: WindowSizes | None = None,
         fetch_many: FetchMany | None = None,
         spool_directory: Path | None = None,
+        fetch_secrets: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
-        """Create a reader. `fetch_many` is `ChunkFetcher.fetch_many`, or None if `chunks` cannot fetch in batches."""
-        self.catalog, self.fetch_many = catalog, fetch_many
+        """Create a reader. `fetch_many` is `ChunkFetcher.fetch_many`, or None if `chunks` cannot fetch in batches.
+
+        `fetch_secrets` is `RecoveryService.fetch_secrets`, or None if `secrets` never gets more.
+        """
+        self.catalog, self.fetch_many, self._fetch_secrets = catalog, fetch_many, fetch_secrets
         self._cluster, self.secrets, self._chunks = cluster, secrets, chunks
         self._windows = windows or WindowSizes()
         self.memory = ClientMemory(DOWNLOADS_HELD_BYTES, DOWNLOADS_WORKING_BYTES, spool_directory)
@@ -188,12 +204,24 @@ class FileReader:
         """
         head = self._heads.get(version.version_id)
         if head is None:
-            head = self.head_of(version)
+            try:
+                head = self.head_of(version)
+            except SealBroken:
+                head = await self._head_with_fetched_secrets(version)
             if len(version.head) <= _CACHED_HEAD_BYTES_MAX:
                 if len(self._heads) >= CACHED_HEADS_MAX:
                     self._heads.clear()
                 self._heads[version.version_id] = head
         return OpenVersion(version, head, stale)
+
+    async def _head_with_fetched_secrets(self, version: Version) -> Head:
+        is_settled = self._fetch_secrets is None or await self._fetch_secrets()
+        try:
+            return self.head_of(version)
+        except SealBroken as error:
+            if is_settled:
+                raise
+            raise not_caught_up(version.key) from error
 
     def head_of(self, version: Version) -> Head:
         """Decrypt and decode the manifest head of `version`, bypassing the cache.
@@ -219,10 +247,12 @@ class FileReader:
     async def page(self, opened: OpenVersion, number: int) -> tuple[Page, ManifestPage]:
         """Return manifest page `number` (counted from 1) in both forms: decrypted, and as the catalog stores it.
 
-        Raises IntegrityError if the page is missing or damaged.
+        Raises IntegrityError if the page is missing or damaged, and VersionNotFound if the version was just deleted.
         """
         pages = await asyncio.to_thread(self.catalog.pages, opened.version.version_id, number, 1)
         if not pages or pages[0].number != number:
+            if await asyncio.to_thread(self.catalog.version, opened.version.key, opened.version.number) is None:
+                raise VersionNotFound(opened.version.key, opened.version.number)
             raise IntegrityError(
                 f"the manifest of {opened.version.key!r} is incomplete: the catalog lacks its page {number}"
             )
@@ -280,6 +310,10 @@ class FileReader:
                             yield piece
                             del piece
                     next_part = await anext(parts, None)
+        except ChunkNotFound as error:
+            if opened.stale:  # the version may be deleted, or its chunks on nodes that have joined since
+                raise not_caught_up(opened.version.key) from error
+            raise
         finally:
             for task, _ in ahead:
                 task.cancel()

@@ -26,6 +26,7 @@ from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.ids import NodeId, check_key
 from dfs_core.problems.advice import RESUME, explained
 from dfs_core.replication.chunks.verify import Verifier
+from dfs_core.replication.files.reader import not_caught_up
 from dfs_core.replication.files.version_operations import FileRepairer
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.scrub import Scrub
@@ -143,6 +144,8 @@ class VersionRepairApi:
             await exchange.event(VerifyProgressed(done, len(addresses)))
 
         found = await self._verifier.verify(addresses, progress)
+        if opened.stale and found.lost and not found.damaged:
+            raise not_caught_up(opened.version.key)
         await exchange.respond(
             KeyVerified(
                 key=opened.version.key,

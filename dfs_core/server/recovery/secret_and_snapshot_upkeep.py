@@ -324,6 +324,12 @@ class RecoveryService:
         epochs, log = await asyncio.to_thread(lambda: (self._catalog.secret_epochs(), self._catalog.generation()))
         self._update(epochs, log)
 
+    async def fetch_secrets(self) -> bool:
+        """Fetch the secrets that the catalog lists and this node lacks. Return False if one may still arrive later."""
+        await self.refresh()
+        lost = await self.rotation.fetch_missing()
+        return self.keyring.missing_epochs == lost
+
     def _load(self) -> None:
         self._update(self._catalog.secret_epochs(), self._catalog.generation())
 

@@ -262,7 +262,9 @@ def build_full_parts(
         send_report=send_report,
         forbidden=lambda: local.info.names.in_text(later_upkeep.get().recovery.gc_pause_reason),
     )
-    files = _build_file_parts(replica, local, chunk_service, gc, transfers, environment.windows, later_space)
+    files = _build_file_parts(
+        replica, local, chunk_service, gc, transfers, environment.windows, later_space, later_upkeep
+    )
     upkeep = _build_upkeep_parts(replica, local, chunk_service, files, gc, pointers, send_report, environment)
     later_upkeep.set(upkeep)
     shared = _build_shared_parts(replica, local, files, upkeep.recovery, problems, environment)
@@ -284,6 +286,7 @@ def _build_file_parts(
     transfers: Transfers,
     windows: WindowSizes,
     later_space: Forward[_SpaceParts],
+    later_upkeep: Forward[_UpkeepParts],
 ) -> _FileParts:
     context, keyring, chunks = replica.context, replica.keyring, chunk_service.chunks
     settings, levels = _Settings(chunk_service.agreed), FeatureLevels(context)
@@ -300,6 +303,7 @@ def _build_file_parts(
         windows=windows,
         fetch_many=chunks.fetcher.fetch_many,
         spool_directory=spool_directory,
+        fetch_secrets=lambda: later_upkeep.get().recovery.fetch_secrets(),  # noqa: PLW0108 - it is built later
     )
     writer = FileWriter(
         context,

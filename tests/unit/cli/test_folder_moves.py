@@ -276,12 +276,6 @@ async def test_finishing_a_move_names_a_source_that_was_stored_again(at, world):
     await at("mv", "-r", a, b, "--give-up")
 
 
-async def test_a_move_that_loses_its_node_says_that_the_file_was_not_moved(at, world):
-    await world.put("a")
-    world.answers[CopyKey] = world.lose_link
-    assert f"{world.key('a')!r} was not moved; try again" in (await at("mv", world.key("a"), world.key("b"))).err
-
-
 async def test_a_folder_with_one_copy_is_reported_only_while_it_has_files(world):
     await world.put("films/a", f"empty/{FOLDER_PART}", "empty0", "file")
     for name in ("films", "empty", "file"):

@@ -6,7 +6,7 @@ import pytest
 
 from dfs_core.client import PeerUnreachable
 from dfs_core.client.connections import connection
-from dfs_core.client.connections.connection import RETRY_RESET_S, THE_NODE, with_reconnect
+from dfs_core.client.connections.connection import RETRY_RESET_S, THE_NODE, repeated_requests, with_reconnect
 from dfs_core.encoding.control_messages import GetStatus
 from tests.support.virtual_time import advance, settle
 
@@ -22,7 +22,7 @@ async def test_a_long_transfer_may_lose_its_link_more_often(monkeypatch, lasted_
         await advance(lasted_s if tried < 7 else 1.0)  # at last, the node is gone
         raise PeerUnreachable(THE_NODE, "gone")
 
-    with pytest.raises(PeerUnreachable):
+    with repeated_requests(), pytest.raises(PeerUnreachable):
         await with_reconnect(lose_link)
     assert tried == tries
 

@@ -243,8 +243,9 @@ async def test_a_fifo_gets_the_rest_after_a_lost_link_and_nothing_twice(client, 
                 await client.retrieve_path("k", tmp_path / "fifo")
                 assert reading.result() == data
                 continue
-            with pytest.raises(PeerUnreachable, match=r"fifo: the download stopped after the first [\d,]+ bytes"):
-                await connection.with_reconnect(lambda: client.retrieve_path("k", tmp_path / "fifo", progress=lose))
+            stopped = r"fifo: the download stopped after the first [\d,]+ bytes"
+            with connection.repeated_requests(), pytest.raises(PeerUnreachable, match=stopped):
+                await client.retrieve_path("k", tmp_path / "fifo", progress=lose)
             assert data.startswith(reading.result())
     assert (tmp_path / "fifo").is_fifo()
 

@@ -14,8 +14,6 @@ from botocore.auth import HmacV1QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from dfs_core.client import PeerUnreachable
-from dfs_core.client.connections.connection import THE_NODE
 from dfs_core.encoding.admin_messages import AccessEntry
 from dfs_core.gateway.server import S3Gateway
 
@@ -121,22 +119,6 @@ async def test_public_reading_ends_with_the_folder_however_it_is_removed(store, 
     assert await public() == (False, False)
     assert await ask("PUT", "/box?policy", READ) == 204  # the earlier permission to list stays ended
     assert await public() == (False, True)
-
-
-@pytest.mark.parametrize("by", ["owner", ""])
-async def test_a_read_fails_over_to_another_node(store, ask, monkeypatch, by):
-    await ask("PUT", "/box", x_amz_acl="public-read")
-    await ask("PUT", "/box/k")
-    find, asked = store.find, []
-
-    async def ended(key):
-        asked.append(key)
-        if len(asked) == 1:
-            raise PeerUnreachable(THE_NODE, "the other side closed the connection")
-        return await find(key)
-
-    monkeypatch.setattr(store, "find", ended)
-    assert await ask("HEAD", "/box/k", by=by) == 200
 
 
 async def test_the_acl_and_the_policy_of_a_bucket_hold_side_by_side(store, ask, public):

@@ -8,6 +8,7 @@ import pytest
 from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import Client, InvalidInput, NoMajority
+from dfs_core.encoding.control_messages import ListLevel
 from dfs_core.errors import from_wire
 from dfs_core.gateway import buckets, server
 from dfs_core.gateway.server import S3Gateway
@@ -121,3 +122,15 @@ async def test_no_link_is_shared_without_a_leader(world):
     await link_to(world.client, world.key("a"), endpoint="http://127.0.0.1:1")
     with world.without_leader(), pytest.raises(NoMajority):
         await link_to(world.client, world.key("a"), endpoint="http://127.0.0.1:1")
+
+
+async def test_a_request_that_loses_the_node_is_repeated_once(own_world):
+    world = own_world
+    async with gateway(world) as send:
+        world.answers[ListLevel] = world.lose_link
+        assert (await send("GET", "/box?list-type=2"))[0] == 200
+        assert not world.answers
+        world.requests.clear()
+        world.answers[ListLevel] = lambda _: world.link.drop("the node is gone")
+        assert (await send("GET", "/box?list-type=2"))[0] == 503
+        assert len(world.asked(ListLevel)) == 2

@@ -30,6 +30,7 @@ from dfs_core.client.local_files.safe_renames import is_untouched, move_users_fi
 from dfs_core.client.local_files.sqlite_files import require_replaceable
 from dfs_core.client.local_files.substitute_names import BAD_NAME_ERRNOS
 from dfs_core.client.operations.conditional_removal import Remover
+from dfs_core.client.operations.removal import remove_listed
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
@@ -162,7 +163,7 @@ async def remove_keys(run: Execution, steps: Sequence[Step]) -> None:
             if run.seen.is_two_way:
                 part = await _remove_compared(run, part)
             else:
-                await run.client.remove([entry.key for entry in part])
+                await remove_listed(run.client, part)
         for entry in part:
             run.recorder.forget(entry.key)
             if not is_folder_key(entry.key):
