@@ -284,7 +284,7 @@ class FuseServer:
         records = await self._next_records(body, len(_NO_ENTRY))
         first = next((entry.version for entry, _ in records if entry.version), None)
         is_current = first is not None and directory.is_current(first)  # a program may take long to read a directory
-        parts = []
+        parts: list[bytes] = []
         for entry, record in records:
             if is_current and entry.version:
                 file = File(directory, entry.name, entry.version, entry.inode)
