@@ -474,7 +474,7 @@ class Raft:
         """
         fetches: list[Fetch] = []
         if self._lead is not None:
-            messages, fetches = self._lead.collect(self._commit_index, self._timeout_factor())
+            messages, fetches = self._lead.collect(self._commit_index, self._timeout_factor)
             self._messages_now += messages
             self._confirm_reads(self._lead)
         committed = self._take_committed(fetches)

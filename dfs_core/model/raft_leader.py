@@ -140,10 +140,12 @@ class LeaderState:
         for follower in self._followers.values():
             follower.beat()
 
-    def collect(self, commit_index: int, slower: float = 1.0) -> tuple[list[Envelope], list[Fetch]]:
+    def collect(
+        self, commit_index: int, slower: Callable[[], float] = lambda: 1.0
+    ) -> tuple[list[Envelope], list[Fetch]]:
         """Return the messages to send now, and the entries that must be read from disk for further messages.
 
-        `slower` is the factor by which the wait for forwarded entries is extended on a slow network.
+        `slower()` is the factor by which the wait for forwarded entries is extended on a slow network.
         """
         if commit_index >= self.first_index and self.reads.begin(commit_index):
             for voter in self._followers.keys() & self._membership.current.voters:  # learners cannot confirm a read
@@ -155,7 +157,9 @@ class LeaderState:
             if follower.beat_due or (follower.commit_sent < commit_index and not follower.needs_snapshot):
                 quiet = follower.agrees and not follower.beat_due
                 messages += self._message(follower, (), commit_index, quiet=quiet)
-        return self._chain_messages(messages, slower), fetches
+        if any(isinstance(each.message, AppendEntries) and each.message.entries for each in messages):
+            messages = self._chain_messages(messages, slower())
+        return messages, fetches
 
     def _chain_messages(self, messages: list[Envelope], slower: float) -> list[Envelope]:
         """Replace identical large messages by one for each chain of members, which forward it in `chain` order.

@@ -43,6 +43,8 @@ class TaskCheck:
         self._checked_at = now
         found = []
         for task in self._context.tasks:
+            if task.error is None and not task.obstacle:
+                continue
             if task.error is not None and not self._explains(task.error):
                 task.failing_s += passed_s
             if task.obstacle and not self._explains_waiting():
