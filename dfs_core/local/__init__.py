@@ -1,4 +1,4 @@
-"""Run a cluster of several nodes on this machine.
+"""Run a cluster of several nodes on this machine (docs/python.md).
 
 `LocalCluster` starts, monitors and stops real `python -m dfs_core node` processes. The modules that manage processes
 are imported on first use, because most commands only need to look up a directory.
@@ -15,6 +15,7 @@ from dfs_core.rejection_mark import why_rejected
 if TYPE_CHECKING:
     from dfs_core.local.cluster import NODES_DEFAULT, LocalCluster
     from dfs_core.local.nodes import LocalNode, OnProgress
+    from dfs_core.local.running_cluster import RunningCluster
     from dfs_core.local.state import NodeWish
 
 __all__ = [
@@ -25,6 +26,7 @@ __all__ = [
     "NodeFailed",
     "NodeWish",
     "OnProgress",
+    "RunningCluster",
     "home",
     "local_root",
     "meant_node",
@@ -38,6 +40,7 @@ _LAZY_IMPORTS = {
     "LocalCluster": "dfs_core.local.cluster",
     "LocalNode": "dfs_core.local.nodes",
     "OnProgress": "dfs_core.local.nodes",
+    "RunningCluster": "dfs_core.local.running_cluster",
     "NodeWish": "dfs_core.local.state",
 }
 

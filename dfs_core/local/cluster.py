@@ -6,8 +6,8 @@
     ROOT/n1/                  data/ (the node's data directory), node.log, ready.json
     ROOT/n2/ ...              or in a directory that the user chose
 
-The nodes keep running after the process that started them exits. The command line, the dashboard and tests can use the
-same cluster concurrently; the lock lets only one of them change it at a time.
+The nodes keep running after the process that started them exits, unless it has used `running`. The command line, the
+dashboard and tests can use the same cluster concurrently; the lock lets only one of them change it at a time.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shutil
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from operator import methodcaller
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
@@ -49,6 +49,9 @@ from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.store.disk_list import added_disks
 from dfs_core.util.format import short_id
 from dfs_core.util.shield import shield
+
+if TYPE_CHECKING:
+    from dfs_core.local.running_cluster import RunningCluster
 
 Result = TypeVar("Result")
 
@@ -115,6 +118,21 @@ class LocalCluster:
         return record
 
     # -- the whole cluster
+
+    def running(self, nodes: int = NODES_DEFAULT, *, base_port: int | None = None) -> RunningCluster:
+        """Run the cluster within a `with` or `async with` block, which gets clients of the first `nodes` nodes.
+
+        The block begins like `up`. When it ends, or if the start fails, the nodes are stopped, except those that were
+        running before. Their data is kept.
+        """
+        from dfs_core.local.running_cluster import RunningCluster  # no command needs the blocking client
+
+        async def start(stack: contextlib.AsyncExitStack) -> list[LocalNode]:
+            running_before = {node.name for node in self.nodes() if node.pid}
+            stack.push_async_callback(self._down, _ignore_progress, besides=running_before)
+            return (await self.up(nodes, base_port=base_port))[:nodes]
+
+        return RunningCluster(start)
 
     async def up(
         self,
@@ -231,7 +249,9 @@ class LocalCluster:
         If another process holds the cluster's lock, this waits for it. After a timeout it stops the nodes without the
         lock. The other process may still be starting nodes, so this is repeated until no node is running.
         """
-        report = on_progress or _ignore_progress
+        await self._down(on_progress or _ignore_progress)
+
+    async def _down(self, report: OnProgress, besides: Collection[str] = ()) -> None:
         if not presence.exists(self.root):
             return
         timeout_s, left = LOCAL_DOWN_TIMEOUT_S, True
@@ -240,12 +260,13 @@ class LocalCluster:
                 try:
                     await held.enter_async_context(self._change(timeout_s))
                 except StoreError as error:
-                    left = any(node.pid for node in self.nodes())
+                    left = any(node.pid for node in self.nodes() if node.name not in besides)
                     report("local", f"{error}; {'stopping its nodes anyway' if left else 'no node is running'}")
                     timeout_s = LOCAL_RETRY_TIMEOUT_S
                 else:
                     left = False
-                await _run_all(self._processes.stop(node, report) for node in state.load(self.root).nodes)
+                records = [node for node in state.load(self.root).nodes if node.name not in besides]
+                await _run_all(self._processes.stop(record, report) for record in records)
 
     async def wait_ready(self, *, timeout_s: float = NODE_START_TIMEOUT_S) -> None:
         """Wait until all running nodes are connected to each other, know a leader, and enough of them are voters.

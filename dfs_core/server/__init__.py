@@ -4,7 +4,8 @@
         await node.store("picture_1.png", data)
         assert await node.retrieve("picture_1.png") == data
 
-`init` and `join` create the data directory, as the commands `dfs-core init` and `dfs-core join` do.
+`init` and `join` create the data directory, as the commands `dfs-core init` and `dfs-core join` do. See
+docs/python.md.
 """
 
 from importlib import import_module
@@ -12,13 +13,20 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from dfs_core.server.config import NodeConfig
-    from dfs_core.server.creation.cluster_init import init
-    from dfs_core.server.creation.cluster_join import join
+    from dfs_core.server.creation.cluster_init import InitResult, init
+    from dfs_core.server.creation.cluster_join import JoinResult, join
     from dfs_core.server.node import Node
 
-__all__ = ["Node", "NodeConfig", "init", "join"]
+__all__ = ["InitResult", "JoinResult", "Node", "NodeConfig", "init", "join"]
 
-_MODULES = {"Node": "node", "NodeConfig": "config", "init": "creation.cluster_init", "join": "creation.cluster_join"}
+_MODULES = {
+    "Node": "node",
+    "NodeConfig": "config",
+    "init": "creation.cluster_init",
+    "join": "creation.cluster_join",
+    "InitResult": "creation.cluster_init",
+    "JoinResult": "creation.cluster_join",
+}
 
 
 def __getattr__(name: str) -> Any:

@@ -57,7 +57,7 @@ def setting(default: object, meaning: str) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """The validated settings of one node."""
+    """The validated settings of one node. Its fields are `data_dir` and the settings of `node.toml`."""
 
     data_dir: Path
     listen: str = setting(f"0.0.0.0:{PORT_DEFAULT}", "HOST:PORT to listen on for other nodes; port 0 picks a free port")

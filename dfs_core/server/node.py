@@ -65,7 +65,10 @@ MODE_DEFAULT = 0o644  # the permissions of a file that is stored from memory
 
 
 class Node:
-    """One node in this process. Call `start`, then `run` until it is cancelled or a part fails, and always `stop`."""
+    """One node in this process, which runs within `async with Node(config) as node:`.
+
+    Alternatively, call `start`, then `run` until it is cancelled or a part fails, and always `stop`.
+    """
 
     def __init__(
         self, config: NodeConfig, surroundings: Environment | None = None, gateway: GatewayProcess | None = None
@@ -286,7 +289,7 @@ class Node:
     async def store(self, key: str, data: bytes) -> FileStored:
         """Store `data` under `key`. On return the new version is committed and visible on this node.
 
-        Raises the same errors as `FileWriter.store`.
+        Raises the same errors as `Client.store`.
         """
         writer, token, wall_ns = self.full.writer, self._environment.token, int(self._clock.wall() * 1e9)
         request = UploadRequest(check_key(key), VersionId(token(VersionId.size)), len(data), wall_ns, MODE_DEFAULT)

@@ -67,6 +67,14 @@ def test_the_diagrams_of_the_design_name_existing_modules_and_messages():
         assert {*re.findall(r"\b(?:[A-Z][a-z]+){2,}\b", diagram)} - classes == set()
 
 
+def test_the_table_of_features_names_existing_modules_and_packages():
+    table = text_of("docs/internals/design.md").partition("\n## Where each feature is\n")[2].partition("\n## ")[0]
+    paths = re.findall(r"`([\w/]+(?:/|\.py))`", table)
+    assert len(paths) > 50
+    files = {file.removeprefix("dfs_core/") for file in tracked_files()}
+    assert [path for path in paths if path not in files and f"{path}__init__.py" not in files] == []
+
+
 def test_each_invariant_of_the_design_names_its_owner_and_an_existing_test():
     table = text_of("docs/internals/design.md").partition("\n## Invariants\n")[2]
     rows = re.findall(r"^\| [A-Z].*", table, re.MULTILINE)

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 
 import msgspec
+import pytest
 
 import dfs_core.client
 import dfs_core.local
@@ -33,6 +34,12 @@ def test_every_public_name_is_documented():
     documented = {"Client", "SyncClient", *re.findall(r"^(?:async )?def (\w+)", functions, re.MULTILINE)}
     documented = documented.union(*(named_in(section) for section in ("Values", "Type aliases", "Events", "Errors")))
     assert set(dfs_core.client.__all__) == documented
+
+
+@pytest.mark.parametrize("package", [dfs_core.local, dfs_core.server], ids=lambda package: package.__name__)
+def test_every_public_name_of_the_other_packages_is_documented(package):
+    (text,) = [part for part in SECTIONS if part.startswith(f"`{package.__name__}`")]
+    assert set(package.__all__) <= set(re.findall(r"^(?:### `|\| `|def )(\w+)", text, re.MULTILINE))
 
 
 def test_every_exported_name_exists():

@@ -1,4 +1,4 @@
-"""Run the examples of README.md, the quick start and the Python reference exactly as written."""
+"""Run the examples of README.md, the quick start and the Python guide exactly as written."""
 
 import ast
 import asyncio
@@ -14,6 +14,8 @@ from types import FunctionType
 import pytest
 
 import dfs_core.client
+from dfs_core.local import LocalCluster, state
+from tests.support.cli import draw_base_port
 from tests.support.manual import blocks, choose_free_ports, commands, connect, run, shell_environment
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
@@ -25,9 +27,12 @@ linux = place_of("linux")  # on macOS, the documented commands would install rea
 
 ROOT = Path(__file__).parents[2]
 
-CLIENT = (ROOT / "docs/reference/python.md").read_text(encoding="utf-8").partition("<!-- Generated")[0]
+PYTHON_GUIDE = (ROOT / "docs/python.md").read_text(encoding="utf-8")
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 QUICK_START = (ROOT / "docs/quickstart.md").read_text(encoding="utf-8")
+
+PROGRAM = re.compile(r"```python\n(.*?)```", re.DOTALL)
+LOCAL_CLUSTER, ASYNC_LOCAL_CLUSTER, *CLIENT_EXAMPLES, OWN_NODES = PROGRAM.findall(PYTHON_GUIDE)
 
 RUNNABLE = re.compile(r"<!-- run -->\n```console\n(.*?)```", re.DOTALL)
 
@@ -119,13 +124,38 @@ def test_the_other_commands_are_make_targets_or_are_run_on_machines_with_systemd
     assert {command.partition(" #")[0].strip() for command in rest} - on_machines == {"make run", "make test"}
 
 
+def run_program(program: str, shell: dict[str, str], work: Path) -> tuple[str, str]:
+    done = subprocess.run([sys.executable, "-c", program], cwd=work, env=shell, capture_output=True, text=True)
+    return done.stdout, done.stderr
+
+
+def test_three_nodes_take_at_most_eight_lines_of_python(shell, tmp_path):
+    assert PROGRAM.findall(README) == [LOCAL_CLUSTER]
+    cluster = LocalCluster(tmp_path / "demo")
+    cluster.root.mkdir()
+    state.change(cluster.root, lambda _: state.ClusterRecord(base_port=draw_base_port()))  # tests share the usual ports
+    try:
+        for program in (LOCAL_CLUSTER, ASYNC_LOCAL_CLUSTER):
+            assert len([line for line in program.splitlines() if line]) <= 8
+            assert run_program(program, shell, tmp_path) == ("b'my big data file'\n", "")
+            assert [node.state for node in cluster.nodes()] == ["stopped"] * 3
+    finally:
+        asyncio.run(cluster.down())
+
+
+def test_a_program_creates_and_runs_nodes_in_its_own_event_loop(shell, tmp_path):
+    output, errors = run_program(OWN_NODES, shell, tmp_path)
+    assert output == "b'my big data file'\n", errors
+    assert "Traceback" not in errors
+
+
 async def test_the_examples_of_the_python_api_run(cluster, home, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("DFS_HOME", str(home))
     Path("photos").mkdir()
     for name in ("photos/holiday.jpg", "holiday.jpg", "video.mkv"):
         Path(name).write_bytes(b"a picture" * 1000)
-    first, without_async, *examples = re.findall(r"```python\n(.*?)```", CLIENT, re.DOTALL)
+    first, without_async, *examples = CLIENT_EXAMPLES
     assert len(examples) == 7
     done = await asyncio.to_thread(
         subprocess.run, [sys.executable, "-c", first + without_async], capture_output=True, text=True, check=True
@@ -135,7 +165,7 @@ async def test_the_examples_of_the_python_api_run(cluster, home, tmp_path, monke
         await client.store_path("video.mkv", "video.mkv")
         names = {name: getattr(dfs_core.client, name) for name in dfs_core.client.__all__} | {"client": client}
         for example in examples:
-            code = compile(example, "docs/reference/python.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+            code = compile(example, "docs/python.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
             running = asyncio.ensure_future(FunctionType(code, names)())
             if "client.watch()" not in example:
                 await running

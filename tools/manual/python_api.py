@@ -1,24 +1,31 @@
 """Write the generated part of docs/reference/python.md: `make docs`. A test fails if it is out of date.
 
-Signatures and descriptions come from the code. The introduction and the examples are written in the document.
+Signatures and descriptions come from the code of the three public packages.
+The rules at the top of the document are written by hand.
 """
 
 from __future__ import annotations
 
 import ast
+import dataclasses
 import inspect
 import re
 import textwrap
 from collections.abc import Iterable, Iterator
 from enum import Enum
 from pathlib import Path
+from types import ModuleType
 
 import msgspec
 
 import dfs_core.client
+import dfs_core.local
+import dfs_core.server
 from dfs_core.client import Client, DfsError, SyncClient
 from dfs_core.encoding import admin_messages, control_messages
 from dfs_core.encoding.messages import declared_in
+from dfs_core.local import LocalCluster
+from dfs_core.server import Node, NodeConfig
 
 PLACE = Path(__file__).parents[2] / "docs/reference/python.md"
 BEGIN, END = (
@@ -91,22 +98,43 @@ def methods() -> Iterator[tuple[str, list[str]]]:
             yield heading, stubs
 
 
-def functions() -> list[str]:
+def exported(package: ModuleType) -> dict[str, object]:
+    return {name: getattr(package, name) for name in package.__all__}
+
+
+def code(stubs: Iterable[str]) -> str:
+    return "\n```python\n" + "\n\n".join(stubs) + "\n```\n"
+
+
+def functions(package: ModuleType) -> list[str]:
     """Return the stubs of the public functions."""
-    found = [getattr(dfs_core.client, name) for name in dfs_core.client.__all__]
+    found = exported(package).values()
     trees = [ast.parse(inspect.getsource(each)).body[0] for each in found if inspect.isfunction(each)]
     return [stub(tree) for tree in trees if isinstance(tree, ast.FunctionDef | ast.AsyncFunctionDef)]
 
 
-def aliases() -> str:
-    """Return a table of the public type aliases."""
-    found = {name: getattr(dfs_core.client, name) for name in dfs_core.client.__all__}
-    kinds = {name: kind for name, kind in found.items() if not inspect.isclass(kind) and not inspect.isfunction(kind)}
-    rows = (
+def class_section(owner: type) -> str:
+    """Return a section with the docstring of a class, and the stubs of its constructor and its public methods."""
+    (tree,) = ast.parse(inspect.getsource(owner)).body
+    assert isinstance(tree, ast.ClassDef)
+    stubs = [
+        stub(node)
+        for node in tree.body
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        and (node.name == "__init__" or not node.name.startswith("_"))
+        and not isinstance(vars(owner)[node.name], property)
+    ]
+    return f"\n### `{owner.__name__}`\n\n{inspect.getdoc(owner)}\n{code(stubs)}"
+
+
+def aliases(package: ModuleType) -> str:
+    """Return a table of the public type aliases and constants, or "" if there are none."""
+    rows = [
         f"| `{name}` | `{_MODULE.sub('', str(kind))}` |\n".replace(" | None", " \\| None")
-        for name, kind in kinds.items()
-    )
-    return "\n| Name | Type |\n|---|---|\n" + "".join(rows)
+        for name, kind in exported(package).items()
+        if not inspect.isclass(kind) and not inspect.isfunction(kind)
+    ]
+    return "\n| Name | Definition |\n|---|---|\n" + "".join(rows) if rows else ""
 
 
 def fields_of(kind: type) -> str:
@@ -115,6 +143,8 @@ def fields_of(kind: type) -> str:
         return f"{len(kind.__struct_fields__)} fields, as in the [output of `--json`](json.md)"
     if issubclass(kind, msgspec.Struct):
         names: Iterable[str] = kind.__struct_fields__
+    elif dataclasses.is_dataclass(kind):
+        names = [field.name for field in dataclasses.fields(kind)]
     elif issubclass(kind, Enum):
         names = kind.__members__
     elif issubclass(kind, tuple):
@@ -134,8 +164,8 @@ def table(kinds: Iterable[type], *, fields: bool = True) -> str:
     return "\n| Name | Meaning | Fields |\n|---|---|---|\n" + "".join(rows)
 
 
-def generated() -> str:
-    """Return the generated part of the document."""
+def client_sections() -> str:
+    """Return the sections about `dfs_core.client`."""
     classes = [getattr(dfs_core.client, name) for name in dfs_core.client.__all__]
     classes = [each for each in classes if inspect.isclass(each) and each not in (Client, SyncClient)]
     errors = [each for each in classes if issubclass(each, DfsError)]
@@ -145,10 +175,28 @@ def generated() -> str:
     values = [each for each in classes if each not in errors and each not in events]
     text = "\n## `Client`\n"
     for heading, stubs in methods():
-        text += f"\n### {heading}\n\n```python\n" + "\n\n".join(stubs) + "\n```\n"
-    text += "\n## Functions\n\n```python\n" + "\n\n".join(functions()) + "\n```\n"
-    text += f"\n## Values\n{table(values)}\n## Type aliases\n{aliases()}"
-    return f"{text}\n## Events\n{table(events)}\n## Errors\n{table(errors, fields=False)}\n"
+        text += f"\n### {heading}\n{code(stubs)}"
+    text += f"\n## Functions\n{code(functions(dfs_core.client))}"
+    text += f"\n## Values\n{table(values)}\n## Type aliases\n{aliases(dfs_core.client)}"
+    return f"{text}\n## Events\n{table(events)}\n## Errors\n{table(errors, fields=False)}"
+
+
+def package_section(package: ModuleType, *main_classes: type) -> str:
+    """Return the section about a smaller package. Only `main_classes` are shown with their methods."""
+    others = [each for each in exported(package).values() if inspect.isclass(each) and each not in main_classes]
+    errors = [each for each in others if issubclass(each, DfsError)]
+    text = f"\n## `{package.__name__}`\n" + "".join(map(class_section, main_classes))
+    text += f"\n### Other names in `{package.__name__}`\n{code(functions(package))}"
+    text += table(each for each in others if each not in errors)
+    text += table(errors, fields=False) if errors else ""
+    return text + aliases(package)
+
+
+def generated() -> str:
+    """Return the generated part of the document."""
+    local = package_section(dfs_core.local, LocalCluster)
+    server = package_section(dfs_core.server, Node, NodeConfig)
+    return f"{client_sections()}{local}{server}\n"
 
 
 def document() -> str:

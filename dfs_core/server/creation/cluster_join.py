@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Mapping
+from collections.abc import Generator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast
 
 from dfs_core.autolock.passphrases import Passphrases
 from dfs_core.catalog.log import LogStore
@@ -50,6 +51,7 @@ from dfs_core.transport.discovery import find_node, interfaces_of
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import connect_tls
 from dfs_core.transport.tls import joiner_context
+from dfs_core.util.shield import finish_future
 
 REDEEM_TIMEOUT_S = 30.0
 _LOST_IDENTITY = (
@@ -70,6 +72,10 @@ class JoinResult:
     role: str
     data_dir: str
     away_s: float = 0.0  # how long the node may be offline, as recorded by the cluster
+
+    if TYPE_CHECKING:  # so that type checkers accept both `join(…)` and `await join(…)`
+
+        def __await__(self) -> Generator[Any, None, JoinResult]: ...
 
 
 @dataclass(slots=True)
@@ -104,6 +110,9 @@ def join(
     treats that as a failure. With `autolock`, a `passphrase` or a `key_file`, a full node is encrypted from the start.
     By default it is if the inviting node has autolock.
 
+    In a running event loop, write `await join(…)`. The work then runs in a thread, since the inviting node may need
+    that loop.
+
     The directory is durable on return. After an interruption, repeating the call finishes the join. If the inviting
     node was unreachable or refused the request, nothing is left behind.
 
@@ -112,6 +121,8 @@ def join(
     StoreError or StoreFull if this machine cannot run the node as configured (port, directory, disk space); the
     invitation then stays valid.
     """
+    if _is_in_event_loop():
+        return cast(JoinResult, _join_in_thread(**locals()))
     data_dir = expand_path(data_dir)
     invitation = Invitation.parse(line)
     check_zone(zone)
@@ -166,6 +177,19 @@ def join(
                 {**settings, "bootstrap": bootstrap},
                 capacity=request.capacity,
             )
+
+
+def _is_in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+async def _join_in_thread(**arguments: Any) -> JoinResult:
+    """Run `join`. A cancellation waits for its end, so that no thread goes on to write the directory."""
+    return await finish_future(asyncio.to_thread(join, **arguments))
 
 
 def check_away(away_s: float) -> None:
