@@ -20,6 +20,7 @@ from blake3 import blake3
 from dfs_core.encoding.admin_messages import HealthFound
 from dfs_core.encoding.control_messages import FileStored, Load, NodeStatus
 from dfs_core.errors import FileDamaged, IntegrityError, NotAllowed, StoreError
+from dfs_core.limits import COMMIT_TIMEOUT_S
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
 from dfs_core.model.member import check_listen
 from dfs_core.problems.node_kinds import GATEWAY_DOWN
@@ -299,10 +300,15 @@ class Node:
     async def retrieve(self, key: str, *, version: int = 0) -> bytes:
         """Return the content of `key`, verified against its hash. `version` 0 means the current version.
 
+        In the first seconds after the start, this waits for a leader as long as `store` does.
+
         Raises KeyNotFound or VersionNotFound if there is no such file, PeerError or ChunkCorrupt if a chunk cannot be
         read, and IntegrityError if the content does not match the stored hash.
         """
         full = self.full
+        # A read does not wait for a majority that is not connected, but a node that has just started soon will be.
+        if full.consensus.leader is None and self._clock.now() - self._ready_at < COMMIT_TIMEOUT_S:
+            await full.consensus.catch_up(patient=True)
         opened = await full.lookup.find(key, version=version)
         content = b"".join([bytes(part) async for part in full.reader.stream(opened, 0, None)])
         if blake3(content).digest() != opened.head.content_hash:

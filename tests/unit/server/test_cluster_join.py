@@ -57,6 +57,14 @@ def remembered_members(folder):
     return {record.node.hex(): record for record in known.members}
 
 
+async def test_a_program_can_retrieve_through_a_new_node_before_it_has_connected(own_world):
+    await own_world.node.store("file", b"content")
+    new = await joined(await invited(own_world), own_world.place / "n2")
+    await own_world.client.ban_peer(new.node_id, 1)
+    node = await own_world.start("n2")
+    assert await node.retrieve("file") == b"content"
+
+
 async def test_a_joined_node_has_what_its_role_needs_and_its_settings_stay(world, tmp_path):
     second, vault = tmp_path / "second", tmp_path / "vault"
     second.mkdir()
