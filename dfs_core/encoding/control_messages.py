@@ -875,6 +875,18 @@ class RemoveMember(ClientRequest, frozen=True, tag="remove_member"):
     reply = Done
 
 
+class ReportTheft(ClientRequest, frozen=True, tag="report_theft"):
+    """A request to remove a member as RemoveMember does, and to show the steps that must follow its theft.
+
+    `node` may already be removed. If it is empty, the secrets got out in another way, such as a copied sheet.
+    """
+
+    node: str = ""
+    force: bool = False
+    reply = Done
+    protocol = 18
+
+
 class ConfirmRecovery(Message, frozen=True, tag="confirm_recovery"):
     """A user's confirmation that the recovery sheet is in a safe place. It ends the reminder in `status`.
 

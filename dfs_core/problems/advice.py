@@ -182,6 +182,26 @@ TEST_ALERTS = Advice("'dfs-core alerts test {receiver}' tries it from each full 
 ADD_ALERTS = Advice("'dfs-core alerts add' sends alerts through ntfy, a webhook or mail")
 KEEP_SHEET = Advice("print the sheet ('dfs-core recovery show'), then run 'dfs-core recovery confirm'")
 
+# the steps after a theft or a recovery
+REVIEW_THEFT = Advice(
+    "read 'dfs-core peers', 'dfs-core access list' and 'dfs-core settings', follow emergencies.md for the files, and"
+    " then run 'dfs-core dismiss theft_review'"
+)
+ROTATE = Advice("run 'dfs-core rotate' on a full node")
+END_THEFT = Advice("if the machine is back in your hands, 'dfs-core dismiss theft' ends these steps")
+REVOKE_KEY = Advice("run 'dfs-core access revoke --by id -- {id}'")
+REPLACE_AUTHORITY = Advice("run 'dfs-core shared-address replace-authority'")
+REPORT_LOST = Advice("if so, run 'dfs-core remove --stolen {node}', and otherwise 'dfs-core dismiss lost_machines'")
+REPEAT_CHANGES = Advice(
+    "read 'dfs-core access list' and 'dfs-core peers', repeat what is undone, then run 'dfs-core dismiss lost_changes'"
+)
+REPLACE_LOST = Advice("let a machine join in place of each lost one: 'dfs-core invite'")
+RECONNECT_OPERATORS = Advice(
+    "on each of their machines, run 'dfs-core status --connect VAULT' with a vault's address, then 'dfs-core status'"
+)
+UPLOAD_NEWER = Advice("upload them with 'sync' or 'put -r', then run 'dfs-core dismiss newer_files'")
+SKIP_STEP = Advice("'dfs-core dismiss {kind}' skips this step")
+
 # access from other machines and programs
 GET_CERTIFICATE = Advice("an operator certificate is needed: ask for 'dfs-core invite --role operator'")
 JOIN_AS_OPERATOR_AGAIN = Advice(

@@ -49,8 +49,8 @@ GC_PAUSED = Kind(
     "gc_paused",
     ERROR,
     "node",
-    "Garbage collection is paused after a forced recovery or a rollback. Resume it once you have checked that no"
-    " files are missing.",
+    "Garbage collection is paused after a forced recovery or a rollback. Resume it last, once you have checked that"
+    " no files are missing.",
     command="recovery lift",
 )
 SNAPSHOT_STUCK = Kind(

@@ -5,9 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from types import ModuleType
 
-from dfs_core.problems import cluster_kinds, dashboard_kinds, health_kinds, machine_kinds, node_kinds, suggestion_kinds
+from dfs_core.problems import (
+    cluster_kinds,
+    dashboard_kinds,
+    follow_up_kinds,
+    health_kinds,
+    machine_kinds,
+    node_kinds,
+    suggestion_kinds,
+)
 from dfs_core.problems.kind import Kind
-from dfs_core.problems.problem import SEVERITIES, Problem, Remedy
+from dfs_core.problems.problem import SEVERITIES, WARNING, Problem, Remedy
 
 
 def _kinds_in(module: ModuleType) -> dict[str, Kind]:
@@ -16,11 +24,12 @@ def _kinds_in(module: ModuleType) -> dict[str, Kind]:
 
 HEALTH_KINDS = _kinds_in(health_kinds)
 CLUSTER_KINDS = _kinds_in(cluster_kinds)
+FOLLOW_UP_KINDS = _kinds_in(follow_up_kinds)
 NODE_KINDS = _kinds_in(node_kinds)
 MACHINE_KINDS = _kinds_in(machine_kinds)
 DASHBOARD_KINDS = _kinds_in(dashboard_kinds)
 SUGGESTION_KINDS = _kinds_in(suggestion_kinds)
-KINDS = HEALTH_KINDS | DASHBOARD_KINDS | CLUSTER_KINDS | NODE_KINDS | MACHINE_KINDS | SUGGESTION_KINDS
+KINDS = HEALTH_KINDS | DASHBOARD_KINDS | CLUSTER_KINDS | FOLLOW_UP_KINDS | NODE_KINDS | MACHINE_KINDS | SUGGESTION_KINDS
 
 # An attacker could mute their alerts too, and waiting makes them worse.
 NEVER_MUTED = (node_kinds.MASS_DELETION.name, health_kinds.DATA_LOST.name)
@@ -35,8 +44,13 @@ def kind_of(problem: Problem) -> Kind:
 
 def gravest_first(problems: Iterable[Problem]) -> list[Problem]:
     """Return `problems` without remarks, by severity and then in the order of the table."""
-    listed = [each for each in problems if each.severity in SEVERITIES]
-    return sorted(listed, key=lambda each: (SEVERITIES.index(each.severity), _POSITIONS.get(each.kind, len(KINDS))))
+    return sorted((each for each in problems if each.severity in SEVERITIES), key=_rank)
+
+
+def _rank(problem: Problem) -> tuple[int, int]:
+    if problem.kind == cluster_kinds.GC_PAUSED.name:  # the pause protects the files until all else is mended
+        return SEVERITIES.index(WARNING), len(KINDS) + 1
+    return SEVERITIES.index(problem.severity), _POSITIONS.get(problem.kind, len(KINDS))
 
 
 def is_lasting(problem: Problem, wall_s: float) -> bool:

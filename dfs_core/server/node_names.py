@@ -158,6 +158,12 @@ class NameRegistry:
             raise InvalidInput(f"{text!r} matches {len(matching)} members: {which}; enter more of the name or id")
         return matching[0]
 
+    def removed(self) -> list[tuple[str, str]]:
+        """Return the id and a label of each removed member."""
+        members = self._members.layout.members if self._members else ()
+        labels = labels_of({each.node: self._name(each.node) for each in members if not each.listed})
+        return [(str(node), label) for node, label in labels.items()]
+
     def _name(self, node: NodeId) -> str:
         return clean_name(self._records[node].name) if node in self._records else ""
 

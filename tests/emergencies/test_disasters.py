@@ -1,6 +1,7 @@
 """The sections about rejected nodes, disasters and two histories, on four real nodes."""
 
 import os
+import re
 import shutil
 import time
 
@@ -18,6 +19,7 @@ ALL_THAT_IS_LEFT = "If the rejected directory is all that is left of the cluster
 
 @follows("Emergencies")
 @follows("Every full node is lost", blocks=1)
+@follows("After a recovery")
 def test_every_full_node_is_lost(site):
     *full_nodes, vault = site.cluster("vault")
     desk = full_nodes[0]
@@ -33,16 +35,19 @@ def test_every_full_node_is_lost(site):
     new.start()
     eventually_sync(new.reads)
     await_connected(vault, new)
-    laptop.follow("status --connect", VAULT=vault.address)
+    steps = new.follow("health", code=1)
+    laptop.run(advised(steps, "status --connect").replace("VAULT", vault.address))
     assert new.address in Operator.load(laptop.home / "operator").addresses()
+    laptop.run("dfs-core status")
     for name in ("second", "third"):
         site.machine(name).join(invitation_in(new.run("dfs-core invite")))
     await_connected(vault, *site.machines[-3:])
     (new.home / "photos").mkdir()
     (new.home / "photos/newer").write_bytes(content("photos/newer"))
     new.run("dfs-core store -r photos")
-    new.follow("recovery lift")
-    new.await_health()
+    assert "an earlier step is open" in new.follow("recovery lift")
+    new.run("dfs-core dismiss lost_machines lost_changes newer_files alerts_lost")
+    assert not re.search("recovery has|the recovery may|restored cluster|before the recovery", new.await_health())
     assert site.machines[-1].reads() and site.machines[-1].reads("photos/newer")
 
 

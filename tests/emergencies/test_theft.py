@@ -45,9 +45,12 @@ def test_the_files_that_a_thief_has_purged_are_recovered(site):
     assert "look here" in desk.follow_block(THEFT, 1, VAULT=vault.address)
     desk.follow_block(THEFT, 2, VAULT=vault.address, BEFORE=before)
     assert desk.reads()
+    desk.follow("dismiss")
+    assert "'dfs-core rotate'" in desk.attempt("dfs-core health")[1]
     (desk.home / "new-sheet.txt").write_text(desk.follow_block("New secrets"))
     desk.follow("access revoke", NAME="backdoor")
     desk.follow("access create", NAME="backup")
+    assert "thief" not in desk.attempt("dfs-core health")[1]
     desk.store("secret")
     desk.run("dfs-core recovery snapshot")
     desk.await_output("dfs-core recovery drill new-sheet.txt", "OK: 1 vault and this sheet can restore 2 files")

@@ -29,6 +29,13 @@ SECTIONS = [
     ("Files and disks", "These explain the health state.", kinds.HEALTH_KINDS, True),
     ("The cluster", "Each full node finds these by itself.", kinds.CLUSTER_KINDS, True),
     (
+        "After a theft or a recovery",
+        "These are the open steps of [emergencies.md](../emergencies.md). Each ends when dfs sees that it is done,"
+        "\nor with `dfs-core dismiss KIND`; `dfs-core dismiss theft` ends all steps after a theft.",
+        kinds.FOLLOW_UP_KINDS,
+        True,
+    ),
+    (
         "One node",
         "The message begins with the node that reports it; run its commands on that machine. While the node is offline,"
         "\nits last problems stay in the list. A node of dfs 0.13.0 or older shows its own problems only locally.",

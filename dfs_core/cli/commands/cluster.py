@@ -9,6 +9,7 @@ import asyncio
 import math
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 import click
@@ -50,13 +51,15 @@ from dfs_core.client.texts.shared_address_text import holder_text
 from dfs_core.client.texts.space_text import data_size_text
 from dfs_core.client.texts.unfinished_move_text import describe_move
 from dfs_core.encoding.space_messages import Room
-from dfs_core.errors import InvalidInput, Refused
+from dfs_core.errors import DfsError, InvalidInput, Refused
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.model.health_finding import findings_of
 from dfs_core.model.replacement_advice import add_instead_of
 from dfs_core.natural_order import natural_key
 from dfs_core.paths import meant_node
 from dfs_core.problems.advice import ADD_OR_FEWER, ADD_OR_FEWER_IN, with_advice, with_labels
+from dfs_core.problems.follow_up_kinds import AFTER_THEFT
+from dfs_core.problems.kinds import kind_of
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import SUGGESTION
 from dfs_core.util.format import counted, format_duration, format_size, short_id
@@ -712,21 +715,25 @@ def _member_change(
 @click.command()
 @click.argument("node", type=NODE)
 @click.option("--force", is_flag=True, help="Remove the node even if files are then left with one copy or none.")
+@click.option("--stolen", is_flag=True, help="Somebody else may have the machine: show the next steps as problems.")
 @yes_option
 @node_options
-def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
+def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector) -> int:
     """Remove NODE (a name or an id prefix) from the cluster permanently.
 
     Shows which data will move and which files would lose their last reachable copy, and then asks for confirmation.
     NODE may also be an operator. If the name is unknown, the error lists the operators.
+
+    With --stolen, 'dfs-core health' leads through the steps that must follow, until they are done or you run 'dfs-core
+    dismiss theft'. NODE may then also be a machine that is already removed.
     """
 
-    from dfs_core.client.texts.removal_preview import preview_removal
+    from dfs_core.client.texts.removal_preview import preview_removal, remove_stolen
     from dfs_core.model.ids import NodeId
     from dfs_core.model.member import require_permission
     from dfs_core.model.node_names import clean_name, no_match_error, sharing_name
 
-    as_key = {"remove a key": retyped(node, command="rm", drop=["--force", "--yes"])}
+    as_key = {"remove a key": retyped(node, command="rm", drop=["--force", "--stolen", "--yes"])}
     if clean_name(node) != node and not set(node.lower()) <= set("0123456789abcdef"):
         raise with_commands(InvalidInput(f"{node!r} is not a node ('dfs-core peers' lists them)"), as_key)
 
@@ -736,8 +743,13 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
         operators = await client.operators()
         everyone: list[NamedNode] = [*peers, *operators]
         matching = nodes_named(everyone, node)
+        labels = [(one.node, label_of(one)) for one in everyone]
+        if stolen and not matching and not sharing_name(node, labels):  # only the node knows the removed members
+            await with_wait_notice(client, client.report_theft(node))
+            out(f"{node} was already removed")
+            await _show_theft_steps(client, is_remembered=True)
+            return 0
         if not matching and len(node) != 2 * NodeId.size:  # report this before asking for a confirmation
-            labels = [(one.node, label_of(one)) for one in everyone]
             why = no_match_error(node, labels)
             if sharing_name(node, labels):
                 raise InvalidInput(why)
@@ -760,6 +772,11 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
         if not yes and not confirmed(f"Remove {label} from the cluster permanently?"):
             out("not confirmed: nothing was changed")
             return 0
+        if stolen:
+            is_remembered = await with_wait_notice(client, remove_stolen(client, member, force, say))
+            out(f"removed {label}; all nodes now reject it")
+            await _show_theft_steps(client, is_remembered=is_remembered)
+            return 0
         await with_wait_notice(client, client.remove_member(member, force, on_progress=say))
         out(f"removed {label}; {aftermath}")
         if warning:
@@ -767,6 +784,18 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
         return 0
 
     return with_client(where, run)
+
+
+async def _show_theft_steps(client: Client, *, is_remembered: bool) -> None:
+    from dfs_core.client.texts.removal_preview import STEPS_NOT_REMEMBERED
+
+    if not is_remembered:
+        say(f"warning: {STEPS_NOT_REMEMBERED}")
+        return
+    with suppress(DfsError):  # an operator may have removed itself
+        steps = [each for each in problems_of(await client.status()) if kind_of(each) in AFTER_THEFT]
+        out_fields(problem_lines(steps))
+    say("'dfs-core health' shows each further step")
 
 
 async def _report_revocations(client: Client, node: str) -> None:

@@ -1,4 +1,4 @@
-"""`dfs-core dismiss`: hide suggestions for the whole cluster, or list them."""
+"""`dfs-core dismiss`: hide suggestions for the whole cluster or list them, and end the steps after an emergency."""
 
 from __future__ import annotations
 
@@ -34,7 +34,10 @@ class SuggestionEntry(msgspec.Struct, frozen=True):
 async def dismiss(client: Client, kinds: tuple[str, ...], undo: bool, as_json: bool) -> None:
     """Hide suggestions that you have decided against, such as no_vault.
 
-    This applies to 'status', 'doctor' and the dashboard on all full nodes. Errors and warnings cannot be dismissed.
+    This applies to 'status', 'doctor' and the dashboard on all full nodes.
+
+    Of the errors and warnings, only the steps after a theft or a recovery can be dismissed: once you have taken them,
+    or to skip them. This ends them until the next emergency. The KIND 'theft' ends all steps after a theft.
 
     Without KIND, list the suggestions of 'status' and the dismissed ones.
     """

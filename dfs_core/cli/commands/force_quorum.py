@@ -18,7 +18,10 @@ from dfs_core.cli.commands.unlock import enter_stopped_node
 from dfs_core.cli.options import json_option, label_of, with_node, yes_option
 from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
 from dfs_core.cli.terminal import confirm_with_yes, confirmed, out, printable, say
+from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.model.member import require_permission
+from dfs_core.problems.follow_up_kinds import BEFORE_LIFT
+from dfs_core.problems.kinds import kind_of
 from dfs_core.util.format import counted, short_id
 
 if TYPE_CHECKING:
@@ -30,6 +33,7 @@ REPEAT_REVOCATIONS = (
     "warning: the lost changes may include revocations. Check 'dfs-core access list' and 'dfs-core peers', and repeat"
     " any recent 'access revoke', 'remove' or 'rotate'"
 )
+FOLLOW_UP = "'dfs-core health' lists the remaining steps; check your files before the last, 'dfs-core recovery lift'"
 
 
 @click.command("force-quorum")
@@ -71,7 +75,7 @@ def force_majority(
         say(f"warning: these voters may still follow the old log until they reach this node, so start it now: {voters}")
     say(how_to_start(data_dir))
     say(REPEAT_REVOCATIONS)
-    say("then invite new full nodes, check for missing files, and finally run 'dfs-core recovery lift'")
+    say(FOLLOW_UP)
     return 0
 
 
@@ -145,15 +149,16 @@ async def lift(client: Client, yes: bool) -> None:
 
     First check that all files are present ('dfs-core ls', 'status'). Unreferenced chunks may belong to files that only
     the lost nodes knew about, and they are deleted after this command. If a surviving node knows such files or is
-    offline, the command says so, and on a terminal it asks for confirmation. If such files are known, it needs --yes
-    without a terminal.
+    offline, or if other steps of the recovery are open, the command says so, and on a terminal it asks for
+    confirmation. If such files are known, it needs --yes without a terminal.
     """
     require_permission(client.permission, "manage")
     lost = await _lost_file_warnings(client)
-    warnings = lost + await _offline_warnings(client)
+    warnings = lost + await _offline_warnings(client) + await _open_steps(client)
     for warning in warnings:
         say(f"warning: {warning}")
-    if (lost or (warnings and sys.stdin.isatty())) and not yes and not confirmed("Resume garbage collection?"):
+    question = "Have you checked the files, so that garbage collection may resume?"
+    if (lost or (warnings and sys.stdin.isatty())) and not yes and not confirmed(question):
         out("not confirmed: nothing was changed")
         return
     await with_wait_notice(client, client.lift_hold())
@@ -179,3 +184,9 @@ async def _offline_warnings(client: Client) -> list[str]:
         for peer in await client.peers()
         if peer.role == "full" and peer.member_state != "removed" and peer.liveness not in ("self", "up")
     ]
+
+
+async def _open_steps(client: Client) -> list[str]:
+    """Return a warning for each step after the recovery that should come before this one."""
+    steps = (each for each in problems_of(await client.status()) if kind_of(each) in BEFORE_LIFT)
+    return [f"an earlier step is open: {each.summary}" for each in steps]

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 import click
 
 from dfs_core.cli.autolock_input import UnlockOptions, report_new_node, unlock_options
-from dfs_core.cli.commands.force_quorum import REPEAT_REVOCATIONS, force_majority, lift
+from dfs_core.cli.commands.force_quorum import FOLLOW_UP, REPEAT_REVOCATIONS, force_majority, lift
 from dfs_core.cli.commands.node import (
     autolock_option,
     capacity_option,
@@ -406,6 +406,7 @@ def _report_restore(
             " 'dfs-core invite --role vault' here, and 'dfs-core recovery rejoin INVITATION' on its machine"
         )
     say(REPEAT_REVOCATIONS)
+    say(FOLLOW_UP)
     return place.start_service() if place.is_system else 0
 
 

@@ -87,10 +87,13 @@ class Alerts:
     def tasks(self) -> list[Coroutine[Any, Any, None]]:
         return [self.run(), self._receivers.book.run()]
 
+    def has_receivers(self) -> bool:
+        return bool(self._receivers.of_alerts())
+
     def problems(self) -> Iterator[Problem]:
         """Yield a problem for each receiver that cannot be told."""
         receivers = self._receivers.by_id()
-        if not self._receivers.of_alerts():
+        if not self.has_receivers():
             yield NO_ALERTS("nobody is told when a machine fails", ADD_ALERTS())
         for receiver in receivers.values():
             error = self._outbox.error(receiver)

@@ -70,7 +70,7 @@ def _register_for_full_node(
     def recovery() -> Iterator[Problem]:
         without_space = sorted({*chunk_service.filled(), *chunk_service.crowded()})
         yield from vault_problems(board.vault_cover(), context.clock.wall(), without_space)
-        if not full.replica.keyring.confirmed and not problems.is_practice_cluster():
+        if not (full.replica.keyring.confirmed or full.follow_up.replaces_sheet() or problems.is_practice_cluster()):
             yield unconfirmed_sheet()
 
     suggestions = Suggestions(
@@ -87,6 +87,7 @@ def _register_for_full_node(
     problems.check_cluster(full.replica.admission.problems)
     problems.check_cluster(full.recovery.problems)
     problems.check_node(full.recovery.rotation.problems)
+    problems.check_catalog(full.follow_up.problems, full.follow_up.refresh)
     problems.check_catalog(full.moves.problems, full.moves.refresh)
     problems.check_catalog(lambda: nearly_full_folders(full.applier.quotas))
     problems.check_catalog(full.quota_history.problems, full.quota_history.refresh)

@@ -56,6 +56,7 @@ from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.databases.db_repair import CATALOG_NAME, LOG_NAME, NEXT_LOG_NAME, STATE_NAME
 from dfs_core.server.databases.db_upgrade import upgrade_databases
+from dfs_core.server.follow_up.steps import save_after_recovery
 from dfs_core.server.members.abandoned_log import apply_whole_log, forget_rejoin, move_aside, newest_generation
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.node import Node
@@ -383,6 +384,9 @@ def begin_generation(data_dir: Path, plan: Plan, token: Callable[[int], bytes]) 
         LogEntry(base_index + 2, plan.term + 1, COMMAND, encode_batch(0, [encode_command(each) for each in commands])),
     ]
     catalog, prepared = data_dir / CATALOG_NAME, data_dir / _NEXT_CATALOG
+    with closing(CatalogReader(prepared)) as reader:
+        lost = {str(node): plan.named(node.short) for node in plan.lost}
+        save_after_recovery(data_dir, plan.generation, reader.layout(), lost, is_restore=False)
     begin_log(data_dir / NEXT_LOG_NAME, index=base_index, term=plan.term, founder=me, entries=entries)
     move_catalog(prepared, base_index, me, generation)
     if plan.source is not None:  # after a rollback, each of the two catalogs may have files that the other lacks

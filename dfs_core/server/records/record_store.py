@@ -46,17 +46,29 @@ def _id(topic: str, name: str) -> bytes:
     return blake3(f"{topic} {name}".encode()).digest(16)
 
 
+def _saved_records(state: NodeState) -> list[Record]:
+    document = state.get(RECORDS)
+    return msgspec.msgpack.decode(document, type=list[Record]) if document else []
+
+
+def add_while_stopped(state: NodeState, topic: str, values: Mapping[str, object]) -> None:
+    """Add records to those of a node that is not running. It shares them after its start. Does blocking I/O."""
+    saved = _saved_records(state)
+    changed = max((each.changed for each in saved), default=0) + 1
+    added = [
+        Record(_id(topic, name), changed, topic, name, msgspec.msgpack.encode(value)) for name, value in values.items()
+    ]
+    state.put(RECORDS, msgspec.msgpack.encode(_latest([*saved, *added])))
+
+
 class RecordStore(SharedState[Records]):
     """This full node's copy of the choices and records. A change raises StoreError if this node cannot save it."""
 
     def __init__(self, context: FullContext, state: NodeState) -> None:
         """Load the saved records. Does blocking I/O."""
         self._state = state
-        choices, records = state.get(CHOICES), state.get(RECORDS)
-        saved = Records(
-            msgspec.msgpack.decode(choices, type=list[Choice]) if choices else [],
-            msgspec.msgpack.decode(records, type=list[Record]) if records else [],
-        )
+        choices = state.get(CHOICES)
+        saved = Records(msgspec.msgpack.decode(choices, type=list[Choice]) if choices else [], _saved_records(state))
         super().__init__(context, "choices", "share dismissals, expected backups and other records", saved)
 
     def of_topic(self, topic: str) -> dict[str, Choice]:

@@ -89,6 +89,7 @@ from dfs_core.replication.workers.catalog_snapshots import pages_from_root
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config
 from dfs_core.server.creation.cluster_init import capacity_to_offer, load_or_create_identity
 from dfs_core.server.creation.locked_creation import begin_locked, give_sheet_slot
+from dfs_core.server.follow_up.steps import save_after_recovery
 from dfs_core.server.members.addresses import check_listening, own_addresses
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.recovery.directory_catalogs import catalogs_in
@@ -99,7 +100,7 @@ from dfs_core.server.recovery.surviving_nodes import UNNAMED_TIMEOUT_S, Survivor
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources, overview_indexes
 from dfs_core.server.recovery.vault_sources import DirectVaultSource, MissingDisk, storage_named
 from dfs_core.store.data_dir import MARKER_NAME, DataDir, Marker, marker_of
-from dfs_core.util.format import counted
+from dfs_core.util.format import counted, short_id
 
 _log = logging.getLogger(__name__)
 
@@ -775,6 +776,7 @@ def _write_new_log(
     drop_missing_versions(path / "catalog.sqlite", missing, copies, is_chosen=found.is_chosen)
     begin_log(path / "log.sqlite", index=base_index, term=term, founder=me.node, entries=entries)
     save_members(path, _members(layout, me, lost, base_index + 2, generation))
+    save_after_recovery(path, generation.number, layout, {node: short_id(node) for node in lost}, is_restore=True)
 
 
 def _members(

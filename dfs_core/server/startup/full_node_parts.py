@@ -58,6 +58,7 @@ from dfs_core.server.files.key_describer import KeyDescriber
 from dfs_core.server.files.key_lookup import Lookup
 from dfs_core.server.files.object_lock import ObjectLockApi
 from dfs_core.server.files.version_admission import VersionAdmission
+from dfs_core.server.follow_up.service import FollowUp
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
 from dfs_core.server.maintenance.audit import AuditService
@@ -124,6 +125,7 @@ class _SharedParts:
     records: RecordStore
     alerts: Alerts | None  # None in a simulation
     dismissals: Dismissals
+    follow_up: FollowUp
     expected_backups: ExpectedBackups
     folders: RememberedFolders
     moves: RecordedMoves
@@ -408,10 +410,12 @@ def _build_shared_parts(
     alerts = None
     if environment.network is None or environment.send_alert:  # a simulated node cannot send them by itself
         alerts = Alerts(context, info, local.state, records, problems, lambda: settings.out_s, environment.send_alert)
+    follow_up = FollowUp(context, info, records, alerts.has_receivers if alerts else bool)
     return _SharedParts(
         records=records,
         alerts=alerts,
-        dismissals=Dismissals(records),
+        dismissals=Dismissals(records, follow_up),
+        follow_up=follow_up,
         expected_backups=ExpectedBackups(context, records),
         folders=RememberedFolders(context, records, info.names),
         moves=RecordedMoves(context, info),

@@ -34,6 +34,7 @@ from dfs_core.server.maintenance.vault_hold import HoldApi
 from dfs_core.server.members.connectivity_check import ConnectivityApi
 from dfs_core.server.members.layout import LayoutApi
 from dfs_core.server.members.membership import ClusterApi
+from dfs_core.server.members.theft_api import TheftApi
 from dfs_core.server.node_names import NamesApi
 from dfs_core.server.recovery.chunk_import import ChunkImportApi
 from dfs_core.server.recovery.secret_and_snapshot_upkeep import PointersApi
@@ -195,6 +196,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         ),
         SettingsApi(context, full.writer, full.apply_listener.reload, levels),
         ClusterApi(context, admission=full.admission, removal=full.removal, levels=levels),
+        TheftApi(context, parts.local.info.names, full.admission, full.removal, full.follow_up),
         LayoutApi(
             context,
             parts.local.info,

@@ -16,6 +16,7 @@ from tests.cluster.problems.cluster_setup import (
     fill_disk,
     force_quorum,
     join_voters,
+    lose_voter_and_force,
     node_on_old_disk_image,
     rejoin,
     rejoin_and_remove,
@@ -101,10 +102,7 @@ async def forced_recovery_from_a_backup(world, monkeypatch):
 
 @row("gc_paused")
 async def forced_recovery(world, monkeypatch):
-    (lost,) = await join_voters(world, "full")
-    await world.end(lost)
-    async with world.stopped():
-        await force_quorum(world, world.node, lost)
+    await lose_voter_and_force(world)
     yield Caused(seen_on=await world.join("full"))
 
 

@@ -98,3 +98,30 @@ async def rejoin_and_remove(world, node):
 
 async def force_quorum(world, node, lost):
     await succeed(world, "recovery", "force-quorum", "--destroyed", lost.node_id, "--last-voter", node=node)
+
+
+async def lose_voter_and_force(world):
+    """Lose one of two full nodes, and continue with the other. Returns the lost one."""
+    (lost,) = await join_voters(world, "full")
+    await world.end(lost)
+    async with world.stopped():
+        await force_quorum(world, world.node, lost)
+    return lost
+
+
+async def restore_from(world, vault):
+    """Lose the only full node, and make a restored one the world's first node."""
+    await world.stop(world.node)
+    options = "--from", vault.ready_line["listen"], "--listen", "127.0.0.1:0"
+    await succeed(world, "recovery", "restore", world.founded.recovery_sheet, *options, folder="restored")
+    world.node = await world.start("restored")
+    world.client = await world.client_of(world.node)
+
+
+async def steal_full_node(world):
+    """Remove `laptop`, one of three full nodes, as stolen. Returns the remaining one besides the first."""
+    other, laptop = await join_voters(world, "full", "full")
+    await world.client.rename_node(str(laptop.node_id), "laptop")
+    await world.end(laptop)
+    await succeed(world, "remove", "laptop", "--stolen")
+    return other

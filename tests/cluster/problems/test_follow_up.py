@@ -1,0 +1,104 @@
+"""The order of the steps after a theft or a recovery, and how they end. `follow_up_rows.py` has each single step."""
+
+import asyncio
+
+from dfs_core.encoding.control_messages import ReportTheft
+from dfs_core.errors import PeerTooOld
+from dfs_core.problems.kinds import FOLLOW_UP_KINDS
+from dfs_core.server.creation.cluster_join import join
+from tests.cluster.problems.cluster_setup import lose_voter_and_force, start_again, steal_full_node
+from tests.cluster.problems.machine_setup import succeed
+from tests.support.shared_address import ADDRESS
+from tests.support.virtual_time import advance, advance_until
+
+
+async def steps_on(node, *also):
+    return [each for each in (await node.status()).problems if each.kind in (*FOLLOW_UP_KINDS, *also)]
+
+
+async def until_steps(node, *kinds):
+    """Wait until exactly these steps are listed, in this order, and return them."""
+    others = [kind for kind in kinds if kind not in FOLLOW_UP_KINDS]
+    return await advance_until(lambda: steps_on(node, *others), lambda found: [each.kind for each in found] == [*kinds])
+
+
+async def test_a_theft_ends_only_when_nothing_from_before_the_new_secret_is_left(own_world):
+    world = own_world
+    await world.client.create_access("phone")
+    await world.client.set_shared_address(ADDRESS)
+    await succeed(world, "rotate")  # the stolen node gets this secret too
+    other = await steal_full_node(world)
+    await world.client.create_access("too-early")
+    await world.client.replace_shared_authority()
+    await world.stop(other)
+    other = await start_again(world, other)
+    (review,) = await until_steps(other, "theft_review")
+    assert "laptop" in review.summary
+
+    await succeed(world, "dismiss", "theft_review", node=other)
+    await until_steps(world.node, "theft_secret")
+    await succeed(world, "rotate")
+    await world.client.create_access("new")
+    sheet, *keys, _ = await until_steps(other, "sheet_unconfirmed", *["theft_access_key"] * 2, "theft_authority")
+    assert "destroy the old one" in sheet.details
+    for key in keys:
+        await succeed(world, *key.remedy.command)
+    await succeed(world, "recovery", "confirm")
+    await world.client.replace_shared_authority()
+    await until_steps(other)
+    assert [each.name for each in await world.client.list_access()] == ["new"]
+
+
+async def test_an_operator_or_a_vault_needs_only_the_review(own_world):
+    world = own_world
+    await asyncio.to_thread(join, (await world.client.invite("operator", 600)).line, world.place / "pad", name="pad")
+    vault = await world.join("vault")
+    await world.end(vault)
+    await succeed(world, "remove", "pad", "--stolen")
+    await succeed(world, "remove", vault.node_id.short, "--stolen", "--force")
+    (review,) = await until_steps(world.node, "theft_review")
+    assert "An operator holds no secrets" in review.details and "A vault holds no secrets" in review.details
+    await succeed(world, "dismiss", "theft_review")
+    assert await steps_on(world.node) == []
+
+
+async def test_a_plain_removal_has_no_steps_until_it_is_reported_and_the_owner_can_end_them(own_world):
+    world = own_world
+    other = await world.join("full")
+    await world.client.rename_node(str(other.node_id), "laptop")
+    await succeed(world, "remove", "laptop", "--force")
+    assert await steps_on(world.node) == []
+    code, output = await world.run("remove", "lapdog", "--stolen")
+    assert code == 2 and "no node is called 'lapdog'" in output
+    for _ in range(2):  # ending one theft does not hide the next
+        code, output = await world.run("remove", "laptop", "--stolen")
+        assert code == 0 and "somebody else may have laptop" in output
+        assert (await world.run("dismiss", "theft", "--undo"))[0] == 2
+        await succeed(world, "dismiss", "theft")
+        assert await steps_on(world.node) == []
+
+
+async def test_a_node_that_cannot_remember_the_steps_still_locks_the_machine_out(own_world, monkeypatch):
+    vault = await own_world.join("vault")
+
+    async def too_old(*_, **__):
+        raise PeerTooOld("the node")
+
+    monkeypatch.setattr(type(own_world.client), "report_theft", too_old)
+    code, output = await own_world.run("remove", vault.node_id.short, "--stolen", "--force")
+    assert code == 0 and "follow emergencies.md" in output
+    assert len(await own_world.client.peers()) == 1 and not own_world.asked(ReportTheft)
+
+
+async def test_the_steps_of_a_recovery_come_before_the_lift_and_outlast_it(own_world):
+    world = own_world
+    await lose_voter_and_force(world)
+    lost, *_ = await until_steps(world.node, "lost_machines", "lost_changes", "nodes_not_replaced", "gc_paused")
+    new = await world.join("full")
+    await succeed(world, *lost.remedy.command)
+    await until_steps(new, "theft_review", "lost_changes", "gc_paused")
+    code, output = await world.run("recovery", "lift")
+    assert code == 0 and "an earlier step is open" in output
+    await succeed(world, "remove", new.node_id.short, "--force")
+    await advance(3)
+    await until_steps(world.node, "theft_review", "lost_changes")  # a smaller cluster is now the owner's choice
