@@ -465,6 +465,7 @@ class Admitted(Message, frozen=True, tag="admitted"):
     vault_copies: int = 0  # as in MembersKnown
     placement_groups: bool = False
     confirmed_epoch: int = 0  # of the newest recovery sheet that is in a safe place; it must open a node with autolock
+    shares_name: bool = False  # another member has the name of the joining node
 
 
 class TakeName(Message, frozen=True, tag="take_name"):
@@ -476,10 +477,27 @@ class TakeName(Message, frozen=True, tag="take_name"):
     protocol = 3
 
 
+class NameChecked(Message, frozen=True, tag="name_checked"):
+    """The response to AskName."""
+
+    in_use: bool
+    protocol = 18
+
+
+class AskName(Message, frozen=True, tag="ask_name"):
+    """A question whether a member has `name`. It needs the `secret` of an open invitation, and does not use it up."""
+
+    secret: bytes
+    name: str
+    reply = NameChecked
+    senders = JOINER
+    protocol = 18
+
+
 class Redeem(Message, frozen=True, tag="redeem"):
     """A request to join the cluster with an invitation.
 
-    It is the only message that a joining node sends, after checking that the other side has the key named in the
+    A joining node sends it only after checking that the other side has the key named in the
     invitation. `proof` is the joining node's signature of the transcript (`crypto/invitation.py`). Repeating the
     request with the same key gets the same response; other keys are refused. `level` is the newest feature level that
     the joining node supports (`model/layout.py`). `name` is its signed name record, or empty.

@@ -145,6 +145,10 @@ class NameRegistry:
         """Return the members that have this name."""
         return [node for node in self._listed() if node in self._records and folded(self._name(node)) == folded(name)]
 
+    def is_shared(self, node: NodeId) -> bool:
+        """Return whether another member has the name of `node`."""
+        return bool(name := self._name(node)) and len(self.with_name(name)) > 1
+
     def resolve(self, text: str) -> NodeId:
         """Return the member that `text` refers to, by name or by id prefix.
 

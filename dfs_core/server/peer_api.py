@@ -22,6 +22,7 @@ from dfs_core.encoding.peer_messages import (
     AskChunks,
     AskInventory,
     AskMembers,
+    AskName,
     AskTerm,
     CheckChunk,
     ChunkFollows,
@@ -35,6 +36,7 @@ from dfs_core.encoding.peer_messages import (
     FetchChunks,
     HurryRepair,
     MemberRecord,
+    NameChecked,
     OfferAnswered,
     OfferChunks,
     OweChunks,
@@ -65,6 +67,7 @@ from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.repair_requests import RepairRequests, check_revision
 from dfs_core.server.dispatch import answers
+from dfs_core.server.node_names import NameRegistry
 from dfs_core.store.base import Buffer, ChunkStore
 from dfs_core.store.snapshot_copies import SnapshotCopies
 from dfs_core.transport.exchange import Exchange
@@ -93,6 +96,7 @@ class PeerApi:
         admission: Admission | None,
         count_bytes: Callable[[int, int], None],
         windows: WindowSizes,
+        names: NameRegistry,
         broadcast_name: Callable[[bytes], None],
         pass_on: Callable[[Sequence[Address], NodeId | None, int], None],
     ) -> None:
@@ -104,6 +108,7 @@ class PeerApi:
         self._broadcast_name, self._pass_on, self._arrivals = broadcast_name, pass_on, arrivals
         self._store, self._members, self._consensus, self._admission = store, context.members, consensus, admission
         self._context = context
+        self._names = names
         self._snapshot_copies = snapshot_copies
         self._count_bytes, self._fence = count_bytes, fence
         self.window = PeerShares(windows.peers, windows.peer)
@@ -295,16 +300,28 @@ class PeerApi:
         current = self._context.peers.addresses(NodeId(record.node))
         return msgspec.structs.replace(record, addresses=[*current] or record.addresses)
 
-    @answers(Redeem)
-    async def _redeem(self, exchange: Exchange, request: Redeem) -> None:
+    def _current_admission(self) -> Admission:
+        """Return the part that admits members, with its clock updated. Raises NotAllowed on a vault."""
         if self._admission is None:
             raise NotAllowed("a vault cannot admit members; join through a full node")
         self._admission.tick()
-        record, spent = await asyncio.to_thread(self._admission.check, request)
-        await self._admission.admit(record, spent, request.level)
+        return self._admission
+
+    @answers(AskName)
+    async def _ask_name(self, exchange: Exchange, request: AskName) -> None:
+        await asyncio.to_thread(self._current_admission().check_open, request.secret)
+        await exchange.respond(NameChecked(bool(request.name and self._names.with_name(request.name))))
+
+    @answers(Redeem)
+    async def _redeem(self, exchange: Exchange, request: Redeem) -> None:
+        admission = self._current_admission()
+        record, spent = await asyncio.to_thread(admission.check, request)
+        await admission.admit(record, spent, request.level)
         if request.name:
             self._broadcast_name(request.name)
-        await exchange.respond(await asyncio.to_thread(self._admission.welcome, record))
+        admitted = await asyncio.to_thread(admission.welcome, record)
+        shares_name = self._names.is_shared(NodeId(record.node))
+        await exchange.respond(msgspec.structs.replace(admitted, shares_name=shares_name))
 
 
 class CopiesApi:

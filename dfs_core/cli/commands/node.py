@@ -241,6 +241,9 @@ def join(
             key_file=unlocking.key_file,
         )
     report_new_node(place.directory, unlocking.key_file)
+    if joined.shares_name:
+        rename = "" if operator else f"; to change that, run 'dfs-core rename {short_id(joined.node_id)} NAME'"
+        say(f"warning: another member has this name, so both are shown with a suffix{rename}")
     if away and not joined.away_s:
         say(
             "--away had no effect, because a node runs an older release: upgrade all nodes, then use"

@@ -70,6 +70,9 @@ class TimedInvitations:
         """Return the role that the invitation with this secret grants, or None if it is unknown or expired."""
         return self._state.invitation_role(secret_hash, self._elapsed())
 
+    def is_open(self, secret_hash: bytes) -> bool:
+        return secret_hash not in self._used and self.invitation_role(secret_hash) is not None
+
     def mark_used(self, secret_hash: bytes) -> None:
         """Record that an invitation was redeemed, so that its expiry no longer needs to be tracked."""
         self._used.add(secret_hash)
@@ -188,6 +191,11 @@ class Admission:
         issued = _InvitationTerms(role, "" if can == "manage" else check_permission(can) if can else "", asked_by)
         self._issued.issue_invitation(invitation.secret_hash, issued.encode(), expires_s)
         return invitation.to_line()
+
+    def check_open(self, secret: bytes) -> None:
+        """Raise NotAllowed unless `secret` is that of an open invitation of this node. Does blocking I/O."""
+        if not self._issued.is_open(secret_hash(secret)):
+            raise NotAllowed(explained("this invitation is invalid or has expired", GET_NEW_INVITATION()))
 
     def check(self, request: Redeem) -> tuple[MemberRecord, bytes]:
         """Validate a join request. Return the member to admit and the hash of the invitation secret. Does blocking I/O.

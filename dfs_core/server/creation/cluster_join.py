@@ -72,6 +72,7 @@ class JoinResult:
     role: str
     data_dir: str
     away_s: float = 0.0  # how long the node may be offline, as recorded by the cluster
+    shares_name: bool = False  # another member has its name
 
     if TYPE_CHECKING:  # so that type checkers accept both `join(…)` and `await join(…)`
 
@@ -240,7 +241,8 @@ def set_up_member(
     format_version = FORMAT_DELETION_HOLD if admitted.role == "vault" else FORMAT_PLAIN
     directory.commit(Marker(cluster, identity.node_id, admitted.role, capacity, format_version))
     away_ms = next(each.away_ms for each in admitted.members if each.node == identity.node_id.digest)
-    return JoinResult(str(identity.node_id), str(cluster), admitted.role, str(directory.path), away_ms / 1000)
+    place = str(directory.path)
+    return JoinResult(str(identity.node_id), str(cluster), admitted.role, place, away_ms / 1000, admitted.shares_name)
 
 
 def write_member_files(

@@ -320,6 +320,7 @@ async def build_node_parts(
         admission=full.admission if full else None,
         count_bytes=chunk_service.count_bytes,
         windows=environment.windows,
+        names=info.names,
         broadcast_name=peer_events.broadcast_name,
         pass_on=chunk_service.forward_chunks,
     )

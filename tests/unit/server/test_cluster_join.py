@@ -1,6 +1,7 @@
 """Creating a cluster and joining it over TLS, as `dfs-core init` and `dfs-core join` do."""
 
 import asyncio
+import dataclasses
 import os
 import shutil
 import stat
@@ -12,6 +13,7 @@ import msgspec
 import pytest
 
 from dfs_core.client import Client
+from dfs_core.client.connections.name_query import name_in_use
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.invitation import Invitation
 from dfs_core.crypto.recovery import RecoverySheet
@@ -47,8 +49,8 @@ async def invited(world, role="full"):
     return (await world.client.invite(role)).line
 
 
-async def joined(line, folder, zone=""):
-    return await asyncio.to_thread(join, line, folder, listen="127.0.0.1:0", zone=zone, capacity=GIB)
+async def joined(line, folder, zone="", name=None):
+    return await asyncio.to_thread(join, line, folder, listen="127.0.0.1:0", zone=zone, capacity=GIB, name=name)
 
 
 def remembered_members(folder):
@@ -269,3 +271,14 @@ def test_a_node_offers_nine_tenths_of_what_its_disk_has_free(tmp_path, monkeypat
     monkeypatch.setattr(presence, "exists", denied)
     with pytest.raises(StoreError, match="Permission denied"):
         capacity_to_offer(tmp_path / "a", None)
+
+
+async def test_a_name_in_use_is_reported_before_and_after_joining(own_world, tmp_path):
+    await own_world.client.rename_node(str(own_world.node.node_id), "pi")
+    line = await invited(own_world)
+    invitation = Invitation.parse(line)
+    assert [await name_in_use(invitation, name) for name in ("PI", "nas")] == ["PI", ""]
+    assert not await name_in_use(dataclasses.replace(invitation, secret=bytes(16)), "pi"), "a stranger learns nothing"
+    assert (await joined(line, tmp_path / "second", name="pi")).shares_name
+    assert not await name_in_use(invitation, "pi"), "a repeated join must not be warned of itself"
+    assert not (await joined(await invited(own_world), tmp_path / "third", name="nas")).shares_name

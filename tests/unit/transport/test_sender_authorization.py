@@ -30,7 +30,7 @@ def sent_by(role: str) -> set[str]:
 def test_vaults_joining_nodes_and_the_recovery_sheet_have_exactly_these_permissions():
     """Written out on purpose: a message declared for one of them by mistake is seen here."""
     assert sent_by("vault") == VAULT
-    assert sent_by("joiner") == {"redeem", "ask_unlock_key"}
+    assert sent_by("joiner") == {"redeem", "ask_name", "ask_unlock_key"}
     assert sent_by("recovery") == RECOVERY
 
 
