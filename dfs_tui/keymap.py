@@ -184,7 +184,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("operators", "", "Operators", "list the operators, or remove one"),
         ReadAction("disks", "", "Disks", "add, replace or remove a disk of the node"),
         ReadAction("autolock", "", "Autolock", "encrypt the node, in case it is stolen"),
-        Action("rename_node", "", "Rename machine", "give the node another name"),
+        Action("rename_node", "", "Rename node", "give the machine another name"),
         Action("disconnect", "", "Disconnect", "drop the connection; the nodes reconnect", _PEERS),
         Action("ban", "", "Ban", "block this connection for a while, or lift the ban", _PEERS),
     ),
@@ -216,6 +216,7 @@ ACTIONS: tuple[Action, ...] = (
         Action("remove_folder", "", "Remove", "stop syncing the selected folder", _FOLDERS),
         Action("exclude_from_folder", "", "Exclude", "leave files out of the selected synced folder", _FOLDERS),
         Action("move_folder", "", "Moved", "continue a sync where its directory is now", _FOLDERS),
+        Action("take_along", "", "Take along", "continue a sync of another cluster with this one", _FOLDERS),
         ReadAction("all_machines", "", "All machines", "the synced folders of every machine; forget one", _FOLDERS),
     ),
     *_group(

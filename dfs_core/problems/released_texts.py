@@ -56,6 +56,7 @@ def decode_error(code: str, text: str) -> tuple[Explanation, dict[str, object]]:
 
 _SYNC_ADVICE = {
     "move_folder": r"(.*)(\. )(If you have moved it, run 'dfs-core folder move .*)",
+    "other_cluster": r"(.*)(: )(to sync it with the new cluster, remove it .*)",
     "exclude": r"(.*)(\. )(Make room, or exclude files with 'dfs-core folder add --exclude')",
     "free": r"(.*)( → )(see 'dfs-core free')",
     "restore": r"(.*)(\. )('dfs-core restore' brings them back)",

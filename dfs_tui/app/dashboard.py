@@ -89,6 +89,7 @@ from dfs_tui.repair.sheet_actions import SheetActions
 from dfs_tui.settings.actions import ClusterSettings
 from dfs_tui.space.actions import SpaceActions
 from dfs_tui.sync.actions import SyncedFolders
+from dfs_tui.sync.take_along import TakeAlong
 from dfs_tui.sync.view import SyncedPane
 from dfs_tui.textual_internals.base_app import BaseApp
 from dfs_tui.textual_internals.main_screen import MainScreen
@@ -188,6 +189,7 @@ class DfsApp(BaseApp):
         self.shared_address = SharedAddressActions(self)
         self.shares = ShareActions(self)
         self.synced = SyncedFolders(self)
+        self.take_along = TakeAlong(self)
         self.chaos = Chaos(self)
         self.own_node = OwnNodeActions(self)
         self.setup = SetupActions(self)

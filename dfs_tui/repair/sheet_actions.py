@@ -88,8 +88,9 @@ class SheetActions(Controller):
             self._save("recovery-sheet.txt")
             return
         stick = removable_disk(mount_table())
-        where = "A new file on the USB stick." if stick else "No USB stick found: print it, then delete it."
-        about = f"{where} A .png is a QR code."
+        about = "A new file on the USB stick. A name that ends in .png gets a QR code."
+        if stick is None:
+            about = "No USB stick was found. Print this file, and then delete it."
         self.app.terminal.ask_path("Save the recovery sheet", about, self._save, f"{stick or '~'}/recovery-sheet.txt")
 
     def _save(self, path: str) -> None:

@@ -9,6 +9,7 @@ _BY_KIND = {
     "list_folders": "",
     "remove_folder": 'To stop that sync first, choose "Remove" in its menu (a); all files are kept',
     "move_folder": 'If you have moved it, choose "Moved" in its menu (a)',
+    "other_cluster": 'To sync it with the new cluster, choose "Take along" in its menu (a)',
     "exclude": 'Make room, or choose "Exclude" in the menu (a)',
     "free": "Press u to free up space",
     "restore": "In Files (4), d lists them and U brings them back",

@@ -54,7 +54,7 @@ def issues_of(one: FolderWithState) -> Iterator[FolderIssue]:
     for question in state.questions:
         yield FolderIssue("question", "question", f"{question.path}: {with_keys(question.text)}")
     if state.problem:
-        yield FolderIssue("problem", "problem", state.problem)
+        yield FolderIssue("problem", "problem", with_keys(state.problem))
     for note in state.notes:
         yield FolderIssue("problem", "note", with_keys(note))
     for copy in state.conflicts:

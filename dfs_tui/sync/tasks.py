@@ -112,6 +112,23 @@ async def add(bridge: Bridge, found: CheckedFolder) -> None:
         await _keep_running(action, found.note or f"{tilde(folder.path)} is now synced with {folder.key}/")
 
 
+async def check_for_cluster(bridge: Bridge, folder: SyncedFolder, target: Callable[[], NodeTarget]) -> CheckedFolder:
+    """Check how `folder` can continue with the cluster of `bridge`. `target` is as in `check_folder`."""
+    from dfs_core.client.sync_service.cluster_change import examine_for_cluster
+
+    reach = await _run_blocking(target)
+    return await bridge.source.call(lambda client: examine_for_cluster(client, folder, reach))
+
+
+async def change_cluster(bridge: Bridge, folder: SyncedFolder) -> None:
+    """Continue to sync a result of `check_for_cluster`."""
+    from dfs_core.client.sync_service import cluster_change
+
+    with bridge.track_action(f"take {folder.path} along to this cluster", folder.path) as action:
+        await _run_blocking(lambda: cluster_change.change_cluster(folder), SERVICE_S)
+        await _keep_running(action, f"{tilde(folder.path)} is now synced with {folder.key}/ of this cluster")
+
+
 async def move(bridge: Bridge, folder: SyncedFolder, path: str) -> None:
     """Continue to sync `folder` at the absolute `path`, to which the user has moved its directory."""
     from dfs_core.client.sync_service.move import move as move_in_list

@@ -14,6 +14,7 @@ from dfs_core.server.creation.cluster_join import join
 from dfs_tui.app.terminal_commands import TerminalCommands
 from dfs_tui.cluster.connect import attached, connected
 from dfs_tui.cluster.core_command import Outcome
+from dfs_tui.cluster.events import NodeReported
 from dfs_tui.cluster.known_clusters import JOINED_LABEL
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.nodes.state import node_rows
@@ -222,7 +223,7 @@ async def test_this_machine_is_named_and_actions_open_for_it_until_another_is_ch
         await drive.press("2", "g")
         assert "pi (here)" in drive.text
         await drive.press("1")
-        await drive.act("Rename machine")
+        await drive.act("Rename node")
         await drive.sees("Rename desk")
         await drive.enter("PI")
         await drive.sees("another member is called")
@@ -265,3 +266,16 @@ async def test_a_disk_is_replaced_in_one_pass_and_doctor_fits_on_the_screen(own_
         marks = re.findall(r"\b(WRONG|note|ok) ", drive.text)
         assert marks[0] != "ok"
         assert marks == sorted(marks)
+
+
+async def test_the_upgrade_names_the_older_machine_and_the_command(own_world):
+    await own_world.join("full", name="pi")
+    async with dashboard_of(own_world.node) as drive:
+        report = drive.app.bridge.view.reference
+        peers = [replace(peer, version="0.9.0") if peer.name == "pi" else peer for peer in report.peers]
+        drive.app.bridge.receive(NodeReported(drive.app.bridge.view.reference_link, replace(report, peers=peers)))
+        drive.app.bridge.pump()
+        drive.app.upkeep.show_upgrade()
+        await drive.sees("Upgrade pi")
+        assert "sudo apt install" in dialog_text(drive)
+        assert "$ dfs-core service restart" in drive.text

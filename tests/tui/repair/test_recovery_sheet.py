@@ -1,16 +1,19 @@
 """The recovery sheet is shown only on request, with a QR code that a camera can read."""
 
 import os
+from pathlib import Path
 from unittest import mock
 
 import pytest
 
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.disk.mounts import Mount
 from dfs_core.local.recovery_sheet_builder import qr_matrix
 from dfs_core.model.ids import ClusterId
 from dfs_tui.cluster.shared_value_types import Sheet
 from dfs_tui.repair.recovery_sheet import SheetDialog
+from dfs_tui.repair.sheet_actions import removable_disk
 from dfs_tui.widgets.cells import ASCII, UNICODE
 from tests.tui.dialog_host import Shown, shown
 from tests.tui.qr_scanner import scanned
@@ -65,3 +68,10 @@ async def test_a_sheet_that_cannot_be_read_here_is_left_to_the_commands(keys, an
     async with shown(lambda: SheetDialog(None, UNICODE)) as dialog:
         await dialog.press(*keys.split())
         assert dialog.app.answers == [answer]
+
+
+def test_the_sheet_is_offered_a_usb_stick_but_no_other_disk():
+    others = [Mount(Path("/boot/efi"), "vfat"), Mount(Path("/media/data"), "ext4")]
+    others.append(Mount(Path("/media/ann/LOCKED"), "vfat", options=frozenset({"ro"})))
+    assert removable_disk(others) is None
+    assert removable_disk([*others, Mount(Path("/run/media/ann/STICK"), "exfat")]) == Path("/run/media/ann/STICK")

@@ -80,3 +80,12 @@ async def test_a_filter_may_match_no_row(drive):
     await drive.sees("after 30 d")
     await drive.filter("no such thing")
     assert "after 30 d" not in drive.text
+
+
+async def test_enter_offers_to_free_space_and_frees_nothing_by_itself(drive):
+    await drive.press("u")
+    await drive.sees("after 30 d")
+    await drive.press("enter")
+    await drive.sees("Free up space?")
+    await drive.press("enter", "enter")
+    assert not drive.cluster.freed

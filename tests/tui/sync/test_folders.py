@@ -29,6 +29,7 @@ from dfs_tui.sync.render import stopped_text
 from dfs_tui.sync.state import FolderChoices, FolderWithState
 from dfs_tui.sync.tasks import node_target
 from tests.tui.app_driver import dashboard
+from tests.tui.real_node import dashboard_of, dialog_text
 
 ASKED = Question("/srv/letters", "is empty, as if a disk were not mounted", "remove 3 files from letters/", 3)
 
@@ -220,3 +221,24 @@ async def test_a_problem_of_the_sync_service_names_the_menu_instead_of_a_command
         async with room_for(home / "huge", 1 << 60):
             pass
     assert with_keys(str(refusal.value)).endswith('free. Make room, or choose "Exclude" in the menu (a)')
+
+
+async def test_a_folder_is_mixed_with_files_of_the_new_cluster_only_after_a_question(own_world, home):
+    with edit_folders() as folders:
+        folders += [SyncedFolder(name, str(home / name), name, cluster="f" * 32) for name in ("free", "taken")]
+    await own_world.client.store("taken/a", b"theirs")
+    cluster = (await own_world.client.status()).cluster
+    async with dashboard_of(own_world) as drive:
+        drive.app.clusters.locations[""] = str(own_world.control)
+        drive.app.take_along.run(drive.app.take_along.take(load_folders()), "take along")
+        await drive.sees("with this cluster?")
+        assert "both have files" in dialog_text(drive)
+        await drive.press("enter", "escape", "3")
+        assert [one.cluster for one in load_folders()] == [cluster, "f" * 32]
+        await drive.sees("taken/")
+        await drive.press("G")
+        await drive.act("Take along")
+        await drive.sees("with this cluster?")
+        await drive.press("y")
+        await drive.until(lambda: load_folders()[1].cluster == cluster)
+    assert load_folders()[1].reach == NodeTarget(control=str(own_world.control))

@@ -12,6 +12,7 @@ import pytest
 
 from dfs_core.client.sync_service import daemon, worker
 from dfs_core.client.sync_service.add import add, examine, new_synced_folder
+from dfs_core.client.sync_service.cluster_change import change_cluster, examine_for_cluster
 from dfs_core.client.sync_service.config import NodeTarget, find, load_folders
 from dfs_core.client.sync_service.state import write_state
 from dfs_core.client.sync_service.status_text import details, summary
@@ -347,3 +348,28 @@ def test_a_folder_is_found_by_its_path_its_key_or_enough_of_its_id(machine, tmp_
     for name in ("b", "", "Music"):
         with pytest.raises(NotFound):
             find(folders, name)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("direction", ["both", "up", "down"])
+@pytest.mark.parametrize("has_folder", [False, True])
+async def test_a_change_of_the_cluster_deletes_nothing(machine, world, own_world, folder, direction, has_folder):
+    known = machine.add(folder, direction=direction, excludes=("*.tmp",), cluster=(await world.client.status()).cluster)
+    (folder / "old").write_text("old")
+    await world.client.store(f"{known.key}/old", b"old")
+    async with machine.running(is_same):
+        pass
+    if has_folder:
+        await own_world.client.store(f"{known.key}/theirs", b"theirs")
+    found = await examine_for_cluster(own_world.client, known, NodeTarget(control=str(own_world.control)))
+    assert bool(found.warning) == has_folder
+    change_cluster(found.folder, machine.place)
+    (folder / "new.tmp").write_text("excluded")
+    for _ in range(2):  # the second run has a sync base
+        async with machine.running(lambda state: state.state in ("same", "trouble", "waits")):
+            await advance(10)
+            assert is_same(machine.state()), machine.state()
+    stored = {entry.key.rpartition("/")[2] async for entry in own_world.client.keys("")}
+    assert stored == {*["old"] * (direction != "down"), *["theirs"] * has_folder}
+    assert (folder / "old").read_text() == "old"
+    assert await world.names() == ["k/old"]
