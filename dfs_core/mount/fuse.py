@@ -95,6 +95,7 @@ class FuseServer:
         self._tasks: set[asyncio.Future[None]] = set()
         self._unmounted = asyncio.Event()
         self._owner = os.getuid(), os.getgid()
+        self._examined = 0  # the directory of the last lookup
         self._handlers: dict[int, Callable[[int, bytes], Awaitable[_Reply]]] = {
             _INIT: self._init,
             _LOOKUP: self._lookup,
@@ -208,6 +209,7 @@ class FuseServer:
         name = body.partition(b"\0")[0]
         if len(name) > NAME_BYTES_MAX:
             raise os_error(errno.ENAMETOOLONG)
+        self._examined = inode
         node = self._inodes.add_reference(await self._directory(inode).lookup(os.fsdecode(name)))
         if isinstance(node, Directory):
             await node.refresh()
@@ -284,9 +286,11 @@ class FuseServer:
         records = await self._next_records(body, len(_NO_ENTRY))
         first = next((entry.version for entry, _ in records if entry.version), None)
         is_current = first is not None and directory.is_current(first)  # a program may take long to read a directory
+        # Making the kernel drop other files costs as much again, which is wasted on a program that wants only names.
+        is_useful = self._inodes.has_room(len(records)) or self._examined == inode
         parts: list[bytes] = []
         for entry, record in records:
-            if is_current and entry.version:
+            if is_current and is_useful and entry.version:
                 file = File(directory, entry.name, entry.version, entry.inode)
                 parts += self._entry(self._inodes.add_reference(file)), record
             else:

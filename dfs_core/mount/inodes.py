@@ -56,6 +56,9 @@ class InodeTable:
                 del self._nodes[inode]
                 node.parent.uses -= 1
 
+    def has_room(self, count: int) -> bool:
+        return len(self._nodes) + count <= _NODES_MAX
+
     def surplus(self) -> list[Node]:
         """Return the unused nodes that the kernel should drop now. Usually there are none."""
         if len(self._nodes) <= _NODES_MAX or self._added < _DROPPED_AT_ONCE // 2:

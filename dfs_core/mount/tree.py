@@ -16,6 +16,7 @@ import stat
 import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator
+from functools import lru_cache
 from typing import NamedTuple
 
 from blake3 import blake3
@@ -34,6 +35,7 @@ _LINK_BYTES_MAX = 4095
 _FOLDER_PERMISSIONS = 0o755
 _MOMENT_IDLE_S = 2.0
 _MAY_DIFFER = re.compile(r"[^A-Za-z0-9-]")  # before this, a substitute name is certainly the same as the original
+_permissions = lru_cache(permissions)  # for a file without a mode, as from S3, it reads the umask in /proc
 
 
 class View:
@@ -90,7 +92,7 @@ class File(Node):
     def __init__(self, parent: Directory, name: str, version: Version, inode: int = 0) -> None:
         """`inode` saves computing that number again."""
         kind = _kind_of(version)
-        mode = kind | (0o777 if kind == stat.S_IFLNK else permissions(version.mode))
+        mode = kind | (0o777 if kind == stat.S_IFLNK else _permissions(version.mode))
         super().__init__(parent, name, inode or parent.inode_of(name, version), mode, parent.view)
         self.version = version
 
