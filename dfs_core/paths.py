@@ -25,6 +25,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from dfs_core.directory_state import MARKER_NAME as MARKER_NAME
+from dfs_core.directory_state import State, state_on_disk
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.node_record import (
@@ -37,13 +39,12 @@ from dfs_core.node_record import (
     system_record_path,
     write_record,
 )
-from dfs_core.problems.advice import MAKE_NODE, MOUNT_NODE_DISK, START_NODE, START_SERVICE
+from dfs_core.problems.advice import FINISH_NODE, MAKE_NODE, MOUNT_NODE_DISK, START_NODE, START_SERVICE
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.system_node import may_use, system_node_in
 from dfs_core.util.format import shell_word
 
 CLUSTER_NAME = "cluster.json"  # describes a local cluster; `dfs_core.local` writes it to the cluster's root
-MARKER_NAME = "marker"  # marks a node's data directory (`store.data_dir`)
 DATA_NAME = "data"  # the data directory, inside the directory of a local node
 
 
@@ -167,7 +168,7 @@ def forget_service(service: str, *, system: bool) -> Path | None:
         write_record(_record_path(system), None)
         return None
     if known is not None and known.service in (service, ""):
-        keep = _exists(known.directory / MARKER_NAME) and (system or known.directory != home() / "node")
+        keep = not is_node_missing(known.directory) and (system or known.directory != home() / "node")
         without_service = msgspec.structs.replace(known, service="", service_file="")
         write_record(_record_path(system), without_service if keep else None)
         if not known.prepared and is_node_missing(known.directory):
@@ -393,7 +394,12 @@ def _node_in(data_dir: Path) -> SelectedNode:
 
 
 def _how_to_start(data_dir: Path) -> str:
-    record = _record_naming(data_dir)
+    record = record_naming(data_dir)
+    state = state_on_disk(data_dir, record)
+    if state is State.UNFINISHED:
+        return f"the creation of its node was interrupted: {FINISH_NODE()}"
+    if state is State.REMOVED:
+        return why_rejected(data_dir)
     if record is not None and (advice := missing_node(data_dir) or _how_to_start_recorded(record)):
         return advice
     if not _exists(data_dir):
@@ -403,8 +409,6 @@ def _how_to_start(data_dir: Path) -> str:
             if _exists(inside / MARKER_NAME):
                 return f"wrong directory: the node's data directory is {inside}"
         return f"there is no node in that directory: mount the directory's disk, or {MAKE_NODE()}"
-    if why := why_rejected(data_dir):
-        return why
     if (root := local_cluster_of(data_dir)) is not None:
         return START_NODE(command=f"local up{_option_unless_default('--root', root, local_root)}")
     return START_NODE(command=f"node{_option_unless_default('--data-dir', data_dir, node_data_dir)}")
@@ -412,8 +416,6 @@ def _how_to_start(data_dir: Path) -> str:
 
 def _how_to_start_recorded(record: RecordedNode) -> str:
     """Return how to start the node through its service, or "" if it is a user's node without a service."""
-    if why := why_rejected(record.directory):
-        return why
     if record.user and not os.access(record.directory, os.X_OK):  # a member cannot see whether the node is rejected
         return "'sudo dfs-core status' shows what to do"
     if record.has_service:
@@ -425,7 +427,7 @@ def _how_to_start_recorded(record: RecordedNode) -> str:
 
 def service_restart(data_dir: Path) -> str:
     """Return the command that starts the service of the node in `data_dir`, or "" if it has no service."""
-    record = _record_naming(data_dir)
+    record = record_naming(data_dir)
     if record is None or not record.has_service:
         return ""
     return "{sudo}dfs-core service {verb}{options}".format(verb=_start_verb(record), **_service_words(record))
@@ -444,13 +446,14 @@ def is_prepared(data_dir: Path) -> bool:
 
 def missing_node(data_dir: Path) -> str:
     """Return a message with advice if a record names `data_dir` but the node is not there, or else ""."""
-    record = _record_naming(data_dir)
+    record = record_naming(data_dir)
     if record is None:
         return ""
-    if record.prepared and not os.path.lexists(data_dir / MARKER_NAME):
-        return "the system service has no node yet: create one with 'sudo dfs-core init' or 'sudo dfs-core join'"
-    if is_node_missing(data_dir):
+    state = state_on_disk(data_dir, record)
+    if state is State.MISSING:
         return f"this machine's node is missing from {data_dir}: {MOUNT_NODE_DISK(**_service_words(record))}"
+    if record.prepared and state not in (State.STOPPED, State.REMOVED):
+        return "the system service has no node yet: create one with 'sudo dfs-core init' or 'sudo dfs-core join'"
     return ""
 
 
@@ -465,10 +468,10 @@ def is_node_missing(data_dir: Path) -> bool:
 
 def is_recorded(data_dir: Path) -> bool:
     """Return whether the user's record or the system's names `data_dir`."""
-    return _record_naming(data_dir) is not None
+    return record_naming(data_dir) is not None
 
 
-def _record_naming(data_dir: Path) -> RecordedNode | None:
+def record_naming(data_dir: Path) -> RecordedNode | None:
     """Return the record of the node in `data_dir`, preferring one with a service, or None. `DFS_HOME` hides none."""
     records = [system_node_in(data_dir), record_of_service(system=False)]
     with contextlib.suppress(ConfigError):  # a command that names its node needs no record

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_tui.cluster.known_clusters import LOCAL, Cluster, joined_cluster, own_cluster
+from dfs_tui.cluster.known_clusters import LOCAL, Cluster, joined_cluster, own_cluster, own_directory, usual_cluster
 
 if TYPE_CHECKING:
     from dfs_tui.app.dashboard import DfsApp
@@ -272,13 +272,12 @@ def clusters_of(options: argparse.Namespace) -> list[Cluster]:
     if it cannot be determined whether this machine has a node.
     """
     from dfs_core.local import local_root
-    from dfs_core.paths import default_node, uses_operator
     from dfs_tui.cluster import connect as places
     from dfs_tui.widgets.format import printable
 
     found = [Cluster("demo", places.demo)] if options.demo else []
     for data_dir in options.data_dir or ():
-        made = partial(places.attached, data_dir=data_dir, can_start=not options.read_only)
+        made = partial(places.attached, data_dir=data_dir)
         found.append(Cluster(printable(data_dir), made, _as_path(data_dir)))
     for control in options.control or ():
         found.append(Cluster(printable(control), partial(places.attached, control=control), _as_path(control)))
@@ -290,11 +289,8 @@ def clusters_of(options: argparse.Namespace) -> list[Cluster]:
 
         found.append(Cluster(printable(recording), partial(ReplaySource, Path(recording), speed=options.speed)))
     wants_local = options.local or options.nodes or options.base_port
-    own = None if found or wants_local else default_node()
-    if own is not None:
-        found.append(own_cluster(own, can_start=not options.read_only))
-    if not (found or wants_local) and uses_operator():
-        found.append(joined_cluster(options.operator_dir))
+    if not (found or wants_local) and (usual := usual_cluster(options.operator_dir)).label != LOCAL:
+        found.append(usual)
     if not found or wants_local:
         local_root()  # raises DfsError, with the reason, if the local cluster has no directory to live in
         found.append(_local_cluster(options))
@@ -316,18 +312,18 @@ def others_of(options: argparse.Namespace, named: Mapping[str, str]) -> list[Clu
     if options.demo or options.replay:
         return []
     from dfs_core.local import DfsError, local_root
-    from dfs_core.paths import default_node, is_operator, read_cluster
+    from dfs_core.paths import is_operator, read_cluster
     from dfs_tui.cluster.connect import source_at
 
     found = []
     with contextlib.suppress(DfsError):  # skip clusters that this user cannot read
-        if (own := default_node()) is not None:
-            found.append(own_cluster(own, can_start=not options.read_only))
+        if (own := own_directory()) is not None:
+            found.append(own_cluster(own))
         if read_cluster(local_root()) is not None:
             found.append(_local_cluster(options))
         if is_operator():
             found.append(joined_cluster(options.operator_dir))
-    at = partial(source_at, operator_folder=options.operator_dir, can_start=not options.read_only)
+    at = partial(source_at, operator_folder=options.operator_dir)
     return [*found, *(Cluster(label, partial(at, location=where), where) for label, where in named.items())]
 
 

@@ -181,6 +181,7 @@ ACTIONS: tuple[Action, ...] = (
         Action("actions", "a", "Actions", "list all actions for the selected nodes", _NODES, 34),
         ReadAction("create_cluster", "", "Create a cluster on this machine", "set up the first real node"),
         ReadAction("join_cluster", "", "Join with an invitation", "make this machine part of a cluster"),
+        ReadAction("restore_cluster", "", "Restore from a vault", "bring a lost cluster back, with its sheet"),
         ReadAction("operators", "", "Operators", "list the operators, or remove one"),
         ReadAction("disks", "", "Disks", "add, replace or remove a disk of the node"),
         ReadAction("autolock", "", "Autolock", "encrypt the node, in case it is stolen"),

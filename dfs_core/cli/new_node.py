@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from dfs_core.cli import service_setup
+from dfs_core.cli import service_setup, user_services
 from dfs_core.cli.data_dir_access import check_present, new_data_dir
 from dfs_core.cli.service_report import wait_for_node
 from dfs_core.cli.terminal import say
@@ -20,6 +20,7 @@ from dfs_core.local.service import Service, ServicePlan, SystemdUnit, service
 from dfs_core.local.system_account import acting_as
 from dfs_core.node_record import DEFAULT_SERVICE
 from dfs_core.paths import is_prepared, missing_node, node_data_dir, own_node
+from dfs_core.rejection_mark import why_rejected
 from dfs_core.system_node import system_node
 from dfs_core.util.format import shell_word
 
@@ -65,6 +66,7 @@ class NodePlace:
         code = wait_for_node(managed)
         if code == 0:
             say(f"the service {managed.name} runs the node, also after a reboot; its log: {managed.logs()}")
+        user_services.enable_clients()  # the removal of an earlier node's service has disabled them
         say(service_setup.how_to_admit())
         return code
 
@@ -84,6 +86,7 @@ def place_for_node(data_dir: Path | None, *, system: bool, chunks: str | None) -
     if service_setup.has_node(directory):
         runs = managed.state().state == "active"
         advice = "'sudo dfs-core status' shows it" if runs else f"{_install_command(directory)} starts it"
+        advice = why_rejected(directory) or advice
         raise StoreError(f"there is already a node in {directory}; nothing was changed. {advice}")
     plan = service_setup.with_directories(service_setup.plan_for(managed, directory), chunks)
     if data_dir is None and not is_prepared(directory):

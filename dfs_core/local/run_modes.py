@@ -1,4 +1,4 @@
-"""Find out how this machine can run a node for this user, and how it runs an existing one. All of this blocks."""
+"""Find out how this machine can run a node for this user. All of this blocks."""
 
 from __future__ import annotations
 
@@ -7,16 +7,18 @@ import shutil
 import stat
 import sys
 from enum import StrEnum
+from itertools import chain, count
 from pathlib import Path
 
+from dfs_core.directory_state import UNFINISHED_NAME, has_remains, state_on_disk
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError
 from dfs_core.local.service import has_service_manager, program, service
 from dfs_core.local.service_host import run_program
 from dfs_core.local.service_plan import SYSTEM_DATA_DIR
 from dfs_core.node_record import DEFAULT_SERVICE, system_path
-from dfs_core.paths import is_default_home, is_node_missing, is_recorded, node_data_dir, own_node
-from dfs_core.system_node import system_node
+from dfs_core.paths import is_default_home, node_data_dir, own_node
+from dfs_core.system_node import system_node, system_node_in
 
 
 class RunMode(StrEnum):
@@ -39,7 +41,7 @@ def possible_modes() -> list[RunMode]:
 
 
 def _allows_system_service() -> bool:
-    if sys.platform != "linux" or not is_default_home() or os.environ.get("DFS_DATA_DIR"):
+    if sys.platform != "linux" or not is_default_home() or own_node() is not None:
         return False  # this user's commands would not find a system node
     if os.geteuid() != 0 and shutil.which("sudo") is None:
         return False
@@ -62,23 +64,20 @@ def _allows_user_service() -> bool:
 
 
 def usual_data_dir(mode: RunMode) -> Path:
-    """Return the directory that a new node gets unless the user chooses one."""
-    if mode is not RunMode.SYSTEM:
-        return node_data_dir()
-    prepared = system_node()
-    return prepared.directory if prepared else system_path(str(SYSTEM_DATA_DIR))
+    """Return the directory that a new node gets unless the user chooses one. It never has an earlier node's data."""
+    usual = node_data_dir()
+    if mode is RunMode.SYSTEM:
+        record = system_node()
+        usual = record.directory if record else system_path(str(SYSTEM_DATA_DIR))
+    candidates = chain([usual], (usual.with_name(f"{usual.name}-{number}") for number in count(2)))
+    return next(each for each in candidates if _is_free(each))
 
 
-def existing_node() -> Path | None:
-    """Return the data directory of this machine's node, even if this user may not use it yet, or None.
-
-    The remains of an interrupted `init` or `join` do not count, because repeating the command completes them.
-    """
-    own = own_node()
-    if own is not None and (is_recorded(own) or not is_node_missing(own)):
-        return own
-    record = system_node() if is_default_home() else None
-    return record.directory if record and not record.prepared else None
+def _is_free(data_dir: Path) -> bool:
+    record = system_node_in(data_dir)
+    if state_on_disk(data_dir, None) is None:
+        return record is None or record.prepared
+    return os.path.lexists(data_dir / UNFINISHED_NAME) or not has_remains(data_dir)
 
 
 def listen_error(data_dir: Path, listen: str | None) -> ConfigError | None:

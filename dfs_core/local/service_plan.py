@@ -15,7 +15,8 @@ from dfs_core.util.child_python import python_command
 MADE_BY = "Written by 'dfs-core service install'; 'dfs-core service remove' deletes it."
 
 
-FINAL_CODES = (2, 15)  # exit codes that prevent a restart: invalid command line, node permanently rejected
+REJECTED_CODE = 15
+FINAL_CODES = (2, REJECTED_CODE)  # exit codes that prevent a restart: invalid command line, node permanently rejected
 
 SIGNALLED = 128
 

@@ -39,6 +39,7 @@ class Advice:
 
 # there is no node, or it is not running
 MAKE_NODE = Advice("create one with 'dfs-core init' or 'dfs-core join'")
+FINISH_NODE = Advice("run 'dfs-core join', 'dfs-core init' or 'dfs-core recovery restore' again")
 START_NODE = Advice("start it with 'dfs-core {command}'")
 START_SERVICE = Advice(
     "'dfs-core service status{options}' shows why, and '{sudo}dfs-core service {verb}{options}' starts it",

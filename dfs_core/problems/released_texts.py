@@ -122,6 +122,11 @@ def child_error(line: str) -> str:
     return line.removeprefix("dfs-core: ")
 
 
+def says_no_marker(message: str) -> bool:
+    """Return whether the last message of a node says that its data directory has no node."""
+    return "(it has no marker file)" in message
+
+
 def says_port_in_use(message: str) -> bool:
     """Return whether the `child_error` of a node says that it could not listen on its port."""
     return PORT_IN_USE in message

@@ -42,6 +42,8 @@ from dfs_core.autolock import conversion_commit
 from dfs_core.autolock.disk_key import available_key, key_of, using_key
 from dfs_core.autolock.encrypted_file import from_stored, to_stored
 from dfs_core.autolock.slots import SLOTS_COPY, SLOTS_NAME, KeySlots, read_slots, slots_lost
+from dfs_core.directory_state import MARKER_NAME as MARKER_NAME
+from dfs_core.directory_state import UNFINISHED_NAME
 from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import check_file_type, open_file, restore_owner_access, truncate_trailing_hole
 from dfs_core.disk.io_error_classification import is_damage, read_or_empty, skip_damaged_file, translate_os_errors
@@ -49,7 +51,7 @@ from dfs_core.encoding.operator_file_format import OPERATOR_NAME
 from dfs_core.errors import Expelled, InvalidInput, StoreError
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import check_role
-from dfs_core.problems.advice import REJOIN_AS_NEW_NODE, explained
+from dfs_core.problems.advice import FINISH_NODE, REJOIN_AS_NEW_NODE, explained
 from dfs_core.rejection_mark import is_marked, why_rejected
 from dfs_core.store.durable_io import Disk
 from dfs_core.util.format import shell_word
@@ -57,10 +59,8 @@ from dfs_core.util.format import shell_word
 _log = logging.getLogger(__name__)
 _changing_format = threading.Lock()  # the first pack must not undo a higher format
 
-MARKER_NAME = "marker"
 _MARKER_COPY = f"identity/{MARKER_NAME}"
 LOCK_NAME = "node.lock"
-UNFINISHED_NAME = "unfinished"
 DISKS_NAME = "disks.json"
 PACKS_NAME, DELETIONS_NAME = "packs", "deleted"  # the packs themselves are checked when they are opened
 SUBDIRECTORIES = ("chunks", "tmp", "quarantine", "identity", "secrets")
@@ -189,6 +189,30 @@ class DataDir:
                 os.close(lock)
                 raise
         return data_dir
+
+    def discard_keys(self, *kinds: SecretKind) -> None:
+        """Erase the keys that an interrupted creation has left. Its node has never run, so they protect no data."""
+        assert self._marker is None
+        for kind in kinds:
+            for name in self.secret_names(kind):
+                if f"{kind}/{name}" != SLOTS_COPY:
+                    with translate_os_errors(self._path):
+                        conversion_commit.erase(self._path / kind / name, Disk())
+
+    def start_over(self) -> None:
+        """Discard all that an interrupted creation has left: its keys, and its autolock."""
+        self.discard_keys("secrets", "identity")
+        if self._slots is not None:
+            with translate_os_errors(self._path):
+                for name in (SLOTS_NAME, SLOTS_COPY):
+                    conversion_commit.erase(self._path / name, Disk())
+            self._load_key()
+
+    def remove_unfinished(self) -> None:
+        """Undo this creation together with the interrupted one that it has resumed. The directory itself stays."""
+        self.start_over()
+        self._before = _PriorState((), self._path.stat().st_mode, locked=False)
+        self.abort_create()
 
     def commit(self, marker: Marker) -> None:
         """Finish `create` by writing the marker."""
@@ -368,14 +392,9 @@ class DataDir:
                 self._write_atomically(path, to_stored(path, content))
                 return
         if self.read_secret(kind, name) != content:
-            if self._marker is not None:
-                raise StoreError(
-                    f"cannot write the secret {path}: the file exists with different content, so it may be damaged;"
-                    " it is never overwritten"
-                )
             raise StoreError(
-                f"{path} is left from an interrupted 'init' or 'join' and is never overwritten. To resume a join, run"
-                f" it again with the same invitation; otherwise remove {self._path} and start over"
+                f"cannot write the secret {path}: the file exists with different content, so it may be damaged;"
+                " it is never overwritten"
             )
         with translate_os_errors(path):  # an interrupted creation may not have fsynced the directory
             self._disk.fsync_directory(str(path.parent))
@@ -533,8 +552,7 @@ def _read_marker(path: Path) -> tuple[Marker, bool]:
     except (FileNotFoundError, NotADirectoryError) as error:
         if presence.exists(path / UNFINISHED_NAME):
             raise StoreError(
-                f"{path}: the creation of this node was interrupted. Run 'dfs-core join' again with the same"
-                " invitation, or remove the directory and start over"
+                f"{path}: the creation of this node was interrupted. {FINISH_NODE().capitalize()}"
             ) from error
         raise StoreError(
             f"{path} is not a node's data directory, or its disk is not mounted (it has no marker file)."

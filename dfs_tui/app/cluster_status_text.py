@@ -25,11 +25,13 @@ from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of, wrap_
 _TITLE_MAX = 28
 
 
-def headline(view_model: ViewModel, width: int, *, frozen: bool = False, on_home: bool = False) -> Cell:
+def headline(
+    view_model: ViewModel, width: int, *, frozen: bool = False, on_home: bool = False, state: Cell = ()
+) -> Cell:
     """Render the top line of the screen: cluster name, health, statistics and, at the right edge, the clock.
 
     Parts that do not fit into `width` are left out, the least important first. So are those that the Home view
-    shows itself.
+    shows itself. `state` is that of this machine if its node does not run; it replaces the health and the statistics.
     """
     glyphs = view_model.glyphs
     clock = fmt.clock(view_model.wall_s)
@@ -37,7 +39,8 @@ def headline(view_model: ViewModel, width: int, *, frozen: bool = False, on_home
     name, note = _cluster_title(view_model.view)
     label = fmt.clip_middle(fmt.printable(name), _TITLE_MAX - len(note), glyphs.ellipsis) or "dfs"
     title: Cell = (("dfs", "accent"), (f" {glyphs.crumb} ", "dim"), (label, "strong"), (note, "dim"))
-    parts = [title, *held, *_state(view_model), *_statistics(view_model, on_home=on_home)]
+    facts = [state] if state else [*_state(view_model), *_statistics(view_model, on_home=on_home)]
+    parts = [title, *held, *facts]
     available = width - len(clock) - 2
     used = 1
     spans: list[Span] = [(" ", "")]

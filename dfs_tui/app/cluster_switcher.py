@@ -169,9 +169,7 @@ class Clusters(Controller):
         except SourceError as error:
             self.show_message(f"Not attached: {error}", Level.ERROR)
             return
-        self.known[location] = partial(
-            source_at, self.bridge.clock, location, self.operator_folder, can_start=not self.app.read_only
-        )
+        self.known[location] = partial(source_at, self.bridge.clock, location, self.operator_folder)
         if instead_of:
             self.known.pop(instead_of, None)
             await self.switch(location)

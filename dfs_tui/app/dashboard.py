@@ -82,6 +82,8 @@ from dfs_tui.nodes.state import node_rows
 from dfs_tui.nodes.unlock_actions import UnlockActions
 from dfs_tui.nodes.upkeep_actions import UpkeepActions
 from dfs_tui.own_node.actions import OwnNodeActions
+from dfs_tui.own_node.page import MachinePage
+from dfs_tui.own_node.rejoin_actions import RejoinActions
 from dfs_tui.own_node.setup_actions import SetupActions
 from dfs_tui.peers.actions import PeerActions
 from dfs_tui.repair.actions import RepairActions
@@ -192,7 +194,9 @@ class DfsApp(BaseApp):
         self.take_along = TakeAlong(self)
         self.chaos = Chaos(self)
         self.own_node = OwnNodeActions(self)
+        self.machine_page = MachinePage(self)
         self.setup = SetupActions(self)
+        self.rejoining = RejoinActions(self)
         self.clusters = Clusters(self)
         self.commands = Commands(self)
         self.preferences = Preferences(self)
@@ -224,6 +228,7 @@ class DfsApp(BaseApp):
         with ContentSwitcher(initial=HOME_VIEW, id="views"):
             for make in PANES:
                 yield make()
+        yield Lines("machine-page", "panel")
         yield Lines("dock")
         yield Lines("guide")
         with Container(id="message-row"):
@@ -381,6 +386,7 @@ class DfsApp(BaseApp):
         self.space.poll_when_due()
         self.local_pane.reload_when_due()
         self.preferences.advance_guide()
+        self.machine_page.poll_when_due()
         self.unlocking.ask_when_locked()
 
     def refresh_now(self) -> None:
@@ -414,6 +420,8 @@ class DfsApp(BaseApp):
 
     def _draw_view(self, view_model: ViewModel) -> None:
         with self.containing_errors():  # actions draw too, and quitting must work in a broken view
+            if self.machine_page.draw():
+                return
             self.pane.show(view_model)
             self.bridge.counter.show(self.pane.shown_files())
             self.to_do.draw()
@@ -564,6 +572,8 @@ class DfsApp(BaseApp):
         field = self.focused if isinstance(self.focused, FilterLine) else None
         if field is not None and event.key in ("enter", "escape"):
             await self.lists.close_filter(field, keep=event.key == "enter")
+        elif field is None and self.machine_page.handle_key(event.key):
+            return
         elif self._is_rebound_move(event.key):
             self.action_press(event.key)
         elif field is None or event.key != "tab" or not await self.lists.switch_scope(field):

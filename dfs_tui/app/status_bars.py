@@ -54,9 +54,8 @@ class Status(Controller):
         """Draw the headline. Returns False, without drawing, if the screen has not been laid out yet."""
         top = self.app.main_widget(Lines, "#headline")
         if width := top.size.width:
-            top.set_lines(
-                [headline(view_model, width, frozen=self.bridge.frozen, on_home=self.app.view_name == HOME_VIEW)]
-            )
+            on_home, state = self.app.view_name == HOME_VIEW, self.app.machine_page.state_word()
+            top.set_lines([headline(view_model, width, frozen=self.bridge.frozen, on_home=on_home, state=state)])
         return bool(width)
 
     def draw_hints(self) -> None:
@@ -68,7 +67,9 @@ class Status(Controller):
             for each in self.app.settings.table.hints(self.app.key_context, runs_nodes=runs_nodes)
             if self.app.is_available(each.id)
         ]
-        if self.app.key_context == HOME_VIEW:
+        if self.app.machine_page.is_shown:
+            offered = [each for each in offered if each.id in ("quit", "help")]
+        elif self.app.key_context == HOME_VIEW:
             offered = with_prompts_joined(offered)
         self.app.main_widget(Hints, "#hints").set_actions(offered, tag="READ-ONLY" if self.app.read_only else "")
 
@@ -100,7 +101,8 @@ class Status(Controller):
             self.notices.end_information()  # a message such as "press p to paste" would hide the progress for seconds
         self._had_progress = bool(progress)
         notice = self.notices.at(view_model.now)
-        problem = banner(view_model)
+        page = self.app.machine_page
+        problem = banner(view_model) if page.machine is None else page.banner()
         if notice is not None and (not problem or notice.level is not Level.INFO):
             return notice_line(notice, self.glyphs)
         if problem:
@@ -120,7 +122,7 @@ class Status(Controller):
 
     def _idle_text(self) -> str:
         """Return the hint that the message line shows when it has no message."""
-        if self.app.preferences.guided:
+        if self.app.preferences.guided or self.app.machine_page.is_shown:
             return ""
         if self.app.view_name == "keys" and self.bridge.past is not None:
             restores = "" if self.app.read_only else "U restores the marked or selected files; "

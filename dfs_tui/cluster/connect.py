@@ -20,7 +20,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from dfs_core.client import DfsError, NodeStatus
-from dfs_core.paths import default_node, is_node_missing, is_recorded, operator_dir
+from dfs_core.directory_state import State
+from dfs_core.paths import default_node, is_recorded, operator_dir
 from dfs_tui.cluster.empty_view_placeholders import CERTIFICATE
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.recording import ReplaySource, is_recording
@@ -36,7 +37,7 @@ DEMO = "demo"
 
 
 class StoppedNodeError(SourceError):
-    """A node of this machine is not running. The dashboard can attach to it, and then start it."""
+    """A node of this machine is not running. The dashboard can attach to it, and then shows what to do."""
 
 
 class LazySource(Source):
@@ -118,13 +119,10 @@ def _default_node() -> Path | None:
 
 
 @lazy
-def attached(
-    clock: Clock, *, control: str = "", data_dir: str = "", label: str = "", can_start: bool = False
-) -> Source:
+def attached(clock: Clock, *, control: str = "", data_dir: str = "", label: str = "") -> Source:
     """Return a source for a running node on this machine, given its control socket or data directory.
 
-    `label` is the name shown on screen. It defaults to the path of the socket. With `can_start`, errors advise the
-    dashboard's keys instead of commands.
+    `label` is the name shown on screen. It defaults to the path of the socket.
     """
     from dfs_core.client import Client, find_control_socket
     from dfs_tui.cluster.live_source import LiveSource
@@ -140,34 +138,9 @@ def attached(
     except DfsError as error:
         raise SourceError(str(error)) from error
     # Look up the socket on every connection attempt, because a restart may move it.
-    source = LiveSource(clock, shown, dial=partial(_dial_node_in, directory, can_start=can_start), is_here=True)
+    source = LiveSource(clock, shown, dial=partial(Client.connect, data_dir=directory, timeout_s=DIAL_S), is_here=True)
     source.selected_by = () if directory == _default_node() else ("--data-dir", str(directory.absolute()))
     return source
-
-
-def _could_start(data_dir: Path) -> bool:
-    from dfs_core.local import why_rejected
-
-    return not is_node_missing(data_dir) and not why_rejected(data_dir)
-
-
-async def _dial_node_in(data_dir: Path, *, can_start: bool) -> Client:
-    from dfs_core.client import Client, NodeLocked, NodeNotRunning, NotAllowed
-
-    try:
-        return await Client.connect(data_dir=data_dir, timeout_s=DIAL_S)
-    except NodeLocked:
-        raise
-    except NodeNotRunning as error:
-        if not (can_start and await asyncio.to_thread(_could_start, data_dir)):
-            raise
-        raise NodeNotRunning("", "S starts it, l shows its log") from error
-    except NotAllowed as error:
-        if not (can_start and error.is_system_node):
-            raise
-        refusal = NotAllowed("you may not use this machine's node yet; S gives you access, with sudo")
-        refusal.is_system_node = True
-        raise refusal from error
 
 
 @lazy
@@ -218,7 +191,7 @@ async def _operator_name(client: Client, directory: Path) -> str:
 
 
 @lazy
-def source_at(clock: Clock, location: str, operator_folder: str = "", *, can_start: bool = False) -> Source:
+def source_at(clock: Clock, location: str, operator_folder: str = "") -> Source:
     """Return a source for the cluster or the recording at `location`."""
     if location == DEMO:
         return demo(clock)
@@ -227,7 +200,7 @@ def source_at(clock: Clock, location: str, operator_folder: str = "", *, can_sta
     path, is_dir, _ = _inspect_path(location)
     if is_recording(path):
         return ReplaySource(path, clock)
-    return attached(clock, data_dir=str(path), can_start=can_start) if is_dir else attached(clock, control=str(path))
+    return attached(clock, data_dir=str(path)) if is_dir else attached(clock, control=str(path))
 
 
 def is_path(location: str) -> bool:
@@ -257,8 +230,9 @@ async def dial(location: str, operator_folder: str = "") -> Client:
 
     Raises SourceError, with advice for the user, if no node accepts the connection.
     """
-    from dfs_core.client import Client, NodeLocked, NodeNotRunning, NotAdmitted
-    from dfs_core.local import LocalCluster, why_rejected
+    from dfs_core.client import Client, NodeNotRunning, NotAdmitted
+    from dfs_core.local import LocalCluster
+    from dfs_core.local.machine_state import examine
 
     if location == DEMO:
         raise SourceError("not started yet; opening it starts five nodes")
@@ -282,12 +256,12 @@ async def dial(location: str, operator_folder: str = "") -> Client:
     except NotAdmitted as error:
         raise SourceError(f"{error}; {CERTIFICATE}") from error
     except NodeNotRunning as error:
-        if is_path(location) and not isinstance(error, NodeLocked) and await asyncio.to_thread(_could_start, path):
-            raise StoppedNodeError("its node is stopped; open it to start it") from error
-        if not is_path(location) or await asyncio.to_thread(is_recorded, path):
+        if not is_path(location):
             raise SourceError(str(error)) from error
-        if is_dir and (why := await asyncio.to_thread(why_rejected, path)):
-            raise SourceError(why) from error
+        if is_dir and (state := (await examine(path)).state) is not State.NO_NODE:
+            raise StoppedNodeError(f"its node is {state}; open it to see what to do") from error
+        if await asyncio.to_thread(is_recorded, path):
+            raise SourceError(str(error)) from error
         what = f"no running node uses the data directory {path}" if is_dir else f"no node listens at {path}"
         raise SourceError(f"{what}; start one with 'dfs-core node --data-dir DIRECTORY'") from error
     except DfsError as error:

@@ -33,10 +33,10 @@ class Cluster:
     location: str | None = None
 
 
-def own_cluster(data_dir: Path, *, can_start: bool = True) -> Cluster:
+def own_cluster(data_dir: Path) -> Cluster:
     from dfs_tui.cluster.connect import attached
 
-    make = partial(attached, data_dir=str(data_dir), label=OWN_NODE_LABEL, can_start=can_start)
+    make = partial(attached, data_dir=str(data_dir), label=OWN_NODE_LABEL)
     return Cluster(OWN_NODE_LABEL, make, str(data_dir))
 
 
@@ -52,6 +52,27 @@ def joined_cluster(operator_folder: str) -> Cluster:
         raise ConfigError("this machine is an operator, but knows no node's address: add --connect HOST:PORT")
     make = partial(connected, address=addresses, operator_folder=operator_folder, label=JOINED_LABEL)
     return Cluster(JOINED_LABEL, make, addresses)
+
+
+def usual_cluster(operator_folder: str) -> Cluster:
+    """Return the cluster to show if the user names none. Raises DfsError if this machine's records cannot be read."""
+    from dfs_core.paths import local_root, uses_operator
+    from dfs_tui.cluster.connect import local
+
+    if (own := own_directory()) is not None:
+        return own_cluster(own)
+    if uses_operator():
+        return joined_cluster(operator_folder)
+    local_root()  # raises DfsError, with the reason, if the local cluster has no directory to live in
+    return Cluster(LOCAL, local, "")
+
+
+def own_directory() -> Path | None:
+    """Return the directory of an unfinished setup, or else that of the node which commands use by default."""
+    from dfs_core.local.begun_setup import begun_directory
+    from dfs_core.paths import default_node
+
+    return begun_directory() or default_node()
 
 
 def title_of(label: str, status: NodeStatus | None) -> str:

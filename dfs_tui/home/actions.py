@@ -27,6 +27,7 @@ _PRACTICE = (
 _WAYS_TO_A_REAL_CLUSTER = {
     "create_cluster": "Create a cluster on this machine",
     "join_cluster": "Join with an invitation",
+    "restore_cluster": "Restore from a vault",
 }
 
 
@@ -36,6 +37,9 @@ class ToDoActions(Controller):
     def do_to_do(self) -> None:
         from dfs_tui.home.remedies import remedies_for  # imported late, to keep startup fast
 
+        if self.app.machine_page.machine is not None:
+            self.app.machine_page.offer_steps()
+            return
         remedies = partial(remedies_for, self.app)
         examine = partial(problems_of_machine, self.bridge, is_remote=self.app.terminal.is_remote)
         dismiss = partial(dismiss_suggestion, self.bridge)

@@ -51,14 +51,17 @@ class OwnNodeActions(Controller):
         return any(row.id == selected and row.node == view.reference.node for row in node_rows(view))
 
     def ask_start(self) -> None:
-        self.run(self._with_node(self.offer_start), "start")
+        if self.app.machine_page.prevents_start:
+            self.app.machine_page.show()
+        else:
+            self.run(self._with_node(self.offer_start), "start")
 
     def open_log(self) -> None:
         self.run(self._with_node(self._show_log), "log")
 
     async def _with_node(self, work: Callable[[Path], Coroutine[Any, Any, None]]) -> None:
         try:
-            await work(await asyncio.to_thread(_data_dir_at, self.app.clusters.location))
+            await work(await asyncio.to_thread(data_dir_at, self.app.clusters.location))
         except (SourceError, DfsError, OSError) as error:
             self.show_message(str(error), Level.ERROR)
 
@@ -86,6 +89,8 @@ class OwnNodeActions(Controller):
     async def _start_and_report(self, data_dir: Path) -> None:
         bridge = self.bridge
         if problem := await self.start(data_dir):
+            if await self.app.machine_page.explains_failed_start():
+                return
             bridge.note(Level.ERROR, f"The node is not ready: {problem}. S tries again, l shows its log.")
         else:
             bridge.source.refresh()
@@ -105,6 +110,8 @@ class OwnNodeActions(Controller):
                     return f"'{self.app.terminal.line_of(step.command)}' has not finished"
         except (DfsError, OSError) as error:
             return str(error)
+        finally:
+            self.app.machine_page.look_again()
         return ""
 
     # -- the log
@@ -143,7 +150,7 @@ class OwnNodeActions(Controller):
         self.ask(dialog, lambda _: self.open_log())
 
 
-def _data_dir_at(location: str) -> Path:
+def data_dir_at(location: str) -> Path:
     """Return the data directory of the node whose directory or socket is `location`. Raises SourceError if unknown."""
     path = expand_home(location).absolute()
     if (record := system_node()) and path == shared_socket(record):

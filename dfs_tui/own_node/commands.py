@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Sequence
+from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dfs_core.local.run_modes import RunMode, existing_node, possible_modes
+from dfs_core.directory_state import State
+from dfs_core.local.begun_setup import begun_setup
+from dfs_core.local.machine_state import Machine, node_directory
+from dfs_core.local.run_modes import RunMode, possible_modes, usual_data_dir
 from dfs_core.local.service import installed_services
 from dfs_core.local.service_host import user_name
+from dfs_core.local.service_plan import SYSTEM_USER
 from dfs_core.local.state import is_node_running
 from dfs_core.node_record import DEFAULT_SERVICE
 from dfs_core.paths import default_node, local_cluster_of
@@ -21,33 +26,76 @@ if TYPE_CHECKING:
     from dfs_core.local.service import Service
 
 
-class Setup(NamedTuple):
-    """What the user has entered to create a cluster or, with an `invitation`, to join one."""
+class Way(StrEnum):
+    """A way in which a machine gets a node. The values are the dashboard's actions."""
 
+    CREATE = "create_cluster"
+    JOIN = "join_cluster"
+    RESTORE = "restore_cluster"
+
+
+class Setup(NamedTuple):
+    """What the user has entered to create, join or restore a cluster."""
+
+    way: Way
     mode: RunMode
     data_dir: Path
-    options: Mapping[str, str]  # of `init` or `join`, without the dashes
-    invitation: Invitation | None
+    options: Sequence[str]  # of the command
+    invitation: Invitation | None = None
     is_cut_short: bool = False  # the command has failed or was interrupted, but the node exists
 
     @property
     def is_operator(self) -> bool:
         return self.invitation is not None and self.invitation.role == "operator"
 
+    @property
+    def listen(self) -> str | None:
+        return next((each.removeprefix("--listen=") for each in self.options if each.startswith("--listen=")), None)
+
+    @property
+    def is_system(self) -> bool:
+        return self.mode is RunMode.SYSTEM and not self.is_operator
+
+
+def offered_directories(machine: Machine) -> dict[RunMode, Path]:
+    """Return the directory for a new node in each possible mode, the best first. An unfinished setup keeps its own."""
+    directories = {mode: usual_data_dir(mode) for mode in possible_modes()}
+    if machine.state is not State.UNFINISHED:
+        return directories
+    is_system = is_system_directory(machine.directory)
+    begun = {mode: machine.directory for mode in directories if (mode is RunMode.SYSTEM) == is_system}
+    return begun | {mode: each for mode, each in directories.items() if mode not in begun}
+
 
 def setup_command(setup: Setup) -> CoreCommand:
-    """Return `init`, or `join`, which reads the invitation from a pipe so that neither `ps` nor sudo's log has it."""
-    verb = ("join", "-") if setup.invitation else ("init",)
-    is_system = setup.mode is RunMode.SYSTEM and not setup.is_operator
-    options = [f"--{name}={value}" for name, value in setup.options.items()]
+    """Return the command. `join` reads the invitation from a pipe, so that neither `ps` nor sudo's log has it."""
+    verb = {Way.CREATE: ("init",), Way.JOIN: ("join", "-"), Way.RESTORE: ("recovery", "restore")}[setup.way]
     # With --json, the command does not advise the steps that the dashboard takes next.
-    return _command(*verb, "--data-dir", str(setup.data_dir), *options, "--json", system=is_system)
+    return _command(*verb, "--data-dir", str(setup.data_dir), *setup.options, "--json", system=setup.is_system)
 
 
-def shown_setup_command(mode: RunMode, *, joins: bool) -> CoreCommand:
+def shown_setup_command(mode: RunMode, way: Way) -> CoreCommand:
     """Return the command for a user who has to run it in a shell."""
-    verb = ("join", "INVITATION") if joins else ("init",)
-    return _command(*verb, system=mode is RunMode.SYSTEM)
+    words = {Way.CREATE: "init", Way.JOIN: "join INVITATION", Way.RESTORE: "recovery restore --from VAULT"}[way]
+    return _command(*words.split(), system=mode is RunMode.SYSTEM)
+
+
+def command_on(data_dir: Path, *arguments: str) -> CoreCommand:
+    """Return a command that needs the files in `data_dir`, with sudo if those are the system node's."""
+    return CoreCommand(arguments, sudo=is_system_directory(data_dir) and os.geteuid() != 0, selects_node=False)
+
+
+def is_system_directory(data_dir: Path) -> bool:
+    setup = begun_setup()
+    is_begun = setup is not None and setup.is_system and Path(setup.data_dir) == data_dir
+    return is_begun or system_node_in(data_dir) is not None
+
+
+def removal_command(data_dir: Path) -> CoreCommand | None:
+    """Return the command that makes dfs let go of the node in `data_dir`, or None if it has no service."""
+    if managed := service_of(data_dir):
+        return service_command(managed, "remove")
+    return _command("service", "remove", system=True) if system_node_in(data_dir) else None
 
 
 class Start(NamedTuple):
@@ -60,14 +108,16 @@ class Start(NamedTuple):
 
 def missing_steps(data_dir: Path) -> list[Start]:
     """Return the steps that the node in `data_dir` still needs, whether it is new, half set up or only stopped."""
-    steps = []
+    start = [] if is_node_running(data_dir) else [_start(data_dir)]
     record = system_node_in(data_dir)
-    if record is not None and not may_use(record, os.getuid()):
-        admit = CoreCommand(("service", "admit", user_name()), sudo=True, selects_node=False)
-        steps.append(Start(f"You become a member of the group {record.group}, which may use the whole cluster.", admit))
-    if not is_node_running(data_dir):
-        steps.append(_start(data_dir))
-    return steps
+    if record is None:  # the start of a system node writes the record that the admission needs
+        return [*start, _admission(SYSTEM_USER)] if is_system_directory(data_dir) and os.geteuid() != 0 else start
+    return start if may_use(record, os.getuid()) else [_admission(record.group), *start]
+
+
+def _admission(group: str) -> Start:
+    admit = CoreCommand(("service", "admit", user_name()), sudo=True, selects_node=False)
+    return Start(f"You become a member of the group {group}, which may use the whole cluster.", admit)
 
 
 def _start(data_dir: Path) -> Start:
@@ -77,8 +127,8 @@ def _start(data_dir: Path) -> Start:
     if managed := service_of(data_dir):
         # Unlike `restart`, this also enables the service and repairs its file. It keeps the options.
         return Start("Its service starts, now and at each boot.", service_command(managed, "install", *place))
-    is_system = system_node_in(data_dir) is not None
-    if is_system or (data_dir == existing_node() and RunMode.USER in possible_modes()):
+    is_system = is_system_directory(data_dir)
+    if is_system or (data_dir == node_directory() and RunMode.USER in possible_modes()):
         install = _command("service", "install", *place, system=is_system)
         return Start("It gets a service, which starts it now and at each boot.", install)
     effect = "It keeps running after you quit, but does not start by itself after a reboot."

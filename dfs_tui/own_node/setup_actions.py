@@ -1,42 +1,70 @@
-"""The way from the practice cluster to a real one: create a cluster on this machine, or join one.
+"""Give this machine a node: create a cluster, join one, or restore one from a vault.
 
-The real `init` or `join` creates the node. Everything after that is the start of a stopped node (`actions.py`), so S
-completes a setup that was interrupted. Modules are imported late, because most sessions never need them.
+The real `init`, `join` or `recovery restore` creates the node. Everything after that is the start of a stopped node
+(`actions.py`), and the page "This machine" continues a setup that was interrupted. An earlier node is given up, but its
+directory is never changed. Modules are imported late, because most sessions never need them.
 """
 
 from __future__ import annotations
 
 import asyncio
 import shutil
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client import DfsError
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
-from dfs_core.paths import expand_path, local_root, operator_dir, record_own_node
+from dfs_core.directory_state import State
+from dfs_core.node_record import DEFAULT_SERVICE
+from dfs_core.paths import expand_path, forget_service, local_root, operator_dir
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.known_clusters import Cluster, joined_cluster, own_cluster
+from dfs_tui.cluster.known_clusters import OWN_NODE_LABEL, Cluster, joined_cluster, own_cluster, usual_cluster
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 
 if TYPE_CHECKING:
     from dfs_core.client import NodeStatus
+    from dfs_core.local.machine_state import Machine
+    from dfs_tui.cluster.core_command import Outcome
     from dfs_tui.own_node.commands import Setup
 
 _FIRST_REPORT_S = 30.0
 _POLL_S = 0.1
+_REMOVE_OLD = "The cluster lists the old node until you remove it there."
+_REPLACEABLE = {
+    State.MISSING: f"If its disk is only unplugged, cancel and mount it. {_REMOVE_OLD}",
+    State.STOPPED: f"If it can still run, cancel and start it. {_REMOVE_OLD}",
+    State.REMOVED: "To return to the same cluster, cancel and choose Join again, which keeps the data in use.",
+}
+_FAILURES = {
+    "create_cluster": "No cluster was created. Enter tries again.",
+    "join_cluster": "This machine has not joined. Enter tries again; a pasted invitation replaces this one.",
+    "restore_cluster": "Nothing was restored. Enter tries again.",
+}
 
 
 class SetupActions(Controller):
     """The controller that gives this machine its own node, or makes it an operator."""
 
     def do_create_cluster(self) -> None:
-        self.run(self._open_form("create_cluster", None), "setup")
+        self.run(self._begin("create_cluster"), "setup")
 
     def do_join_cluster(self, invitation: str = "") -> None:
-        self.run(self._open_form("join_cluster", invitation), "setup")
+        machine = self.app.machine_page.machine
+        if machine is not None and machine.state is State.REMOVED:
+            self.run(self.app.rejoining.open_form(machine, invitation, gets_files=machine.is_left_out), "setup")
+        else:
+            self.join_as_new_node(invitation)
+
+    def join_as_new_node(self, invitation: str = "") -> None:
+        self.run(self._begin("join_cluster", invitation), "setup")
+
+    def do_restore_cluster(self) -> None:
+        self.run(self._begin("restore_cluster"), "setup")
 
     def _practice(self) -> NodeStatus | None:
         """Return the status of the cluster on screen if that is this user's practice cluster."""
@@ -44,67 +72,179 @@ class SetupActions(Controller):
         is_local = self.bridge.view.can_run_nodes and not self.app.clusters.location
         return status if is_local and status is not None and is_practice_cluster(status) else None
 
-    async def _open_form(self, action: str, invitation: str | None) -> None:
-        from dfs_core.local.run_modes import existing_node, possible_modes, usual_data_dir
-        from dfs_tui.own_node.commands import shown_setup_command
-        from dfs_tui.own_node.setup_dialog import SetupDialog
+    async def _begin(self, action: str, invitation: str = "") -> None:
+        """Open the form for `action`, or first deal with the node that this machine has."""
+        from dfs_core.local.machine_state import VACANT
 
         if self.app.clusters.must_stay():
             return
-        title = self.app.label_of(action)
+        page = self.app.machine_page
         try:
-            existing = await asyncio.to_thread(existing_node)
-            directories = await asyncio.to_thread(lambda: {each: usual_data_dir(each) for each in possible_modes()})
+            found = await page.examine()
         except (DfsError, OSError) as error:
             self.show_message(f"This machine cannot get a node: {error}", Level.ERROR)
             return
-        if existing is not None:
-            self._offer_existing(title, existing)
+        # The command of an unfinished setup may have got further than this user can see.
+        machine = await page.make_certain(found) if found.state is State.UNFINISHED else found
+        if machine is None:
+            return
+        is_on_page = page.machine is not None and page.machine.data_dir == machine.data_dir
+        open_form = partial(self._open_form, action, invitation, machine)
+        if machine.state in VACANT:
+            await open_form()
+        elif is_on_page and machine.state in _REPLACEABLE and self.app.terminal.can_hand_over:
+            self._ask_to_replace(machine, open_form)
+        else:
+            self._offer_existing(self.app.label_of(action), machine)
+
+    def _ask_to_replace(self, machine: Machine, then: Callable[[], Awaitable[None]]) -> None:
+        async def replace() -> None:
+            if await self._let_go(machine.directory):
+                self.renew_origin()
+                await then()
+
+        place = fmt.tilde(machine.data_dir)
+        text = [
+            f"This machine stops using the node in {place}, and gets a new one. Nothing is deleted. Keep the old"
+            " directory and its disks until the cluster is HEALTHY: they may have the last copies of files.",
+            "",
+            _REPLACEABLE[machine.state],
+            "Its service is removed, if it has one. Synced folders and mounts stop with it.",
+        ]
+        self.confirm("Give up the old node?", text, Answer("Give it up", lambda: self.run(replace(), "setup")))
+
+    async def _let_go(self, data_dir: Path) -> bool:
+        """Remove the service of the node in `data_dir`, forget the node if it is missing, and return the success."""
+        from dfs_tui.own_node.commands import removal_command
+
+        try:
+            if command := await asyncio.to_thread(removal_command, data_dir):
+                return not (await self.app.terminal.hand_over(command, pause=False)).code
+            await asyncio.to_thread(forget_service, DEFAULT_SERVICE, system=False)
+        except (DfsError, OSError) as error:
+            self.show_message(f"The old node was not given up: {error}", Level.ERROR)
+            return False
+        finally:
+            self.app.machine_page.look_again()
+        return True
+
+    def ask_to_give_up(self, machine: Machine) -> None:
+        """Offer to end an unfinished setup, and to show the cluster that the dashboard would open without it."""
+
+        async def give_up() -> None:
+            from dfs_core.local.begun_setup import give_up_setup
+
+            try:
+                await asyncio.to_thread(give_up_setup, machine.directory)
+                cluster = await asyncio.to_thread(usual_cluster, self.app.clusters.operator_folder)
+            except (DfsError, OSError) as error:
+                self.show_message(f"The setup was not given up: {error}", Level.ERROR)
+                return
+            self.app.clusters.known.pop(OWN_NODE_LABEL, None)
+            await self._show(cluster, None)
+
+        text = ["Its node has no files. If a cluster already lists this machine, remove it there."]
+        self.confirm("Give up the setup?", text, Answer("Give it up", lambda: self.run(give_up(), "setup")))
+
+    async def _open_form(self, action: str, invitation: str, machine: Machine) -> None:
+        from dfs_tui.own_node.commands import Way, offered_directories, shown_setup_command
+        from dfs_tui.own_node.setup_dialog import SetupDialog
+
+        title, way = self.app.label_of(action), Way(action)
+        try:
+            directories = await asyncio.to_thread(offered_directories, machine)
+        except (DfsError, OSError) as error:
+            self.show_message(f"This machine cannot get a node: {error}", Level.ERROR)
             return
         if not self.app.terminal.can_hand_over:
-            command = shown_setup_command(next(iter(directories)), joins=invitation is not None)
+            command = shown_setup_command(next(iter(directories)), way)
             self.app.terminal.offer(title, ["This dashboard cannot set up a node."], command)
             return
         practice = self._practice()
+        create = partial(self._create, machine)
         dialog = SetupDialog(
-            title, directories, self._create, self.glyphs, invitation=invitation, leaves_practice=practice is not None
+            title, way, directories, create, self.glyphs, invitation=invitation, leaves_practice=practice is not None
         )
 
+        async def go_on(setup: Setup | None) -> None:
+            self.renew_origin()
+            if setup is None:
+                await self._open_form(Way.RESTORE, "", machine)
+            elif setup.way is way:
+                await self._finish(setup, practice)
+            elif setup.invitation is not None:
+                self.bridge.note(Level.INFO, "A full node still runs, so nothing needs restoring. It has invited you.")
+                await self._open_form(Way.JOIN, setup.invitation.to_line(), machine)
+
         def closed(_: None) -> None:
-            if dialog.outcome is not None:
-                self.run(self._finish(dialog.outcome, practice), "setup")
+            if dialog.outcome is not None or dialog.wants_restore:
+                self.run(go_on(dialog.outcome), "setup")
+            else:
+                self.run(_cancel_setup(), "setup")
 
         self.show_dialog(dialog, closed)
 
-    async def _create(self, setup: Setup) -> Setup | str:
-        """Run `init` or `join`. Returns a message if this machine has no node or certificate afterwards."""
-        from dfs_core.local.run_modes import RunMode, existing_node, listen_error
-        from dfs_tui.own_node.commands import setup_command
+    async def _create(self, before: Machine, setup: Setup) -> Setup | str:
+        """Run the command. Returns a message if this machine has no node or certificate afterwards.
 
-        invitation = setup.invitation
+        If a restore finds a running full node, the result is the join to which that node invites.
+        """
+        from dfs_core.local.run_modes import listen_error
+
         try:
             if setup.is_operator:
-                chosen = self.app.clusters.operator_folder
-                setup = setup._replace(data_dir=expand_path(chosen) if chosen else operator_dir())
-            elif setup.mode is not RunMode.SYSTEM:  # `init` would create a node that cannot start
-                taken = await asyncio.to_thread(listen_error, setup.data_dir, setup.options.get("listen"))
-                if taken is not None:
-                    return fmt.printable(str(taken))
-            outcome = await self.app.terminal.hand_over(
-                setup_command(setup),
-                stdin=f"{invitation.to_line()}\n" if invitation else "",
-                capture=True,  # the recovery sheet must not stay in the terminal's scrollback
-                pause=invitation is not None and invitation.asks_for_autolock,  # it says what a reboot will need
-            )
-            if outcome.code and await asyncio.to_thread(existing_node) is None:
-                if invitation is None:
-                    return "No cluster was created. Enter tries again."
-                return "This machine has not joined. Enter tries again; a pasted invitation replaces this one."
-            if setup.mode is not RunMode.SYSTEM and not setup.is_operator:
-                await asyncio.to_thread(record_own_node, setup.data_dir)
+                return await self._join_as_operator(before, setup)
+            if not setup.is_system and (taken := await asyncio.to_thread(listen_error, setup.data_dir, setup.listen)):
+                return fmt.printable(str(taken))  # `init` would create a node that cannot start
+            return await self._create_node(setup)
         except (DfsError, OSError) as error:
             return fmt.printable(str(error))
-        return setup._replace(is_cut_short=outcome.code != 0)
+        finally:
+            self.app.machine_page.look_again()
+
+    async def _join_as_operator(self, before: Machine, setup: Setup) -> Setup | str:
+        from dfs_core.local.begun_setup import give_up_setup
+
+        chosen = self.app.clusters.operator_folder
+        setup = setup._replace(data_dir=expand_path(chosen) if chosen else operator_dir())
+        if (await self._run(setup)).code:
+            return _FAILURES[setup.way]
+        if before.state is State.UNFINISHED:  # it would hide the operator's cluster
+            await asyncio.to_thread(give_up_setup, before.directory)
+        return setup
+
+    async def _create_node(self, setup: Setup) -> Setup | str:
+        from dfs_core.client.texts.pasted_invitation import invitation_in
+        from dfs_core.local import begun_setup
+        from dfs_core.local.machine_state import VACANT, examine
+        from dfs_tui.own_node.commands import Way
+
+        if (await examine(setup.data_dir)).state not in VACANT:
+            return f"{fmt.printable(str(setup.data_dir))} has the data of a node. Choose another directory."
+        replaces = await asyncio.to_thread(begun_setup.recorded_directory)
+        note = begun_setup.BegunSetup(str(setup.data_dir), setup.is_system, setup.way, str(replaces or ""))
+        await asyncio.to_thread(begun_setup.begin_setup, note)
+        outcome = await self._run(setup)
+        if (await examine(setup.data_dir)).state not in VACANT:
+            if not setup.is_system:  # a system node is finished once this user may use it
+                await asyncio.to_thread(begun_setup.finish_setup, setup.data_dir)
+            return setup._replace(is_cut_short=outcome.code != 0)
+        if outcome.code:
+            return _FAILURES[setup.way]
+        await asyncio.to_thread(begun_setup.drop_setup)
+        return setup._replace(way=Way.JOIN, invitation=invitation_in(outcome.output))
+
+    async def _run(self, setup: Setup) -> Outcome:
+        from dfs_tui.own_node.commands import Way, setup_command
+
+        invitation = setup.invitation
+        explains_autolock = invitation is not None and invitation.asks_for_autolock  # what a reboot will need
+        return await self.app.terminal.hand_over(
+            setup_command(setup),
+            stdin=f"{invitation.to_line()}\n" if invitation else "",
+            capture=True,  # the recovery sheet must not stay in the terminal's scrollback
+            pause=explains_autolock or setup.way is Way.RESTORE,
+        )
 
     async def _finish(self, setup: Setup, practice: NodeStatus | None) -> None:
         """Start the new node, show its cluster, and lead to the next step."""
@@ -120,9 +260,12 @@ class SetupActions(Controller):
                 problem = await self.app.own_node.start(setup.data_dir)
             await self._show(own_cluster(setup.data_dir), practice)
             if problem:
-                self.bridge.note(Level.ERROR, f"The node was created, but is not ready: {problem}. S tries again.")
+                self.bridge.note(Level.ERROR, f"The node was created, but is not ready: {problem}.")
                 return
         if not await self._answers():
+            return
+        if setup.way == "restore_cluster":
+            self.bridge.note(Level.INFO, "The cluster is restored. C lists what remains to be done.")
             return
         if invitation is None:
             self.bridge.note(Level.INFO, "The cluster runs. Save its recovery sheet (E), then add a machine (A).")
@@ -132,17 +275,16 @@ class SetupActions(Controller):
         if setup.is_operator and practice is not None:
             self._offer_to_delete(practice)
 
-    def _offer_existing(self, title: str, data_dir: Path) -> None:
+    def _offer_existing(self, title: str, machine: Machine) -> None:
         practice = self._practice()
 
-        async def resume() -> None:
-            await self._show(own_cluster(data_dir, can_start=not self.app.read_only), practice)
-            await self.app.own_node.offer_start(data_dir)
+        def resume() -> None:
+            self.run(self._show(own_cluster(machine.directory), practice), "setup")
 
-        text = [f"This machine already has a node, in {fmt.tilde(str(data_dir))}."]
+        text = [f"This machine already has a node, in {fmt.tilde(machine.data_dir)}. It is {machine.state}."]
         if practice is not None:
             text.append("If you open it, the practice cluster stops.")
-        self.confirm(title, text, Answer("Open it", lambda: self.run(resume(), "setup"), harmless=True))
+        self.confirm(title, text, Answer("Open it", resume, harmless=True))
 
     async def _show(self, cluster: Cluster, practice: NodeStatus | None) -> None:
         """Switch to `cluster`, and stop the `practice` cluster if one is given."""
@@ -191,3 +333,10 @@ class SetupActions(Controller):
             self.bridge.note(Level.ERROR, f"The practice cluster was not deleted: {error}")
         else:
             self.bridge.note(Level.INFO, "Deleted the practice cluster.")
+
+
+async def _cancel_setup() -> None:
+    from dfs_core.local.begun_setup import cancel_setup
+
+    with suppress(DfsError, OSError):  # the page then offers to give it up
+        await asyncio.to_thread(cancel_setup)

@@ -1,21 +1,22 @@
-"""The form that creates a cluster on this machine, or joins one. It stays open after a failure, for another attempt."""
+"""The form that creates, joins or restores a cluster. It stays open after a failure, for another attempt."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable, Coroutine, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
 
-from dfs_core.client import InvalidInput
-from dfs_core.client.texts.pasted_invitation import Invitation, invitation_in
+from dfs_core.client.texts.pasted_invitation import Invitation, is_recovery_sheet
 from dfs_core.local.run_modes import RunMode
+from dfs_tui.cluster.connect import is_path
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.nodes.secret_dialog import SecretField
-from dfs_tui.own_node.commands import Setup
+from dfs_tui.own_node.commands import Setup, Way
+from dfs_tui.own_node.invitation_field import InvitationField
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.fields import Field
@@ -27,43 +28,57 @@ _MODES = {
     " folders keep running after you log out.",
     RunMode.USER: "It runs under your account, and restarts by itself.",
     RunMode.BACKGROUND: "No service can be installed here. The node keeps running after you quit; after a reboot,"
-    " open the dashboard and press S.",
+    " the dashboard offers to start it.",
 }
 _ROLES = {
     "full": "a full node, which stores and reads files",
     "vault": "a vault or witness, which cannot read files",
     "operator": "an operator, which uses the cluster without a node",
 }
+_VERBS = {Way.CREATE: "Create", Way.JOIN: "Join", Way.RESTORE: "Restore"}
+_IS_SHEET = "This is a recovery sheet, not an invitation. Enter goes on to Restore from a vault."
+_RESTORES = (
+    "Only if all full nodes are lost. The command asks for the recovery sheet, shows what it has found, and asks"
+    " before it restores."
+)
 
 
 class SetupDialog(FormDialog[RunMode, Setup]):
     """A form for a new node. It closes once `create` has succeeded; its `outcome` is then what was created.
 
-    `directories` has the usual data directory of each possible mode. `invitation` is the initial text of that field,
-    or None for a new cluster. `create` returns its argument, or an error message.
+    `directories` has the usual data directory of each possible mode. `invitation` is the initial text of that field.
+    `create` returns its argument, or an error message. If the user gives a recovery sheet in place of an invitation,
+    the form closes with `wants_restore`.
     """
 
     takes_text = True
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("ctrl+o", "toggle_autolock", show=False, priority=True)]
 
     def __init__(
         self,
         title: str,
+        way: Way,
         directories: Mapping[RunMode, Path],
         create: Callable[[Setup], Coroutine[Any, Any, Setup | str]],
         glyphs: Glyphs,
         *,
-        invitation: str | None,
+        invitation: str,
         leaves_practice: bool,
     ) -> None:
         super().__init__(list(directories), next(iter(directories)), glyphs)
         self.heading = title
         self._directories = directories
         self._create = create
-        self._joins = invitation is not None
+        self._way = way
+        self._joins = way is Way.JOIN
+        self.wants_restore = False
+        self._has_autolock = False
         self._leaves_practice = leaves_practice
-        self._invitation = SecretField()
-        self._invitation.placeholder = "paste it, or the whole line with it"
-        self._invitation.value = " ".join((invitation or "").split())
+        self._invitation = InvitationField(invitation)
+        self._vaults = Field(
+            id="vaults", compact=True, placeholder="HOST:PORT or its directory; commas between several"
+        )
+        self._time = Field(id="time", compact=True, placeholder="the newest state; or such as 2026-12-01 18:00")
         self._node_name = Field(id="name", compact=True, placeholder=os.uname().nodename)
         self._directory = Field(id="directory", compact=True)
         self._capacity = Field(id="capacity", compact=True, placeholder="90% of the free space; or such as 500G")
@@ -77,10 +92,19 @@ class SetupDialog(FormDialog[RunMode, Setup]):
 
     def compose(self) -> ComposeResult:
         first = [self.field("invitation", self._invitation)] if self._joins else []
-        yield self.frame(self.heading, *first, self.field("name", self._node_name), *self._node_rows, self._text)
+        if self._way is Way.RESTORE:
+            first += [self.field("vault", self._vaults), self.field("as of", self._time)]
+        else:
+            first.append(self.field("name", self._node_name))
+        yield self.frame(self.heading, *first, *self._node_rows, self._text)
+
+    def action_toggle_autolock(self) -> None:
+        if not self.is_working:
+            self._has_autolock = not self._has_autolock
+            self.draw()
 
     def draw(self) -> None:
-        if self.outcome is not None:
+        if self.outcome is not None or self.wants_restore:
             if self.is_active:
                 self.dismiss(None)
             return
@@ -89,8 +113,11 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         for row in self._node_rows:
             row.display = has_node
         self._directory.placeholder = fmt.printable(fmt.tilde(str(self._directories[self.choice])))
-        keys = [("enter", "Join" if self._joins else "Create"), ("tab", "Next field")]
+        keys = [("enter", _VERBS[self._way]), ("tab", "Next field")]
         lines: list[Cell] = []
+        if self._way is Way.RESTORE:
+            state = "on" if self._has_autolock else "off; turn it on if the lost nodes had it"
+            lines.append((("autolock".ljust(11), "dim"), (state, ""), ("  ctrl+o", "accent")))
         if has_node:
             lines += self.choice_lines("run as".ljust(11))
         if has_node and len(self._choices) > 1:
@@ -106,6 +133,8 @@ class SetupDialog(FormDialog[RunMode, Setup]):
                 text.append("Like the inviting node, it gets autolock.")
         elif self._joins:
             text = ["To get an invitation, press A in the dashboard of the cluster."]
+        elif self._way is Way.RESTORE:
+            text = [_RESTORES]
         else:
             text = ["This machine becomes the first node of a new cluster."]
         if invitation is None or invitation.role != "operator":
@@ -116,30 +145,46 @@ class SetupDialog(FormDialog[RunMode, Setup]):
 
     def _read_invitation(self) -> tuple[Invitation | None, str]:
         """Return the invitation in the field, or why there is none. An empty field has neither."""
-        if not self._invitation.value.strip():
-            return None, ""
-        try:
-            return invitation_in(self._invitation.value), ""
-        except InvalidInput as error:
-            return None, f"Not usable: {error.problem}. ctrl+u clears the field."
+        return (None, _IS_SHEET) if is_recovery_sheet(self._invitation.value) else self._invitation.read()
 
     def submit(self) -> Coroutine[Any, Any, Setup | str] | None:
         invitation, problem = self._read_invitation()
+        self.wants_restore = problem == _IS_SHEET
         if self._joins and invitation is None:
             self.error = problem or "Paste the invitation first."
             return None
         try:
             typed = self._directory.value.strip()
             directory = expand_home(typed).absolute() if typed else self._directories[self.choice]
+            options = self._options()
         except SourceError as error:
             self.error = fmt.printable(str(error))
             return None
+        self._invitation.select_all()  # after a failure, a new invitation replaces this one
+        return self._create(Setup(self._way, self.choice, directory, options, invitation))
+
+    def _options(self) -> list[str]:
+        """Return the options of the command. Raises SourceError if a field cannot be used."""
         port = self._port.value.strip()
         values = {
             "name": self._node_name.value.strip(),
             "capacity": self._capacity.value.strip(),
             "listen": f"0.0.0.0:{port}" if port.isdecimal() else port,
+            "at": self._time.value.strip(),
         }
-        options = {name: value for name, value in values.items() if value}
-        self._invitation.select_all()  # after a failure, a new invitation replaces this one
-        return self._create(Setup(self.choice, directory, options, invitation))
+        options = [f"--{name}={value}" for name, value in values.items() if value]
+        if self._way is not Way.RESTORE:
+            return options
+        if is_recovery_sheet(self._vaults.value):  # other users can read a command line
+            raise SourceError("This field takes the vault's address. The command asks for the sheet later.")
+        vaults = [_vault(each.strip()) for each in self._vaults.value.split(",") if each.strip()]
+        if not vaults:
+            raise SourceError("Enter the address of a vault first, such as vault.example:7420.")
+        return [*(f"--from={vault}" for vault in vaults), *options, *["--autolock"] * self._has_autolock]
+
+
+def _vault(typed: str) -> str:
+    """Return a value for --from. No shell expands a path, and a host alone means the usual port."""
+    if ":" in typed:
+        return typed
+    return str(expand_home(typed).absolute()) if is_path(typed) else f"{typed}:7420"

@@ -136,6 +136,7 @@ class DropHandler(Controller):
         self.run(self._offer(text, field), "drop", PASTE_CHECKS)
 
     async def _offer(self, text: str, field: DropInput | None, typed: Sequence[events.Key] = ()) -> None:
+        from dfs_core.client.texts.pasted_invitation import is_recovery_sheet
         from dfs_tui.transfers.store_dialog import StoreDialog
 
         paths = await self.bridge.own_transfers.dropped_paths(text)
@@ -144,6 +145,8 @@ class DropHandler(Controller):
                 field.insert_pasted(text)
             elif _INVITATION.search(text):  # a secret, which the message below would quote
                 self.app.setup.do_join_cluster(text)
+            elif is_recovery_sheet(text):
+                self.app.setup.do_restore_cluster()
             elif not self._filter_by(text, typed):
                 self.show_message(
                     f"Not a file on this machine: {fmt.clip(fmt.printable(text.strip()), 60)}", Level.WARNING

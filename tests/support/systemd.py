@@ -16,6 +16,7 @@ end() {
     [ -e pid.$1 ] && kill $(cat pid.$1) && while runs $1; do sleep 0.1; done
     rm -f pid.$1
 }
+trap '' HUP  # a service outlives the terminal from which it was started
 case $1 in
 restart)
     end $2

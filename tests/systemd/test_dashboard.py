@@ -75,10 +75,10 @@ class Dashboard:
         return base64.b64decode(self.prints(r"\x1b\]52;c;([\w+/=]+)\a")[1]).decode()
 
     def leave_practice(self, *, joins: bool) -> None:
-        """Choose one of the two last rows of To do."""
+        """Choose one of the last rows of To do."""
         self.at("HEALTHY  nodes 3/3")
         self.at("for practice", "C")
-        self.at("Join with an invitation", "G" if joins else "Gk")
+        self.at("Join with an invitation", "Gk" if joins else "Gkk")
         self.at("enter: Join" if joins else "enter: Create", ENTER)
 
     def open_join_form(self) -> None:
@@ -166,8 +166,7 @@ def join_in_two_sessions(first: Dashboard, machine: Machine) -> Dashboard:
     third.at("is not ready")
     third.quit()
     third = Dashboard(machine)
-    third.leave_practice(joins=True)
-    third.at("already has a node", ENTER)
+    third.at("You may not use this machine's node yet", ENTER)
     third.at("member of the group dfs", ENTER)
     third.sudo()
     third.at("nodes 3/3")
@@ -177,7 +176,7 @@ def join_in_two_sessions(first: Dashboard, machine: Machine) -> Dashboard:
 
 def read_log_and_start(second: Dashboard) -> None:
     second.machine.run("systemctl stop dfs")
-    second.at("S starts", "l")
+    second.at("Start the node", "l")
     second.sudo()
     second.close_dialog("Stopped dfs.service")
     second.terminal.press("S")
@@ -234,3 +233,65 @@ def test_an_installation_in_a_private_home_gets_a_service_of_the_user(network: N
     dashboard.quit()
     machine.reboot()
     machine.soon(f"{programs}/dfs-core status", ADMIN)
+
+
+def restore_in_two_sessions(machine: Machine, vault: Machine, sheet: str) -> Dashboard:
+    """Give up the missing node, close the terminal at the question of the restore, and repeat it in another."""
+
+    def restore(dashboard: Dashboard) -> None:
+        dashboard.at("Only if all full nodes are lost", f"{vault.address}{ENTER}")
+        dashboard.sudo()
+        dashboard.prints("paste the recovery sheet")
+        dashboard.terminal.wait_for_dialog()
+        dashboard.terminal.child.send(sheet)
+        dashboard.prints("Type 'yes'")
+
+    dashboard = Dashboard(machine)
+    dashboard.at("node is missing", f"j{ENTER}")
+    dashboard.at("Give up the old node?", "y")
+    dashboard.sudo()
+    restore(dashboard)
+    dashboard.terminal.child.close(force=True)
+    dashboard = Dashboard(machine)
+    dashboard.at("▸ Restore from a vault", ENTER)
+    dashboard.sudo()  # to look into the directory
+    restore(dashboard)
+    dashboard.terminal.press(f"yes{ENTER}")
+    dashboard.returns_after("Done")
+    dashboard.at("files 1")
+    return dashboard
+
+
+def test_a_lost_system_node_is_restored_and_a_removed_one_joins_again(network: Network) -> None:
+    desk, shed = machines = [network.boot("desk", DEBIAN_13), network.boot("shed", DEBIAN_12)]
+    on_each(machines, install)
+    desk.run("dfs-core init >/dev/null && dfs-core settings copies 1")
+    shed.run(f"dfs-core join {desk.run('dfs-core invite --role vault 2>/dev/null')}")
+    on_each(machines, lambda machine: machine.run(f"dfs-core service admit {ADMIN}"))
+    desk.run("echo 'a letter' >/tmp/letter.txt && dfs-core put /tmp/letter.txt && dfs-core recovery snapshot")
+    desk.run("dfs-core recovery export /tmp/sheet.txt")
+    desk.soon("dfs-core recovery drill /tmp/sheet.txt | grep '^OK.* 1 file'")
+    desk.run("systemctl stop dfs && find /var/lib/dfs -mindepth 1 -delete; systemctl start dfs || true")
+    restore_in_two_sessions(desk, shed, desk.run("cat /tmp/sheet.txt") + ENTER).quit()
+    assert desk.run("dfs-core cat letter.txt", ADMIN) == "a letter"
+
+    desk.soon("dfs-core remove shed --yes --force")
+    shed.soon("systemctl is-failed dfs")
+    chunks = shed.run("find /var/lib/dfs/chunks /var/lib/dfs/packs -type f -size +0 | sort || true")
+    dashboard = Dashboard(shed)
+    dashboard.at("was removed from the cluster", ENTER)
+    dashboard.sudo()  # to look into the directory
+    dashboard.at("a vault or a witness")
+    dashboard.terminal.paste(desk.run("dfs-core invite --role vault 2>/dev/null"))
+    dashboard.terminal.press(ENTER)
+    dashboard.sudo()
+    dashboard.sudo(CTRL_C)  # at the start of the service, which still reports the removal
+    dashboard.returns_after("Interrupted")
+    dashboard.at("▸ Join again", ENTER)
+    dashboard.sudo()
+    dashboard.at("▸ Start the node", ENTER)
+    dashboard.at("Its service starts", ENTER)
+    dashboard.sudo()
+    dashboard.at("nodes 2/2")
+    dashboard.quit()
+    shed.run(f"ls {' '.join(chunks.split())}")

@@ -27,6 +27,7 @@ from dfs_core.cli.commands.node import (
     data_dir_option,
     how_to_start,
     listen_option,
+    system_option,
     zone_option,
 )
 from dfs_core.cli.commands.recovery_chunks import import_chunks, rejoin
@@ -292,6 +293,7 @@ async def snapshot(client: Client, listing: bool, as_json: bool) -> None:
 @capacity_option
 @autolock_option
 @unlock_options
+@system_option
 @json_option
 def restore(
     words: tuple[str, ...],
@@ -305,6 +307,7 @@ def restore(
     capacity: int | None,
     autolock: bool,
     unlocking: UnlockOptions,
+    system: bool,
     as_json: bool,
 ) -> int:
     """Restore a lost cluster on this machine.
@@ -331,7 +334,7 @@ def restore(
     sheet = read_sheet(words)  # first, since the owner of the data directory may not be able to read it
     _warn_about_gaps(sheet)
     passphrase = unlocking.passphrase()
-    if awaits_system_node(data_dir):
+    if system or awaits_system_node(data_dir):
         place = place_for_node(data_dir, system=True, chunks=None)
     else:
         place = NodePlace(enter_data_dir(data_dir))

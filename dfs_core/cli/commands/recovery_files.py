@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime
@@ -24,7 +25,7 @@ from dfs_core.cli.output import out_table
 from dfs_core.cli.progress import PeriodicProgress, ProgressBar
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import exit_code_of_all, run_async
-from dfs_core.cli.terminal import StatusLine, out, printable, say
+from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileThere, IntegrityError, InvalidInput, KeyNotFound
 from dfs_core.util.format import counted, format_size, shell_line, shell_word
@@ -90,8 +91,9 @@ def files(
 
     Without --at, it lists the catalog snapshots on the vaults in the order in which they were taken, each with its
     arrival time, its number of files, and the changes since the previous line. With an arrival time as --at, it shows
-    the folders of that snapshot. With --at and --to, it writes the files. A file that had not fully reached the vaults
-    is named, and written in its newest intact version.
+    the folders of that snapshot. With --at and --to, it writes the files. With only --to, it offers on a terminal to
+    write those of the snapshot that it suggests. A file that had not fully reached the vaults is named, and written in
+    its newest intact version.
 
     Existing files are never overwritten. After an interruption, run the same command again.
     """
@@ -170,13 +172,17 @@ async def _run(
                 async with _client_of(sheet, await snapshots.catalog(state), chunks, temp_dir) as client:
                     return await compare(client)
 
-            if at is None:
+            if at is not None:
+                at_ms = last_ms(at)
+            else:
                 examined = [] if as_json else await examine_catalogs(snapshots, compare_catalog)
-                code = await _list_snapshots(snapshots, examined, next_command, as_json=as_json)
-                if target is not None:
+                suggested = await _list_snapshots(snapshots, examined, next_command, as_json=as_json)
+                if target is None:
+                    return 0
+                if suggested is None or not _accepts(arrival_time(suggested, snapshots), examined, target):
                     raise InvalidInput(f"nothing was written to {target}: choose a snapshot with --at")
-                return code
-            snapshot, unusable = await snapshots.newest_until(last_ms(at))
+                at_ms = suggested.since_ms
+            snapshot, unusable = await snapshots.newest_until(at_ms)
             for why in unusable:
                 say(f"not usable: {why}")
             arrived = arrival_time(snapshot, snapshots)
@@ -185,7 +191,7 @@ async def _run(
             compares = snapshot.source and not everything
             catalog = await snapshots.take_catalog(snapshot)
             if target is not None and not snapshot.source:
-                await _use_earlier_versions(sheet, snapshots, snapshot, catalog, keys, last_ms(at))
+                await _use_earlier_versions(sheet, snapshots, snapshot, catalog, keys, at_ms)
             async with _client_of(sheet, catalog, chunks, temp_dir) as client:
                 return await _read_snapshot(
                     client,
@@ -300,7 +306,8 @@ async def _open_vaults(
 
 async def _list_snapshots(
     snapshots: VaultSnapshots, catalogs: Sequence[ExaminedCatalog], next_command: NextCommand, *, as_json: bool
-) -> int:
+) -> VaultSnapshot | None:
+    """Print the snapshots, and return the one that is suggested. With `as_json`, none is."""
     from dfs_core.cli.commands.recovery_catalogs import best_catalog, warning_about
 
     line = StatusLine()
@@ -319,7 +326,7 @@ async def _list_snapshots(
             state |= {"taken_ms": each.state.taken_ms}
             state |= {"catalog": each.state.source} if each.state.source else {}
             out(json.dumps({**state, **each.totals._asdict(), **changes, "cliff": each.is_mass_change}))
-        return 0
+        return None
     if not found:
         raise IntegrityError("these vaults have no complete catalog snapshot: add the other vaults with --from")
     notes = {each.state: each.note for each in catalogs}
@@ -336,7 +343,17 @@ async def _list_snapshots(
         )
     say("next: choose a line and pass its ARRIVED time to --at. For example, this writes the files to 'back':")
     out(next_command(arrival_time(best, snapshots), to="back"))
-    return 0
+    return best
+
+
+def _accepts(arrived: str, catalogs: Sequence[ExaminedCatalog], target: Path) -> bool:
+    """Ask on a terminal whether to write the files of the suggested snapshot."""
+    if not sys.stdin.isatty():
+        return False
+    if any(each.comparison is None for each in catalogs):  # all files would be written, also outdated ones
+        say("no running cluster with a majority was reached, so it is unknown which files it lacks")
+        return False
+    return confirmed(f"Write the files of {arrived} to {target} now?")
 
 
 def _row(each: SnapshotComparison, arrived: str, note: str) -> tuple[str, ...]:

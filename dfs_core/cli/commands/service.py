@@ -372,6 +372,16 @@ def log(system: bool, unit: str, unit_dir: Path | None) -> int:
     return 0
 
 
+@service_command.command(hidden=True)
+@data_dir_option
+def examine(data_dir: Path | None) -> None:
+    """Print the state of this machine's node as JSON, for a dashboard whose user cannot look into its directory."""
+    from dfs_core.cli.run import run_async
+    from dfs_core.local import machine_state
+
+    out_json(run_async(machine_state.examine(data_dir)))
+
+
 @service_command.command()
 @click.argument("user")
 def admit(user: str) -> int:

@@ -7,11 +7,17 @@ import re
 from dfs_core.crypto.invitation import PREFIX, Invitation
 from dfs_core.errors import InvalidInput
 
-__all__ = ["Invitation", "invitation_in"]
+__all__ = ["Invitation", "invitation_in", "is_recovery_sheet"]
 
 _FRAME = re.compile("[│┃|]")  # a selection in a dialog includes its frame
 _WRAPPED = re.compile(rf"{PREFIX}[\w\s]*", re.IGNORECASE)
+_SHEET = re.compile(r"dfs recovery sheet|\bdfsr1-\w", re.IGNORECASE)
 _STARTING_OPTIONS = ("--system", "--start")
+
+
+def is_recovery_sheet(text: str) -> bool:
+    """Return whether `text` is a recovery sheet, or its code, instead of an invitation."""
+    return _SHEET.search(text) is not None and PREFIX not in text.lower()
 
 
 def invitation_in(text: str) -> Invitation:

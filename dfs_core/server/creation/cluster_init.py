@@ -175,6 +175,7 @@ def init(
     if cluster_settings.pop("compress", 1):
         cluster = cluster.with_compression()
     with DataDir.create(data_dir) as directory, claim_object_storage(directory, config.chunks, identity.node_id):
+        directory.start_over()
         begin_locked(directory, autolock, passphrases)
         directory.write_secret("identity", IDENTITY_NAME, identity.to_pem())
         give_sheet_slot(directory, secrets, secrets.current)

@@ -40,7 +40,7 @@ from dfs_core.model.node_names import check_name, own_name
 from dfs_core.paths import expand_path
 from dfs_core.problems.advice import REACH_INVITER, explained
 from dfs_core.replication.log.member_list import member_of
-from dfs_core.server.config import SECRETS_NAME, NodeConfig, merged_config
+from dfs_core.server.config import IDENTITY_NAME, SECRETS_NAME, NodeConfig, merged_config
 from dfs_core.server.config_file import save_config
 from dfs_core.server.creation.cluster_init import capacity_to_offer, claim_object_storage, load_or_create_identity
 from dfs_core.server.creation.locked_creation import ONLY_FULL_NODES, begin_locked, give_sheet_slot
@@ -141,11 +141,7 @@ def join(
     if (autolock or passphrases) and invitation.role != "full":
         raise InvalidInput(ONLY_FULL_NODES)
     with DataDir.create(data_dir) as directory:
-        if directory.slots is not None and (invitation.role != "full" or autolock is False):
-            raise StoreError(
-                f"an interrupted command has begun a full node with autolock in {data_dir}: repeat that command, or"
-                " remove the directory and start over"
-            )
+        _clear_earlier_attempt(directory, invitation, autolock)
         try:
             if invitation.role != "operator":  # an operator stores nothing and does not listen
                 check_listening(config.listen)
@@ -156,28 +152,71 @@ def join(
             directory.abort_create()
             raise
         is_locked = invitation.asks_for_autolock if autolock is None else autolock
-        has_lost_identity = begin_locked(directory, is_locked, passphrases)
-        identity = load_or_create_identity(directory)
-        request = join_request(invitation, identity, config, zone, capacity or 0, int(away_s * 1000))
-        with claim_object_storage(directory, "" if invitation.role == "operator" else config.chunks, identity.node_id):
-            attempt = JoinAttempt()
+        is_resumed = directory.has_secret("identity", IDENTITY_NAME)
+
+        def attempt() -> JoinResult:
+            has_lost_identity = begin_locked(directory, is_locked, passphrases)
+            identity = load_or_create_identity(directory)
+            request = join_request(invitation, identity, config, zone, capacity or 0, int(away_s * 1000))
             try:
-                reached, admitted = asyncio.run(redeem(invitation, request, config, attempt))
-            except BaseException as error:
-                if has_lost_identity and isinstance(error, NotAllowed):
+                return _become_member(directory, identity, invitation, request, config, settings)
+            except NotAllowed as error:
+                if has_lost_identity:
                     error.add_note(_LOST_IDENTITY)
-                if not attempt.may_be_admitted:  # otherwise the cluster may already know this key as a member
-                    directory.abort_create()
                 raise
-            bootstrap = tuple(dict.fromkeys((*config.bootstrap, reached, *invitation.addresses)))
-            return set_up_member(
-                directory,
-                identity,
-                invitation,
-                admitted,
-                {**settings, "bootstrap": bootstrap},
-                capacity=request.capacity,
-            )
+
+        try:
+            return attempt()
+        except RemoteProtocolError:
+            if is_resumed:  # the cluster may know this key in another role, and would answer the same again
+                directory.discard_keys("secrets", "identity")
+            raise
+        except NotAllowed as error:
+            if not (is_resumed and error.is_removed):
+                raise
+        # An interrupted attempt was admitted, and its member was then removed.
+        directory.discard_keys("secrets", "identity")
+        return attempt()
+
+
+def _clear_earlier_attempt(directory: DataDir, invitation: Invitation, autolock: bool | None) -> None:
+    """Discard what an interrupted command has left, except for an identity that can join with `invitation`.
+
+    Raises StoreError if the user declines an autolock that was begun: without its key, the invitation would be lost.
+    """
+    is_locked = directory.slots is not None
+    if is_locked and autolock is False and invitation.role == "full":
+        raise StoreError(
+            f"an interrupted command has begun a full node with autolock in {directory.path}: repeat that command, or"
+            " remove the directory and start over"
+        )
+    needs_autolock = autolock is None and invitation.asks_for_autolock
+    if (is_locked and invitation.role != "full") or (needs_autolock and not is_locked):
+        directory.start_over()
+    else:
+        directory.discard_keys("secrets")  # they may be those of another cluster
+
+
+def _become_member(
+    directory: DataDir,
+    identity: Identity,
+    invitation: Invitation,
+    request: Redeem,
+    config: NodeConfig,
+    settings: Mapping[str, object],
+) -> JoinResult:
+    with claim_object_storage(directory, "" if invitation.role == "operator" else config.chunks, identity.node_id):
+        attempt = JoinAttempt()
+        try:
+            reached, admitted = asyncio.run(redeem(invitation, request, config, attempt))
+        except BaseException:
+            if not attempt.may_be_admitted:  # otherwise the cluster may already know this key as a member
+                directory.abort_create()
+            raise
+        bootstrap = tuple(dict.fromkeys((*config.bootstrap, reached, *invitation.addresses)))
+        return set_up_member(
+            directory, identity, invitation, admitted, {**settings, "bootstrap": bootstrap}, capacity=request.capacity
+        )
 
 
 def _is_in_event_loop() -> bool:

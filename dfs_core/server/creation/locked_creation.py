@@ -12,17 +12,14 @@ import secrets as random_bytes
 
 from msgspec.structs import replace
 
-from dfs_core.autolock.conversion_commit import erase
 from dfs_core.autolock.disk_key import available_key, key_of, unlock
 from dfs_core.autolock.passphrases import Passphrases
 from dfs_core.autolock.slots import KEY_BYTES, KeySlots, SheetSlot, id_of
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.db import page_encryption
-from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import StoreError
 from dfs_core.server.config import IDENTITY_NAME
 from dfs_core.store.data_dir import DataDir
-from dfs_core.store.durable_io import Disk
 
 ONLY_FULL_NODES = "autolock is only for full nodes: a vault, a witness or an operator has no key to the files"
 
@@ -58,19 +55,12 @@ def _begin(directory: DataDir, passphrases: Passphrases, secrets: ClusterSecrets
         disk_key = disk_key or slots.open_with_secrets(secrets.epochs if secrets else {})
     is_given_up = disk_key is None and had_identity
     if slots is None or disk_key is None:
-        _erase_secrets(directory)
+        directory.discard_keys("secrets", "identity")
         disk_key = random_bytes.token_bytes(KEY_BYTES)
         slots = KeySlots(id_of(disk_key))
     unlock(directory.path, disk_key)
     directory.start_encrypted(replace(slots, passphrases=passphrases.slots_for(disk_key, slots.passphrases)))
     return is_given_up
-
-
-def _erase_secrets(directory: DataDir) -> None:
-    secrets = [directory.path / "secrets" / name for name in directory.secret_names("secrets")]
-    with translate_os_errors(directory.path):
-        for path in (*secrets, directory.path / "identity" / IDENTITY_NAME):
-            erase(path, Disk())
 
 
 def give_sheet_slot(directory: DataDir, secrets: ClusterSecrets, epoch: int) -> None:

@@ -372,6 +372,7 @@ def restore(
     passphrases = Passphrases.checked(data_dir, passphrase, key_file)
     own |= passphrases.settings
     with DataDir.create(data_dir) as directory:
+        directory.discard_keys("secrets", "identity")  # the cluster may know the key of an interrupted join
         begin_locked(directory, autolock, passphrases, sheet.secrets)
         try:
             check_listening(config.listen)

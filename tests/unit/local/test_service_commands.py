@@ -18,7 +18,9 @@ from dfs_core.cli.new_node import place_for_node
 from dfs_core.client.sync_service.add import examine, new_synced_folder
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders
 from dfs_core.client.sync_service.connections import connect
-from dfs_core.errors import InvalidInput
+from dfs_core.directory_state import State
+from dfs_core.errors import DfsError, InvalidInput
+from dfs_core.local import machine_state
 from dfs_core.local.data_disk import mount_point_of, mount_unit
 from dfs_core.local.folder_service import folder_service
 from dfs_core.local.mount_service import installed_mounts, mount_service, plan_for
@@ -27,9 +29,11 @@ from dfs_core.local.service import MADE_BY, FoldersPlan, ServicePlan, data_dir_o
 from dfs_core.local.unit_file import package_unit_text
 from dfs_core.mount import mount_point
 from dfs_core.paths import meant_node, record_node
-from dfs_core.rejection_mark import rejection_message
+from dfs_core.problems.released_texts import GIVEN_UP, WAS_REMOVED
+from dfs_core.rejection_mark import mark_rejected, rejection_message
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.recovery.restore import RestoreResult, SnapshotSummary
+from dfs_core.store.data_dir import DataDir
 from dfs_core.system_node import system_node
 from dfs_tui.own_node.commands import default_service_command
 
@@ -554,3 +558,26 @@ async def test_a_system_node_invites_with_the_command_for_a_system_node(world, m
     give_system_service(Path((await world.client.status()).data_dir), str(os.getuid()))
     assert "run 'sudo dfs-core join INVITATION --system'" in (await world.run("invite"))[1]
     assert "run 'dfs-core join INVITATION'" in (await world.run("invite", "--role", "operator"))[1]
+
+
+@pytest.mark.parametrize(
+    ("cause", "state"),
+    [("stop", State.STOPPED), ("removal", State.REMOVED), ("force-quorum", State.REMOVED), ("loss", State.MISSING)],
+)
+async def test_a_member_learns_from_the_service_what_root_sees_in_the_directory(machine, monkeypatch, cause, state):
+    data_dir, report = machine / "node", "ActiveState=inactive\nExecMainStatus=0"
+    give_system_service(data_dir, "root")
+    if cause == "loss":
+        (data_dir / "marker").unlink()
+    elif cause != "stop":
+        mark_rejected(data_dir, GIVEN_UP if cause == "force-quorum" else WAS_REMOVED)
+    if cause != "stop":
+        with pytest.raises(DfsError) as ended:
+            DataDir.open(data_dir)
+        report = f"ActiveState=failed\nExecMainStatus={1 if cause == 'loss' else 15}\nStatusText={ended.value}"
+    (machine / "state").write_text(f"UnitFileState=enabled\n{report}\n")
+    for_root = await machine_state.examine(data_dir)
+    monkeypatch.setattr(machine_state, "state_on_disk", lambda *_: None)  # no permission keeps the tests' root out
+    for_member = await machine_state.examine(data_dir)
+    assert (for_root.state, for_root.is_left_out, for_root.is_certain) == (state, cause == "force-quorum", True)
+    assert (for_member.state, for_member.is_left_out, for_member.is_certain) == (state, for_root.is_left_out, False)

@@ -42,7 +42,7 @@ from dfs_core.server.members import addresses
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
 from tests.support.virtual_time import advance_until
-from tests.world import CHUNK
+from tests.world import CHUNK, World
 
 
 async def invited(world, role="full"):
@@ -282,3 +282,33 @@ async def test_a_name_in_use_is_reported_before_and_after_joining(own_world, tmp
     assert (await joined(line, tmp_path / "second", name="pi")).shares_name
     assert not await name_in_use(invitation, "pi"), "a repeated join must not be warned of itself"
     assert not (await joined(await invited(own_world), tmp_path / "third", name="nas")).shares_name
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("next_step", ["init", "join after a removal", "join in another role", "join another cluster"])
+async def test_a_join_that_failed_after_its_admission_blocks_nothing(own_world, tmp_path, monkeypatch, next_step):
+    path, options = tmp_path / "joiner", {"listen": "127.0.0.1:0", "capacity": GIB}
+
+    async def joined(role="full", world=own_world):
+        return await asyncio.to_thread(join, await world.node.invite(role, 600), path, **options)
+
+    with monkeypatch.context() as patch, pytest.raises(OSError):
+        patch.setattr(DataDir, "commit", Mock(side_effect=OSError))
+        await joined()
+    if next_step == "init":
+        created = init(path, **options)
+    elif next_step == "join after a removal":
+        (abandoned,) = [peer for peer in await own_world.client.peers() if peer.node != own_world.founded.node_id]
+        assert (await own_world.run("remove", abandoned.node))[0] == 0
+        created = await joined()
+    elif next_step == "join in another role":
+        with pytest.raises(RemoteProtocolError, match="ask for a new invitation"):
+            await joined("vault")
+        created = await joined("vault")
+        assert not list((path / "secrets").iterdir())
+    else:
+        (tmp_path / "other").mkdir()
+        async with World.running(tmp_path / "other") as other:
+            created = await joined(world=other)
+    with DataDir.open(path) as directory:
+        assert str(directory.marker.node) == created.node_id
