@@ -146,7 +146,7 @@ def _check_added_disk(path: Path, capacity: int) -> Iterator[Result]:
             yield found.prefixed(f"{path}: ")
         if capacity > (total := shutil.disk_usage(path).total):
             text = f"{path}: its capacity, {format_size(capacity)}, exceeds the size of the disk, {format_size(total)}"
-            yield kinds.DISK_TOO_SMALL(text, LOWER_DISK_CAPACITY(path=shell_word(str(path))))
+            yield kinds.DISK_TOO_SMALL(text, LOWER_DISK_CAPACITY(path=shell_word(str(path))), subject=str(path))
 
 
 def _check_file_system(data_dir: Path) -> Iterator[Result]:

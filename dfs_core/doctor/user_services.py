@@ -38,7 +38,7 @@ def _check_queue() -> Iterator[Result]:
 
     for job in stuck_jobs():
         text = f"'{job.command}' has not stored all its files: {job.text}"
-        yield kinds.QUEUE_STUCK(text, STORE_AGAIN(job=job.id))
+        yield kinds.QUEUE_STUCK(text, STORE_AGAIN(job=job.id), subject=job.id)
 
 
 def _check_synced_folders() -> Iterator[Result]:
@@ -96,9 +96,9 @@ def _check_mounts(*, node_is_stopped: bool) -> Iterator[Result]:
         yield kinds.MOUNT_FAILING(missing) if is_needed else suggestion_kinds.NO_FUSE(missing)
     for mount in mounts:
         if mount.state in ("starting", "unmounted"):
-            yield kinds.MOUNT_FAILING(describe(mount), advice_for(mount), severity=WARNING)
+            yield kinds.MOUNT_FAILING(describe(mount), advice_for(mount), subject=mount.directory, severity=WARNING)
         elif mount.state != "mounted":
-            yield kinds.MOUNT_FAILING(describe(mount), advice_for(mount))
+            yield kinds.MOUNT_FAILING(describe(mount), advice_for(mount), subject=mount.directory)
         elif node_is_stopped and not uses_remote_node(Path(mount.directory)):
             text = f"{describe(mount)}; without a node, only cached files can be read"
             yield kinds.MOUNT_FAILING(text, severity=WARNING)

@@ -130,6 +130,10 @@ class LaunchdJob:
         self._unload()
         self._control("bootstrap", self._domain, str(self.path))
 
+    def stop(self) -> None:
+        """Stop the job until the next login or boot."""
+        self._unload()
+
     def remove(self) -> bool:
         if not self.path.exists():
             return False

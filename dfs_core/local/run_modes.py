@@ -12,10 +12,11 @@ from pathlib import Path
 
 from dfs_core.directory_state import UNFINISHED_NAME, has_remains, state_on_disk
 from dfs_core.disk import presence
-from dfs_core.errors import ConfigError
+from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.local.service import has_service_manager, program, service
 from dfs_core.local.service_host import run_program
 from dfs_core.local.service_plan import SYSTEM_DATA_DIR
+from dfs_core.model.member import split_host_port
 from dfs_core.node_record import DEFAULT_SERVICE, system_path
 from dfs_core.paths import is_default_home, node_data_dir, own_node
 from dfs_core.system_node import system_node, system_node_in
@@ -78,6 +79,15 @@ def _is_free(data_dir: Path) -> bool:
     if state_on_disk(data_dir, None) is None:
         return record is None or record.prepared
     return os.path.lexists(data_dir / UNFINISHED_NAME) or not has_remains(data_dir)
+
+
+def address_error(address: str) -> str:
+    """Return why a node would not accept `address` as that of another node, or ""."""
+    try:
+        split_host_port(address)
+    except InvalidInput as error:
+        return str(error)
+    return ""
 
 
 def listen_error(data_dir: Path, listen: str | None) -> ConfigError | None:

@@ -14,16 +14,19 @@ import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from dfs_core import __version__
-from dfs_core.errors import DfsError, Expelled, NodeLocked, StoreFull
+from dfs_core.disk import presence
+from dfs_core.errors import DfsError, Expelled, FileDamaged, NodeLocked, StoreFull
 from dfs_core.limits import FULL_WAIT_S
 from dfs_core.rejection_mark import rejection_message
 from dfs_core.replication import event_bus
 from dfs_core.server.config import NodeConfig
-from dfs_core.server.databases.db_repair import DatabaseRepairs, RestartRequired, restart_cause
+from dfs_core.server.databases.db_repair import NEXT_LOG_NAME, DatabaseRepairs, RestartRequired, restart_cause
 from dfs_core.server.node import Node
 from dfs_core.server.s3_process import GatewayProcess
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.durable_io import DiskReserve, using_reserve
 from dfs_core.util.log_format import stderr_formatter
 from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
@@ -133,6 +136,7 @@ async def _start_node(config: NodeConfig, gateway: GatewayProcess, stop_requeste
     """
 
     async def start() -> Node:
+        await asyncio.to_thread(_settle_forced_recovery, config.data_dir)
         node = Node(config, gateway=gateway)
         await node.start()
         return node
@@ -154,6 +158,18 @@ async def _start_node(config: NodeConfig, gateway: GatewayProcess, stop_requeste
                 async with asyncio.timeout(FULL_WAIT_S):
                     await stop_requested.wait()
     return None
+
+
+def _settle_forced_recovery(data_dir: Path) -> None:
+    """Complete or discard a `force-quorum` that was interrupted, as repeating it would. Neither needs a question."""
+    if not presence.exists(data_dir / NEXT_LOG_NAME):
+        return
+    from dfs_core.server.quorum_recovery.force_quorum import finish_interrupted  # rarely needed
+
+    # The node then refuses to start. A repair would take the files of two logs for those of one.
+    with contextlib.suppress(FileDamaged), DataDir.open(data_dir) as directory:
+        outcome = "completed" if finish_interrupted(directory) else "discarded"
+        _log.warning("%s a 'force-quorum' that was interrupted", outcome)
 
 
 async def _run_with_metrics(node: Node, address: str, stop_requested: asyncio.Event) -> None:

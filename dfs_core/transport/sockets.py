@@ -362,6 +362,14 @@ def peer_uid(connection: socket.socket) -> int:
     return int(struct.unpack("3i", credentials)[1])
 
 
+def peer_pid(connection: socket.socket) -> int:
+    """Return the id of the process at the other end of a Unix socket."""
+    if sys.platform == "darwin":
+        return connection.getsockopt(0, 0x002)  # SOL_LOCAL, LOCAL_PEERPID
+    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
+    return int(struct.unpack("3i", credentials)[0])
+
+
 def user_name(uid: int) -> str:
     """Return the name of the local user with this uid, or the uid as text if it has no name."""
     import pwd  # imported late: only error messages need it

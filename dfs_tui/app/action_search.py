@@ -35,7 +35,7 @@ SYNONYMS: Mapping[str, str] = {
     "machine": "machine split pane commander",
     "compare": "diff",
     "synchronise": "synchronize synchronise mirror rsync",
-    "to_do": "todo doctor health alarms warnings advice dismiss",
+    "to_do": "todo doctor health alarms warnings advice dismiss emergency majority quorum destroyed bootstrap import",
     "settings": "configure configuration options preferences retention compression defaults",
     "alerts": "notifications notify mail email webhook ntfy slack discord receivers monitoring heartbeat mute",
     "disks": "disk ssd storage capacity",

@@ -57,6 +57,7 @@ from dfs_tui.gateways.share_actions import ShareActions
 from dfs_tui.gateways.shared_address_actions import SharedAddressActions
 from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.home.actions import ToDoActions
+from dfs_tui.home.machine_check import MachineCheck
 from dfs_tui.keymap import (
     BASE_VIEW,
     BOARD,
@@ -181,6 +182,7 @@ class DfsApp(BaseApp):
         self.sheet = SheetActions(self)
         self.upkeep = UpkeepActions(self)
         self.to_do = ToDoActions(self)
+        self.machine_check = MachineCheck(self)
         self.logs = LogActions(self)
         self.access = AccessPoller(self)
         self.cluster_settings = ClusterSettings(self)
@@ -383,6 +385,7 @@ class DfsApp(BaseApp):
         self.inspector.inspect_when_due()
         self.access.poll_when_due()
         self.synced.poll_when_due()
+        self.machine_check.check_when_due()
         self.space.poll_when_due()
         self.local_pane.reload_when_due()
         self.preferences.advance_guide()
@@ -633,6 +636,8 @@ class DfsApp(BaseApp):
     def on_row_chosen(self, message: RowChosen) -> None:
         """Handle enter on a table row by opening the view or dialog with its details."""
         match message.table:
+            case "home-nodes" if self.main_widget(ClusterPane, "#cluster").enter_opens_to_do(self.view_model()):
+                self.perform("to_do")
             case "home-nodes":
                 self.nodes.edit_failed_node(message.row)
                 self.enter("nodes", message.row)

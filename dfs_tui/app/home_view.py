@@ -25,7 +25,7 @@ from dfs_tui.home.layouts import CARDS_MAX, HEIGHT_MAX, HEIGHT_MIN, height_for
 from dfs_tui.home.newest_files import NewestFiles
 from dfs_tui.home.node_map import NodeMap
 from dfs_tui.home.storage import storage_lines
-from dfs_tui.home.to_do_line import ToDoLine, to_do_text
+from dfs_tui.home.to_do_line import ToDoLine, count_problems, to_do_text
 from dfs_tui.logs.render import HOME_LOG_COLUMNS, home_log_cells, log_empty
 from dfs_tui.logs.state import LogLine
 from dfs_tui.logs.timeline import TIMELINE_COLUMNS, Incident, incident_step_cells
@@ -128,12 +128,16 @@ class ClusterPane(Pane):
     def selected_transfer(self) -> str:
         return self.transfers.cursor_id.removesuffix(ACTIVITY_ROW) if self.transfers.has_focus else ""
 
+    def enter_opens_to_do(self, view_model: ViewModel) -> bool:
+        """Return whether enter leads to the problems, which it does until the user has moved to a node or a file."""
+        return not self.table.is_chosen and self.main_table() is self.table and bool(count_problems(view_model))
+
     def show(self, view_model: ViewModel) -> None:
         width, height = self.size
         has_storage = width >= TWO_COLUMNS_MIN and height >= THREE_ROWS_MIN
         problems = health_lines(view_model, width - 2, max(height // 6, 1), self._weakest, with_room=not has_storage)
         self.health.set_lines(problems)
-        self.to_do.set_lines([to_do_text(view_model)])
+        self.to_do.set_lines([to_do_text(view_model, has_enter=self.enter_opens_to_do(view_model))])
         for tone in ("warn", "bad"):
             self.health.set_class(health_tone(view_model) == tone, f"-{tone}")
         incident = view_model.incident

@@ -183,6 +183,7 @@ class TerminalCommands(Controller):
                 await terminal.wait_for_enter()
                 terminal.discard_input()
         self.bridge.source.refresh()  # the command may have restarted the node
+        self.app.machine_check.check_soon()
         return outcome
 
 

@@ -10,6 +10,7 @@ from dfs_core.client import KeyDetail, problems_of
 from dfs_core.client.texts.missing_space import small_file_copies_max
 from dfs_core.problems.cluster_kinds import UNREACHABLE
 from dfs_core.problems.health_kinds import COUNTING, NO_MAJORITY
+from dfs_core.problems.problem import Problem
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.cluster.trends import CounterId, CounterTrends
 from dfs_tui.files.folder_listing import FolderList
@@ -67,6 +68,8 @@ class ClusterData:
     traffic: Traffic = field(default_factory=Traffic)
     client_traffic: ClusterTraffic = field(default_factory=ClusterTraffic)
     changes: CounterTrends = field(default_factory=CounterTrends)
+    of_machine: Sequence[Problem] = ()  # the problems of this machine, which the cluster's list lacks
+    machine_note: str = "checking this machine"  # why those are not known; empty if they are
 
     @property
     def listed(self) -> KeyIndex:

@@ -84,7 +84,7 @@ class Controller:
         """Return whether the cluster can make no change now, and show that. `change` continues "Cannot …"."""
         if self.bridge.view.can_store:
             return False
-        self.show_message(f"Cannot {change}: too few nodes are connected. Press 1 to see them.", Level.WARNING)
+        self.show_message(f"Cannot {change}: too few nodes are connected. Press C for what to do.", Level.WARNING)
         return True
 
     def refuse_unless_manager(self, change: str) -> bool:

@@ -10,13 +10,14 @@ class CoreCommand(NamedTuple):
     """The `arguments` of `dfs-core`. They are shown and recorded, so they never contain a secret.
 
     With `selects_node`, the command gets the options that select the cluster on screen. `machine` is the name of
-    another machine on which it must run.
+    another machine on which it must run. `program` replaces `dfs-core`, for the few remedies of the system.
     """
 
     arguments: tuple[str, ...]
     sudo: bool = False
     machine: str = ""
     selects_node: bool = True
+    program: str = ""
 
     @property
     def has_secrets(self) -> bool:
@@ -33,7 +34,9 @@ class CoreCommand(NamedTuple):
     def words(self, program: Sequence[str], node_options: Sequence[str]) -> list[str]:
         """Return the whole command line."""
         arguments = list(self.arguments)
-        if self.selects_node and not self.machine:
+        if self.program:
+            program = [self.program]
+        elif self.selects_node and not self.machine:
             end = arguments.index("--") if "--" in arguments else len(arguments)
             arguments[end:end] = node_options
         return ["sudo", *program, *arguments] if self.sudo else [*program, *arguments]

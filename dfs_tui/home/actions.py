@@ -5,17 +5,16 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client import DfsError, problems_of
+from dfs_core.problems.health_kinds import NO_MAJORITY
 from dfs_core.problems.problem import Problem
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand
-from dfs_tui.cluster.local_fs import with_deadline
-from dfs_tui.cluster.source import CALL_S, SourceError, with_names
-from dfs_tui.cluster.state import node_names
-from dfs_tui.home.problem_list import is_for_practice
+from dfs_tui.home.problem_list import all_problems, is_for_practice
 from dfs_tui.home.to_do_dialog import Item, ToDoDialog
+from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import Choice
+from dfs_tui.widgets.format import sentence
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
@@ -41,10 +40,31 @@ class ToDoActions(Controller):
             self.app.machine_page.offer_steps()
             return
         remedies = partial(remedies_for, self.app)
-        examine = partial(problems_of_machine, self.bridge, is_remote=self.app.terminal.is_remote)
-        dismiss = partial(dismiss_suggestion, self.bridge)
+        self.app.machine_check.check_soon()
         mute = self.app.cluster_settings.ask_mute
-        self.ask(ToDoDialog(self.app.view_model, remedies, self._next_steps, examine, dismiss, mute), self._start)
+        self.ask(ToDoDialog(self.app.view_model, remedies, self._next_steps, self._dismiss, mute), self._start)
+
+    def _dismiss(self, kind: str) -> None:
+        async def dismiss(bridge: Bridge) -> None:
+            await dismiss_suggestion(bridge, kind)
+            self.app.machine_check.check_soon()
+
+        self.run(dismiss(self.bridge), "dismiss")
+
+    def lost_majority(self) -> Problem | None:
+        """Return the problem that too few voters can be reached, if the cluster has it."""
+        return next((each for each in all_problems(self.bridge.view) if each.kind == NO_MAJORITY.name), None)
+
+    def divert_without_majority(self, change: str) -> bool:
+        """Return whether the majority is lost, and then lead to its remedies. `change` continues "Cannot …"."""
+        from dfs_tui.home.remedies import remedies_for
+
+        if (problem := self.lost_majority()) is None:
+            return False
+        item = Item(problem, remedies_for(self.app, problem))
+        text = [sentence(problem.summary), "", "Machines can be added or removed only once that is solved."]
+        self.confirm(f"Cannot {change} yet", text, Answer("Show what to do", partial(self._start, item), harmless=True))
+        return True
 
     def _next_steps(self) -> list[Item]:
         if not is_for_practice(self.bridge.view):
@@ -69,20 +89,6 @@ class ToDoActions(Controller):
         dialog = self.app.screen
         if isinstance(dialog, ToDoDialog) and dialog.is_mounted:
             dialog.show()
-
-
-async def problems_of_machine(bridge: Bridge, *, is_remote: bool) -> list[Problem] | None:
-    """Return what `doctor` finds beyond the cluster's list, or None if the machine could not be examined."""
-    from dfs_core.doctor.diagnosis import diagnose, examine
-
-    try:
-        found = await bridge.source.call(examine)
-        findings = await with_deadline(CALL_S, partial(diagnose, found, is_remote=is_remote))
-    except (SourceError, DfsError):
-        return None
-    reported = {each.kind for each in problems_of(found.status)}
-    named = partial(with_names, names=node_names(bridge.view))
-    return [each.map(named) for finding in findings for each in finding.problems if each.kind not in reported]
 
 
 async def dismiss_suggestion(bridge: Bridge, kind: str) -> None:

@@ -81,8 +81,9 @@ def health_lines(
 
 
 def current_problems(view_model: ViewModel) -> list[Problem]:
-    """Return the problems and suggestions that Home names or counts."""
-    return [each for each in all_problems(view_model.view) if not _is_premature(each, view_model)]
+    """Return the one list that Home names and counts, and that "To do" shows."""
+    listed = all_problems(view_model.view, view_model.of_machine)
+    return [each for each in listed if not _is_premature(each, view_model)]
 
 
 def _is_premature(problem: Problem, view_model: ViewModel) -> bool:

@@ -1,12 +1,12 @@
 """Collect the problems that Home and the dialog "To do" show.
 
-They are the list of the reference node. In a local cluster, the dashboard also runs the processes, and hears from nodes
-whose reports do not reach that node.
+They are the list of the reference node, and the problems of this machine. In a local cluster, the dashboard also runs
+the processes, and hears from nodes whose reports do not reach that node.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -16,6 +16,7 @@ from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.problems import wordings
 from dfs_core.problems.advice import START, it
 from dfs_core.problems.cluster_kinds import (
+    FOLDER_FAILING,
     NODE_FULL,
     QUOTA_HISTORY_LARGE,
     QUOTA_NEARLY_FULL,
@@ -24,12 +25,21 @@ from dfs_core.problems.cluster_kinds import (
     UPLOADS_REFUSED,
 )
 from dfs_core.problems.dashboard_kinds import LOCAL_NODE_FAILED
-from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY, UNCLASSIFIED
+from dfs_core.problems.health_kinds import (
+    DATA_UNREACHABLE,
+    FEW_COPIES,
+    FEW_NODES,
+    FEW_NODES_FOR_FOLDER,
+    LOCKED,
+    NO_MAJORITY,
+    UNCLASSIFIED,
+)
 from dfs_core.problems.kinds import NODE_KINDS, gravest_first
-from dfs_core.problems.problem import Problem
+from dfs_core.problems.machine_kinds import FOLDER_NOT_SYNCED
+from dfs_core.problems.problem import SEVERITIES, Problem
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.source import with_names
-from dfs_tui.cluster.state import ClusterView, node_names
+from dfs_tui.cluster.state import ClusterView, Connection, node_names
 from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, node_rows
 
 if TYPE_CHECKING:
@@ -41,15 +51,28 @@ _KEY_HINTS = {
     NODE_FULL.name: "u shows what can be freed",
 }
 _OF_QUOTAS = {QUOTA_NEARLY_FULL.name, QUOTA_HISTORY_LARGE.name, UPLOADS_REFUSED.name}
+_CONSEQUENCES = {DATA_UNREACHABLE.name, FEW_COPIES.name, FEW_NODES.name, FEW_NODES_FOR_FOLDER.name}
 _STOPPED_HERE = {NodeState.KILLED, NodeState.STOPPED, NodeState.FAILED, NodeState.STARTING}
 
 
-def all_problems(view: ClusterView) -> list[Problem]:
-    """Return the problems and suggestions of the cluster on screen, the gravest first."""
+def all_problems(view: ClusterView, of_machine: Sequence[Problem] = ()) -> list[Problem]:
+    """Return the problems and suggestions of the cluster on screen and of this machine, the gravest first.
+
+    While no node answers, only the failures of local processes are known.
+    """
+    if view.connection is not Connection.LIVE:
+        return [*_failed_processes(view)]
     problems = problems_of(view.reference) if view.reference is not None else []
     for link in filter(view.is_up, sorted(view.reports)):
         problems = _with_own_report(problems, view, link)
-    return gravest_first([*map(_with_subject, problems), *_failed_processes(view)])
+    failing = {each.subject for each in problems if each.kind == FOLDER_FAILING.name}
+    of_machine = [each for each in of_machine if not (each.kind == FOLDER_NOT_SYNCED.name and each.subject in failing)]
+    return gravest_first([*map(_with_subject, problems), *_failed_processes(view), *of_machine])
+
+
+def causes_first(problems: Sequence[Problem]) -> list[Problem]:
+    """Move the errors that an absent node explains behind the other errors, so that enter leads to that node."""
+    return sorted(problems, key=lambda each: (SEVERITIES.index(each.severity), each.kind in _CONSEQUENCES))
 
 
 def _with_subject(problem: Problem) -> Problem:

@@ -7,11 +7,13 @@ node supplies only values, such as an id or a folder, and never the command.
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import DfsError
+from dfs_core.local.service_host import user_name
 from dfs_core.problems import cluster_kinds as cluster
 from dfs_core.problems import health_kinds as health
 from dfs_core.problems import machine_kinds as machine
@@ -20,13 +22,17 @@ from dfs_core.problems import suggestion_kinds as suggestion
 from dfs_core.problems.dashboard_kinds import LOCAL_NODE_FAILED
 from dfs_core.problems.kind import Kind
 from dfs_core.problems.kinds import kind_of
-from dfs_core.problems.problem import Problem
+from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.home.absent_nodes import new_addresses, start_them
+from dfs_tui.home.lost_majority import go_on_without, restore_elsewhere
+from dfs_tui.home.stopped_node import offer_while_stopped
 from dfs_tui.nodes.state import GONE, NodeRow, node_rows
 from dfs_tui.widgets.answers import Answer
-from dfs_tui.widgets.confirm_dialogs import Choice
+from dfs_tui.widgets.confirm_dialogs import Choice, ask_text
+from dfs_tui.widgets.format import sentence
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -37,10 +43,20 @@ Step = Callable[["DfsApp", Problem], Choice | None]  # None if it cannot be take
 
 def remedies_for(app: DfsApp, problem: Problem) -> list[Choice]:
     """Return the steps that this dashboard can take about `problem`, the cheapest first."""
+    if problem.kind == cluster.UNREACHABLE.name:  # without a majority, a machine can be neither added nor removed
+        problem = app.to_do.lost_majority() or problem
     found = [choice for step in STEPS.get(kind_of(problem), ()) if (choice := step(app, problem))]
     if not found and app.read_only and (shown := _command("Show the command")(app, problem)):
         return [shown]
-    return found
+    return found or ([] if problem.severity == SUGGESTION else [_examine(app, problem)])
+
+
+def _examine(app: DfsApp, problem: Problem) -> Choice:
+    """Return the step that runs `doctor` on the machine of the problem's node, which knows most about the cause."""
+    row = _node_of(app, problem) if problem.nodes else None
+    label = f"Examine {row.name}" if row else "Examine this machine"
+    command = app.terminal.on_node(row, "doctor") if row else CoreCommand(("doctor",))
+    return Choice(label, partial(app.terminal.offer, label, [problem.text], command))
 
 
 def _node_of(app: DfsApp, problem: Problem) -> NodeRow | None:
@@ -91,6 +107,19 @@ def _replace(app: DfsApp, problem: Problem) -> Choice | None:
     """Return the step that adds a machine in the place of the problem's node, with the same role."""
     row = _node_of(app, problem)
     return Choice("Add a machine", partial(app.machines.replace, row)) if row else None
+
+
+def _invite_again(app: DfsApp, problem: Problem) -> Choice | None:
+    """Return the step for a rejected node. The dashboard of its machine asks for the invitation."""
+    row = _node_of(app, problem)
+    return Choice(f"Invite {row.name} to join again", partial(app.machines.replace, row)) if row else None
+
+
+def _undo_drain(app: DfsApp, _: Problem) -> Choice | None:
+    draining = [row for row in node_rows(app.bridge.view) if row.is_draining]
+    if not (draining and app.is_available("drain")):
+        return None
+    return Choice("Stop draining", partial(app.removal.ask_drain, draining, undo=True))
 
 
 def _add_missing(app: DfsApp, problem: Problem) -> Choice | None:
@@ -144,6 +173,91 @@ def _command(label: str, *fixed: str) -> Step:
     return step
 
 
+def _variant(label: str, arguments: Callable[[Problem], Sequence[str]]) -> Step:
+    """Return the step that runs a further command of a problem's advice. It has none if `arguments` returns none."""
+
+    def step(app: DfsApp, problem: Problem) -> Choice | None:
+        if not (words := tuple(arguments(problem))):
+            return None
+        return Choice(label, partial(app.terminal.offer, label, [problem.text], CoreCommand(words), harmless=False))
+
+    return step
+
+
+def _with_subject(label: str, *words: str) -> Step:
+    return _variant(label, lambda problem: (*words, "--", problem.subject) if problem.subject else ())
+
+
+def _given_up_move(problem: Problem) -> Sequence[str]:
+    finish = kind_of(problem).checked_command(problem)
+    return ["mv", "--give-up", *finish[1:]] if finish else []
+
+
+def _system(label: str, program: str, *arguments: str) -> Step:
+    """Return the step that runs a program of the system as root, on the machine of the problem's node."""
+
+    def step(app: DfsApp, problem: Problem) -> Choice:
+        row = _node_of(app, problem) if problem.nodes else None
+        where = row.name if row and not app.terminal.is_here(row) else ""
+        command = CoreCommand(arguments, sudo=bool(where or os.geteuid()), machine=where, program=program)
+        return Choice(label, partial(app.terminal.offer, label, [problem.statement], command, harmless=False))
+
+    return step
+
+
+def _keep_running(app: DfsApp, problem: Problem) -> Choice | None:
+    return _system("Keep it running", "loginctl", "enable-linger", user_name())(app, problem)
+
+
+def _restart(app: DfsApp, problem: Problem) -> Choice | None:
+    """Return the step that restarts the service of the problem's node."""
+    if (row := _node_of(app, problem)) is None:
+        return None
+    if app.terminal.is_here(row):
+        return _service(f"Restart {row.name}", "restart")(app, problem)
+    command = CoreCommand(("service", "restart"), sudo=app.terminal.is_system_node, machine=row.name)
+    return Choice(f"Restart {row.name}", partial(app.terminal.offer, f"Restart {row.name}", [problem.text], command))
+
+
+def _import(app: DfsApp, _: Problem) -> Choice:
+    title = "Import an old disk"
+    about = "The data directory of a former node, or one of its added disks."
+
+    def offer(path: str) -> None:
+        text = "This copies the chunks that the cluster lacks, and lists the files that stay unreadable."
+        command = CoreCommand(("recovery", "import", "--", path), sudo=app.terminal.is_system_node)
+        app.terminal.offer(title, [f"{text} It never changes the old disk."], command)
+
+    ask = partial(app.terminal.ask_path, title, about, offer) if app.terminal.can_hand_over else partial(offer, "DIR")
+    return Choice(title, ask, "attach and mount it on this machine first")
+
+
+def _restore_secret(app: DfsApp, problem: Problem) -> Choice | None:
+    if (row := _node_of(app, problem)) is None or not problem.remedy.text:  # otherwise another node has the secret
+        return None
+    title = "Restore the secret from a sheet"
+    lines = [problem.statement, "", "The command asks for the code on a recovery sheet that has this version."]
+    return Choice(title, partial(offer_while_stopped, app, row, title, lines, ["recovery", "restore"]))
+
+
+def _lower_capacity(app: DfsApp, problem: Problem) -> Choice | None:
+    """Return the step that asks for the capacity of a disk or a vault. A vault may not supply values of a command."""
+    if (row := _node_of(app, problem)) is None:
+        return None
+    title = "Lower the capacity"
+
+    def offer(size: str) -> None:
+        option = f"--capacity={size}"
+        if problem.kind == machine.DISK_TOO_SMALL.name:
+            command = app.terminal.on_node(row, "disk", "add", option, "--", problem.subject, needs_root=True)
+        else:
+            command = CoreCommand(("layout", "set", option, "--", short_id(row.node)))
+        app.terminal.offer(title, [problem.statement], command, harmless=False)
+
+    prompt = f"{sentence(problem.statement)} Type the new capacity, such as 500G:"
+    return Choice(title, lambda: app.to_do.ask(ask_text(title, prompt, app.glyphs), offer))
+
+
 def _located(app: DfsApp, problem: Problem, arguments: Sequence[str]) -> CoreCommand | None:
     """Return the command for the machine that the remedy names, or None if the command or the node is unknown."""
     if not arguments:
@@ -193,7 +307,7 @@ def _service(label: str, verb: str) -> Step:
         except DfsError as error:
             app.to_do.show_message(str(error), Level.WARNING)
         else:
-            app.terminal.offer(label, [problem.statement], command)
+            app.terminal.offer(label, [problem.statement], command, harmless=verb != "restart")
 
     def step(app: DfsApp, problem: Problem) -> Choice | None:
         if app.bridge.source.node_options != () or app.bridge.view.can_run_nodes:
@@ -207,16 +321,18 @@ def _service(label: str, verb: str) -> Step:
 
 _ADD_NODE = _add("Add a machine", "node")
 _ADD_VAULT = _add("Add a vault", "vault")
+_ADD_WITNESS = _add("Add a witness", "witness")
 _ALERTS = _action("Set up alerts", "alerts")
 _AUTOLOCK = _node_action("Set up autolock on {}", "autolock")
 _COPIES = _setting("Change the number of copies", "copies")
 _DISKS = _node_action("Change the disks of {}", "disks")
-_DOCTOR = _command("Examine the node", "doctor")
+_DRILL = _action("Run a drill", "drill")
 _FILES = _action("Open Files, to change a folder's copies", "view_keys")
 _HELD = _command("Show what the vault keeps", "held")
 _REMOVE = _node_action("Remove {}", "remove_node")
 _SCRUB = _request("Scrub now", lambda client, _: client.start_scrub())
 _START = _node_action("Start {}", "start", only_local=True)
+_START_ABSENT = (_START, start_them)
 _SYNC = _action("Open Sync", "view_folders")
 _WEAK_FILES = _action("List the files", "view_repair")
 _WORKERS = _command("List the workers", "workers")
@@ -226,32 +342,38 @@ _TAKE_ADDRESS = _action("Let this machine take the address", "install_address", 
 _SHARING = _action("Open Sharing", "view_gateways")
 _MAKE_ROOM = (_FREE_SPACE, _DISKS, _ADD_NODE)
 
-# The other kinds pass by themselves, need hands on a machine, or have a procedure in emergencies.md.
+# The first step is what enter takes, so it destroys nothing. Any other error or warning leads to `_examine`.
 STEPS: Mapping[Kind, Sequence[Step]] = {
-    health.DATA_LOST: [_command("List the lost files", "lost")],
-    health.NO_MAJORITY: [_START, _DOCTOR],
-    health.NO_LEADER: [_DOCTOR],
-    health.DATA_UNREACHABLE: [_WEAK_FILES],
+    health.DATA_LOST: [
+        _command("List the lost files", "lost"),
+        _import,
+        _action("Store the originals again", "store"),
+        _variant("Give up the lost versions", lambda _: ("lost", "--give-up")),
+    ],
+    health.NO_MAJORITY: [*_START_ABSENT, new_addresses, go_on_without, restore_elsewhere, _examine],
+    health.NO_LEADER: [_examine, go_on_without],
+    health.DATA_UNREACHABLE: [start_them, _WEAK_FILES, _import, _DISKS],
     health.STORAGE_FAILED: [_DISKS, _replace, _REMOVE],
-    health.DISK_LOST: [_DISKS],
+    health.DISK_LOST: [_DISKS, _import],
     health.LOCKED: [_node_action("Unlock {}", "unlock"), _REMOVE],
-    health.FEW_NODES: [_add_missing, _COPIES],
-    health.FEW_NODES_FOR_FOLDER: [_add_missing, _FILES],
+    health.FEW_NODES: [_add_missing, _undo_drain, _COPIES],
+    health.FEW_NODES_FOR_FOLDER: [_add_missing, _undo_drain, _FILES],
     health.FEW_COPIES: [_WEAK_FILES],
     health.VAULTS_FULL: [_ADD_VAULT],
     LOCAL_NODE_FAILED: [_node_action("Read the log of {}", "node_log"), _START],
-    cluster.UNREACHABLE: [_START, _replace, _REMOVE],
-    cluster.REJECTED: [_replace, _REMOVE],
-    cluster.AWAY_TOO_LONG: [_replace, _REMOVE],
+    cluster.UNREACHABLE: [*_START_ABSENT, _replace, _REMOVE, new_addresses],
+    cluster.REJECTED: [_invite_again, _REMOVE],
+    cluster.AWAY_TOO_LONG: [start_them, _replace, _REMOVE],
     cluster.LOG_FULL: _MAKE_ROOM,
     cluster.DISK_CROWDED: _MAKE_ROOM,
     cluster.NODE_FULL: _MAKE_ROOM,
     cluster.NEARLY_FULL: _MAKE_ROOM,
     cluster.QUOTA_NEARLY_FULL: [_quota],
     cluster.QUOTA_HISTORY_LARGE: [_folder_history, _quota],
-    cluster.UPLOADS_REFUSED: [_quota, _room_in_cluster],
+    cluster.UPLOADS_REFUSED: [_quota, _room_in_cluster, _action("Open Files, to restore a version", "view_keys")],
+    cluster.SNAPSHOT_STUCK: [_ADD_VAULT],
     cluster.GC_PAUSED: [_command("Resume garbage collection")],
-    cluster.DRILL_FAILED: [_action("Run a drill", "drill")],
+    cluster.DRILL_FAILED: [_DRILL],
     cluster.BACKUP_OVERDUE: [
         _request(
             "Stop expecting this backup", lambda client, key: client.remove_expected_backup(key), "expect", "--remove"
@@ -261,11 +383,11 @@ STEPS: Mapping[Kind, Sequence[Step]] = {
     cluster.ADDRESS_UNHELD: [_TAKE_ADDRESS],
     cluster.ADDRESS_CONFLICT: [_SHARING],
     cluster.ADDRESS_MISMATCH: [_SHARING],
-    cluster.GATEWAY_OFFLINE: [_SHARING],
-    cluster.LINK_BROKEN: [_action("Show the connections", "view_peers"), _DOCTOR],
+    cluster.GATEWAY_OFFLINE: [start_them, _SHARING],
+    cluster.LINK_BROKEN: [_action("Show the connections", "view_peers"), _examine],
     cluster.FOLDER_WAITING: [_synced_folder],
     cluster.FOLDER_FAILING: [_synced_folder],
-    cluster.MOVE_INTERRUPTED: [_command("Finish the move")],
+    cluster.MOVE_INTERRUPTED: [_command("Finish the move"), _variant("Leave the files where they are", _given_up_move)],
     node.DATABASE_UNCHECKED: [_SCRUB],
     node.SCRUB_INCOMPLETE: [_SCRUB],
     node.DAMAGED_COPIES: [_SCRUB, _DISKS],
@@ -273,16 +395,38 @@ STEPS: Mapping[Kind, Sequence[Step]] = {
     node.TASK_FAILING: [_WORKERS],
     node.TASK_OVERDUE: [_WORKERS],
     node.GATEWAY_DOWN: [_SHARING],
-    node.GATEWAY_FROZEN: [_SHARING],
+    node.GATEWAY_FROZEN: [_SHARING, _restart],
     node.GATEWAY_CERTIFICATE: [_SHARING],
     node.WORKER_PAUSED: [_request("Resume the worker", lambda client, name: client.set_worker(name, "resume"))],
     node.PEER_BANNED: [_request("Lift the ban", lambda client, peer: client.allow_peer(peer))],
+    node.SECRET_MISSING: [start_them, _restore_secret],
+    node.CATALOG_MISSING: [start_them],
+    node.WITNESS_STOPPED: [
+        _variant(
+            "Take its vote", lambda problem: problem.nodes and ("layout", "set", "--no-witness", "--", problem.nodes[0])
+        ),
+        _ADD_WITNESS,
+    ],
+    node.WITNESS_FILLING: [start_them],
+    node.VAULT_ISOLATED: [start_them, restore_elsewhere],
+    node.CAPACITY_EXCEEDED: [_lower_capacity],
     node.KEY_FILE_UNUSABLE: [_AUTOLOCK],
     node.MASS_DELETION: [_HELD],
     node.HOLD_FULL: [_ADD_VAULT, _HELD],
     cluster.ALERT_UNDELIVERED: [_ALERTS],
     machine.NODE_LOCKED: [_action("Unlock this machine", "unlock")],
     machine.DISK_MISSING: [_DISKS],
+    machine.DISK_TOO_SMALL: [_lower_capacity],
+    machine.CLOCK_SKEW: [_system("Sync the clock", "timedatectl", "set-ntp", "true")],
+    machine.MOUNT_FAILING: [
+        _service("Restart the node and its mounts", "restart"),
+        _with_subject("Unmount it", "unmount"),
+        _with_subject("End this mount permanently", "unmount", "--forget"),
+    ],
+    machine.QUEUE_STUCK: [
+        _action("Open Transfers", "view_transfers"),
+        _with_subject("Drop the job", "queue", "remove"),
+    ],
     machine.LOW_DISK_SPACE: _MAKE_ROOM,
     machine.SERVICE_FAILING: [_service("Show the service", "status"), _INSTALL_SERVICE],
     machine.SYNC_SERVICE_FAILING: [_SYNC, _INSTALL_SERVICE],
@@ -296,12 +440,14 @@ STEPS: Mapping[Kind, Sequence[Step]] = {
     suggestion.NO_AUTOLOCK: [_AUTOLOCK],
     suggestion.NO_KEEPER: [_ADD_NODE],
     suggestion.MIXED_RELEASES: [_upgrade, _action("Show each node's release", "view_nodes")],
-    suggestion.TWO_VOTERS: [_command("Let the vault vote"), _add("Add a witness", "witness")],
+    suggestion.TWO_VOTERS: [_command("Let the vault vote"), _ADD_WITNESS],
     suggestion.LONE_GATEWAY: [_action("Set the shared address", "shared_address", "gateways"), _TAKE_ADDRESS],
     suggestion.SHARED_MACHINE: [_command("Put them into one zone")],
-    suggestion.OFTEN_OFFLINE: [_command("Let it be offline for days"), _add("Add a witness", "witness")],
+    suggestion.OFTEN_OFFLINE: [_command("Let it be offline for days"), _ADD_WITNESS],
     suggestion.NO_PLACEMENT_GROUPS: [_command("Switch to placement groups")],
     suggestion.NO_COMPRESSION: [_setting("Turn on compression", "compress")],
     suggestion.FOLDER_SILENT: [_synced_folder],
+    suggestion.DRILL_IMPOSSIBLE: [_DRILL],
+    suggestion.SYNC_ENDS_AT_LOGOUT: [_keep_running],
     suggestion.NO_SERVICE: [_INSTALL_SERVICE],
 }

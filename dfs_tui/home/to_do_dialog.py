@@ -1,9 +1,9 @@
-"""The dialog "To do": all problems and suggestions of the cluster, with the whole text of the selected one."""
+"""The dialog "To do": all problems and suggestions, with the whole text of the selected one."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
@@ -12,11 +12,11 @@ from textual.binding import Binding, BindingType
 
 from dfs_core.client import problems_of
 from dfs_core.problems.dated_text import dated_text
-from dfs_core.problems.kinds import NEVER_MUTED, gravest_first
+from dfs_core.problems.kinds import NEVER_MUTED
 from dfs_core.problems.problem import ERROR, SUGGESTION, WARNING, Problem
-from dfs_core.util.shield import shield
 from dfs_tui.cluster.state import Connection
-from dfs_tui.home.problem_list import all_problems
+from dfs_tui.home.health import current_problems
+from dfs_tui.home.problem_list import causes_first
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, Tone, cell
 from dfs_tui.widgets.confirm_dialogs import Choice
@@ -47,7 +47,7 @@ class Item(NamedTuple):
 class ToDoDialog(ListDialog[Item]):
     """The list, which follows the cluster while it is open. Its result is the row whose remedy is to start.
 
-    `next_steps` returns the rows that follow the problems. `examine` returns the problems of this machine, or None.
+    `next_steps` returns the rows that follow the problems.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -63,8 +63,7 @@ class ToDoDialog(ListDialog[Item]):
         view_model: Callable[[], ViewModel],
         remedies: Callable[[Problem], Sequence[Choice]],
         next_steps: Callable[[], Sequence[Item]],
-        examine: Callable[[], Awaitable[list[Problem] | None]],
-        dismiss_kind: Callable[[str], Awaitable[object]],
+        dismiss_kind: Callable[[str], object],
         mute: Callable[[Problem], object],
     ) -> None:
         self._text = Lines("to-do-text")
@@ -74,22 +73,10 @@ class ToDoDialog(ListDialog[Item]):
         self._mute = mute
         self._remedies = remedies
         self._next_steps = next_steps
-        self._examine = examine
-        self._of_machine: list[Problem] = []
-        self._note = "checking this machine"
         self._problems: dict[str, Problem] = {}
         self._page = 0
 
     def on_mount(self) -> None:
-        self.show()
-        self.run_worker(self._check_machine(), exit_on_error=False)
-
-    async def _check_machine(self, after: Awaitable[object] | None = None) -> None:
-        if after is not None:
-            await shield(after)  # closing the dialog must not cancel it
-        found = await self._examine()
-        self._of_machine = found or []
-        self._note = "this machine was not checked" if found is None else ""
         self.show()
 
     def _item(self, row: str) -> Item | None:
@@ -116,7 +103,7 @@ class ToDoDialog(ListDialog[Item]):
 
     def action_dismiss_suggestion(self) -> None:
         if kind := self._dismissible_kind(self._view_model()):
-            self.run_worker(self._check_machine(after=self._dismiss_kind(kind)), exit_on_error=False)
+            self._dismiss_kind(kind)
 
     def _dismissible_kind(self, view_model: ViewModel) -> str:
         problem = self._problems.get(self.table.cursor_id)
@@ -144,12 +131,12 @@ class ToDoDialog(ListDialog[Item]):
         """Draw the current list."""
         view_model = self._view_model()
         is_live = view_model.view.connection is Connection.LIVE
-        problems = gravest_first([*all_problems(view_model.view), *self._of_machine])
+        problems = causes_first(current_problems(view_model))
         self._problems = _by_row([*problems, *(each.problem for each in self._next_steps())])
         empty = "There is nothing to do." if is_live else "The problems are unknown until a node answers."
         cells = partial(self._cells, wall_s=view_model.wall_s)
         self.table.set_rows(list(self._problems), cells, empty=[cell(empty, "dim")])
-        note = view_model.age_note or self._note
+        note = view_model.age_note or view_model.machine_note * is_live
         self.set_frame_title(self.box, f"{self.heading} {self.glyphs.dot} {note}" if note else self.heading)
         self.box.border_subtitle = self._key_hints(view_model)
         self._show_text()

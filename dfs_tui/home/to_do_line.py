@@ -32,16 +32,20 @@ class ToDoLine(Lines, can_focus=True):
         self.action_open()
 
 
-def to_do_text(view_model: ViewModel) -> Cell:
+def count_problems(view_model: ViewModel) -> int:
+    """Return the number of errors and warnings in the list."""
+    return sum(each.severity != SUGGESTION for each in current_problems(view_model))
+
+
+def to_do_text(view_model: ViewModel, *, has_enter: bool = False) -> Cell:
     """Return the line. The lines above it name the problems, so it names only a suggestion."""
-    start: Cell = (("C", "accent"), (" To do: ", ""))
-    if view_model.view.connection is not Connection.LIVE:
-        return (*start, ("unknown until a node answers", "dim"))
-    listed = current_problems(view_model)
-    suggestions = [each for each in listed if each.severity == SUGGESTION]
-    if problems := len(listed) - len(suggestions):
+    start: Cell = (("enter/C" if has_enter else "C", "accent"), (" To do: ", ""))
+    suggestions = [each for each in current_problems(view_model) if each.severity == SUGGESTION]
+    if problems := count_problems(view_model):
         more = f", {fmt.plural(len(suggestions), 'suggestion')}" if suggestions else ""
         return (*start, (fmt.plural(problems, "problem"), "warn"), (more, "dim"))
+    if view_model.view.connection is not Connection.LIVE:
+        return (*start, ("unknown until a node answers", "dim"))
     if is_for_practice(view_model.view):
         return (*start, ("this cluster is for practice; create or join a real one", "dim"))
     if suggestions:

@@ -47,6 +47,8 @@ class MachineActions(Controller):
 
         `replaced` is the id of the node whose place the new one takes.
         """
+        if self.app.to_do.divert_without_majority("add a machine"):
+            return
         if role == "node" and self.bridge.view.can_run_nodes and not self.app.read_only:
             self.app.nodes.open_add(NewNode())
             return

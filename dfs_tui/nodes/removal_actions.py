@@ -110,7 +110,7 @@ class RemovalActions(Controller):
 
     def ask_remove(self, rows: Sequence[NodeRow]) -> None:
         """Ask to confirm the removal of the first node in `rows`. Once it is removed, continue with the next."""
-        if rows:
+        if rows and not self.app.to_do.divert_without_majority(f"remove {names_of(rows)}"):
             self.run(self._preview_removal(self.bridge, rows[0], rows[1:]), "preview", "preview", exclusive=True)
 
     async def _preview_removal(self, bridge: Bridge, row: NodeRow, rest: Sequence[NodeRow]) -> None:

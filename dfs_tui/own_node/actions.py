@@ -40,10 +40,15 @@ class OwnNodeActions(Controller):
     """The controller for an attached node of this machine. `NodeActions` passes S and l on if it `is_selected`."""
 
     @property
+    def is_attached(self) -> bool:
+        """Whether the dashboard is attached to a node of this machine."""
+        return bool(self.bridge.view.attached) and is_path(self.app.clusters.location)
+
+    @property
     def is_selected(self) -> bool:
         """Whether the attached node is on this machine, and either does not answer or is under the cursor."""
         view = self.bridge.view
-        if not view.attached or not is_path(self.app.clusters.location):
+        if not self.is_attached:
             return False
         if view.connection is not Connection.LIVE or view.reference is None:
             return True
@@ -58,6 +63,10 @@ class OwnNodeActions(Controller):
 
     def open_log(self) -> None:
         self.run(self._with_node(self._show_log), "log")
+
+    def work_on(self, work: Callable[[Path], Coroutine[Any, Any, None]]) -> None:
+        """Run `work` with the node's data directory in the background, and show its error."""
+        self.run(self._with_node(work), "node")
 
     async def _with_node(self, work: Callable[[Path], Coroutine[Any, Any, None]]) -> None:
         try:

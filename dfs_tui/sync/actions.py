@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
@@ -35,6 +35,12 @@ if TYPE_CHECKING:
 SHOWN_S, TAB_S, HIDDEN_S = 1.0, 5.0, 30.0
 
 
+def _states(known: Sequence[FolderWithState] | str | None) -> set[tuple[str, str]]:
+    """Return the path and state of the folders that are a problem of this machine."""
+    folders = () if known is None or isinstance(known, str) else known
+    return {(one.folder.path, one.state.state) for one in folders if one.state.state in ("waits", "trouble", "stopped")}
+
+
 class SyncedFolders(Controller):
     """The controller of the Sync view. The list of folders belongs to this machine, whichever cluster is shown."""
 
@@ -65,6 +71,8 @@ class SyncedFolders(Controller):
         if not self.app.is_drawn:
             return
         if known != self.pane.known:
+            if _states(known) != _states(self.pane.known):
+                self.app.machine_check.check_soon()
             self.pane.known = known
             self.app.draw_soon()
         folders = () if isinstance(known, str) else known

@@ -22,6 +22,7 @@ from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import Clock
 from dfs_tui.cluster.state import Connection
+from dfs_tui.home import machine_check
 from dfs_tui.widgets.answers import Question
 from dfs_tui.widgets.cells import UNICODE
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
@@ -245,8 +246,9 @@ async def dashboard(
     if state is not None:
         app.preferences.load(state)
     no_timer = mock.patch.multiple(app_module, PUMP_S=NEVER_S)
+    no_check = mock.patch.object(machine_check, "FIRST_S", NEVER_S)  # the machine may have problems, such as a tmpfs
     no_refresh = mock.patch.object(DfsApp, "refresh_now", lambda _: None)  # no redraws that the test did not trigger
-    with no_timer, no_refresh, nullcontext() if paints else unpainted():
+    with no_timer, no_check, no_refresh, nullcontext() if paints else unpainted():
         async with app.run_test(size=size) as pilot:
             drive = Drive(app, pilot, clock, cluster)
             await pilot.pause()

@@ -286,6 +286,20 @@ def _restart_node(managed: Service) -> int:
     return code
 
 
+@service_command.command()
+@_service_options
+def stop(system: bool, unit: str, unit_dir: Path | None) -> int:
+    """Stop the node's service, until 'dfs-core service restart' or the next boot."""
+    managed = _existing_service(unit, system, unit_dir)
+    if not managed.is_installed():
+        raise InvalidInput(_no_service_text(managed))
+    if managed.system and not unit_dir:
+        service_setup.check_root()
+    managed.stop()
+    out(f"the service {managed.name} was stopped")
+    return 0
+
+
 def _with_repair(managed: Service, missing: str) -> str:
     return with_advice(missing, REPAIR_SERVICE(install=_install_command(managed)))
 

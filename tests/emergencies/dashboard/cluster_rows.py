@@ -1,19 +1,95 @@
-"""The rows in which this machine's node runs, and others have failed."""
+"""The rows in which this machine's node runs, and the cluster is in trouble."""
 
+from tests.emergencies.dashboard.screen import MENU
 from tests.emergencies.dashboard.table import cluster, row
 
 
-@row("A machine is dead")
-def a_dead_machine(site, dashboard):
-    desk, attic, _ = cluster(site, "full", "full")
-    attic.crash()
-    screen = dashboard(desk)
-    screen.sees("attic is down")
-    screen.to_do("attic")
-    screen.choose("Add a machine", r"\(\*\) full")
+def start_them(screen, *machines):
+    """Press only enter, and switch on the machines that the screen names."""
+    screen.sees("enter/C To do")
+    screen.enter("enter: Start")
+    screen.enter(MENU)
+    screen.enter(f"Switch on {' and '.join(each.name for each in machines)},")
     screen.enter()
-    site.machine("new").join(screen.invitation())
+    for machine in machines:
+        machine.start()
+
+
+def add_machine(screen, machine):
+    """Go on from the choice of the role."""
+    screen.sees(r"\(\*\) full")
+    screen.enter()
+    machine.join(screen.invitation())
+
+
+@row("running", "A machine is unreachable", "A machine is dead")
+def a_machine_is_off_and_later_dead(site, dashboard):
+    desk, attic, _ = cluster(site, "full", "full")
+    screen = dashboard(desk)
+    attic.crash()
+    screen.sees("attic is down")
+    start_them(screen, attic)
+    screen.sees_no_problem()
+
+    attic.crash()
+    screen.to_do("attic is offline")
+    screen.choose("Add a machine", "full")
+    add_machine(screen, site.machine("new"))
     screen.sees("It holds its share")
-    screen.enter("Remove attic")
+    screen.enter(r"Remove attic\?")
     screen.type("attic", "Removed attic")
+    return screen
+
+
+@row("A node exits because its disk is failing", "`health` reports LOST")
+def a_failing_disk_has_the_only_copies(site, dashboard):
+    desk, _, cellar = cluster(site, "full", "full", copies=1)
+    cellar.crash()
+    old_disk = cellar.data_dir.rename(site.folder / "old")
+    for path in old_disk.glob("*.sqlite"):
+        path.write_bytes(b"damaged")
+    screen = dashboard(desk)
+    screen.to_do("cellar is offline")
+    screen.choose("Remove cellar", "cellar cannot be removed yet")
+    screen.press("f", "This is forced")
+    screen.type("cellar", "Removed cellar")
+    screen.press("1", "LOST")
+    screen.to_do("no copy anywhere")
+    screen.choose("Import an old disk", "The data directory of a former node")
+    screen.type(str(old_disk), "recovery import")
+    screen.enter()
+    screen.comes_back("every file can be read")
+    return screen
+
+
+@row("All machines have new addresses and cannot find each other")
+def all_machines_have_moved(site, dashboard):
+    desk, attic = machines = cluster(site, "full")
+    for machine in machines:
+        machine.stop()
+    for machine in machines:
+        machine.address = machine.environment["DFS_LISTEN"] = site.free_address()
+        machine.start()
+    screen = dashboard(desk)
+    screen.to_do("too few nodes can be reached")
+    screen.choose("Enter new addresses", f"This node is at {desk.address}")
+    screen.type(attic.address)
+    return screen
+
+
+@row("A file cannot be decrypted although its chunks are there (`SealBroken`)")
+def no_node_has_the_newest_secret(site, dashboard):
+    (desk,) = cluster(site)
+    desk.run("cp -a node/secrets old-secrets && dfs-core rotate")
+    sheet = desk.run("dfs-core recovery confirm > /dev/null && dfs-core recovery show 2> /dev/null")
+    desk.store("newer")
+    desk.stop()
+    desk.run("rm -r node/secrets && mv old-secrets node/secrets")
+    desk.start()
+    assert not desk.reads("newer")
+    screen = dashboard(desk)
+    screen.to_do("no full node has version", "The dashboard stops desk")
+    screen.press("y", "paste the recovery sheet")
+    screen.press(f"{sheet}\n\x04")
+    screen.comes_back("the secrets are restored")
     return screen

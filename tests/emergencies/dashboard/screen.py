@@ -31,6 +31,9 @@ class Screen:
         print(f"{time.strftime('%X')} {self.machine.name} shows {pattern!r}:\n{self.terminal.text}")
         return re.search(pattern, self.text)
 
+    def sees_no_problem(self) -> None:
+        self.sees(r"HEALTHY .* To do: (\d+ suggestion|the cluster reports no problem)")
+
     def press(self, key: str, then: str = "") -> None:
         """Read the screen for a moment, press a key, and wait for the pattern `then`."""
         self._read()

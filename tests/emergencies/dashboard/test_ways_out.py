@@ -31,7 +31,8 @@ def test_the_screen_leads_out(site, row):
             return screen
 
         screen = row(site, dashboard)
-        screen.press("1", r"HEALTHY .* To do: (\d+ suggestion|the cluster reports no problem)")
+        screen.press("1")
+        screen.sees_no_problem()
         assert b"Internal error" not in screen.terminal.raw
     assert site.stored
     for key in site.stored:
