@@ -28,7 +28,8 @@ import pytest_asyncio
 
 from dfs_core.cli.main import main
 from dfs_core.client import Client
-from dfs_core.encoding.control_messages import EventRecorded, FileMoved, RetrieveFile
+from dfs_core.encoding.control_messages import CopyKey, EventRecorded, FileMoved, RetrieveFile
+from dfs_core.encoding.folder_move_messages import CopyKeys, KeysCopied
 from dfs_core.encoding.message_base import Message
 from dfs_core.errors import PeerUnreachable
 from dfs_core.limits import CHUNK_BYTES_MIN, GIB, MIB
@@ -343,6 +344,8 @@ class World:
             if meanwhile := self.meanwhile.pop(type(request), None):
                 await meanwhile()
             answer = self.answers.get(type(request))
+            if isinstance(request, CopyKeys) and CopyKey in {*self.answers, *self.held, *self.meanwhile}:
+                answer = KeysCopied([None] * len(request.copies))  # so that each file meets the fault
             if callable(answer):
                 answer = answer(request)
             if answer:

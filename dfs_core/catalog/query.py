@@ -910,11 +910,13 @@ class CatalogReader:
                 return {}
             return dict(connection.execute("SELECT path, copies FROM folder_copies ORDER BY path"))
 
-    def has_own_copies(self, path: str) -> bool:
-        """Return whether a number of copies is set for exactly this key or folder."""
+    def with_own_copies(self, paths: Iterable[str]) -> set[str]:
+        """Return those of `paths` for which a number of copies is set, and not only inherited."""
         with self._borrowed() as connection:
+            if not counter(connection, "folder_copies"):
+                return set()
             query = "SELECT 1 FROM folder_copies WHERE path = ?"
-            return bool(counter(connection, "folder_copies") and connection.execute(query, (path,)).fetchone())
+            return {path for path in paths if connection.execute(query, (path,)).fetchone()}
 
     def versions_below(self, folder: str, page_size: int = LIST_PAGE_MAX) -> Iterator[Version]:
         """Yield the current versions in `folder` and its subfolders. Each page is read in a transaction of its own."""

@@ -1,9 +1,12 @@
-"""Requests that begin and end the move or copy of a whole folder. The client then sends one `CopyKey` for each file."""
+"""Requests that begin and end the move or copy of a whole folder, and that move or copy its files in between."""
 
 from __future__ import annotations
 
-from dfs_core.encoding.control_messages import WatchStarted
-from dfs_core.encoding.message_base import ClientRequest, Done
+from dfs_core.encoding.control_messages import CopyKey, FileStored, WatchStarted
+from dfs_core.encoding.message_base import ClientRequest, Done, Message
+from dfs_core.limits import METADATA_OPS_IN_FLIGHT
+
+COPIES_PER_REQUEST_MAX = METADATA_OPS_IN_FLIGHT
 
 
 class PrepareFolderCopy(ClientRequest, frozen=True, tag="prepare_folder_copy"):
@@ -49,3 +52,19 @@ class EndFolderMove(ClientRequest, frozen=True, tag="end_folder_move"):
     idempotent = True
     right = "store"
     protocol = 11
+
+
+class KeysCopied(Message, frozen=True, tag="keys_copied"):
+    """The response to CopyKeys, in request order. None means that nothing was changed: send that request alone."""
+
+    stored: list[FileStored | None]
+    protocol = 18
+
+
+class CopyKeys(ClientRequest, frozen=True, tag="copy_keys"):
+    """A request for up to COPIES_PER_REQUEST_MAX copies or moves, each of which is committed on its own."""
+
+    copies: list[CopyKey]
+    reply = KeysCopied
+    right = "store"
+    protocol = 18

@@ -21,6 +21,7 @@ from dfs_core.encoding.control_messages import (
     RemoveKeys,
     StatKey,
 )
+from dfs_core.encoding.folder_move_messages import CopyKeys, KeysCopied
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.space_messages import AnswerForClient, FreeSpace, MeasureSpace
 from dfs_core.encoding.trash_messages import ListDeleted, PlanRemoval
@@ -60,6 +61,9 @@ class Forwarding:
     async def forward(self, exchange: Exchange) -> bool:
         """Respond with the leader's answer and return True, or return False if this node must handle the request."""
         consensus, peers, request = self._context.consensus, self._context.peers, exchange.request
+        if isinstance(request, CopyKeys) and self._is_stalled():  # the client sends each alone, which any leader knows
+            await exchange.respond(KeysCopied([None] * len(request.copies)))
+            return True
         if not isinstance(request, FORWARDED) or not self._is_stalled() or not self._may_do_everything(exchange):
             return False
         if (leader := consensus.leader) is None or consensus.leads or not peers.supports(leader, AnswerForClient):

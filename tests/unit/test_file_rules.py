@@ -111,6 +111,10 @@ class Case:
     async def batch(self):
         return await self.client.store_files(SmallFile(self.key, os.urandom(16), 0, 0, self.content))
 
+    async def move_in_batch(self):
+        missing = self.client.move(f"{self.src}/missing", f"{self.box}/missing")
+        return await asyncio.gather(self.client.move(self.source, self.key), missing, return_exceptions=True)
+
     async def multipart(self):
         upload = re.search(rb"<UploadId>(\w+)", (await self.send("POST", f"/{self.key}?uploads"))[2])[1].decode()
         await self.send("PUT", f"/{self.key}?uploadId={upload}&partNumber=1", self.content)
@@ -178,6 +182,7 @@ WAYS = [
     ("copy", "S3", "", lambda c: c.send("PUT", f"/{c.key}", headers={"x-amz-copy-source": c.source})),
     ("copy", "drive", "", lambda c: c.drive("COPY", c.source, to=c.key)),
     ("move", "client", "", lambda c: c.client.move(c.source, c.key)),
+    ("move", "batch", "CopyKeys", Case.move_in_batch),
     ("move", "mv -r", "", command("mv -r {c.src} {c.box}")),
     ("move", "fsspec", "", lambda c: c.fsspec(lambda files: files.mv(f"{c.src}/", c.box, recursive=True))),
     ("move", "dashboard", "", in_dashboard(moves=True)),

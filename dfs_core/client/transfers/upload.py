@@ -64,7 +64,7 @@ def new_upload_id() -> bytes:
 Progress = Callable[[int], None]  # called with the number of bytes transferred so far
 _REDIAL_FIRST_S = 0.05
 _REDIAL_MAX_S = 1.0
-_WHOLE_UPLOAD_TIMEOUT_S = 30 * 86400.0  # covers a whole upload, which the node may reject at any time
+WHOLE_UPLOAD_TIMEOUT_S = 30 * 86400.0  # covers a whole upload, which the node may reject at any time
 
 
 class OutcomeQueries(Protocol):
@@ -114,7 +114,7 @@ async def run_transfer(
             raise
         if not end_sent():
             raise not_stored(request.key, error) from error
-        return await _settle(request, error, client)
+        return await settle_request(request, error, client)
     except DfsError as error:
         await exchange.reset(error)
         raise
@@ -165,7 +165,7 @@ class _Transfer:
                     sent += len(held_back)
                     self._progress(sent)
                     if refusal is None:
-                        refusal = asyncio.create_task(_read_reply(exchange, timeout_s=_WHOLE_UPLOAD_TIMEOUT_S))
+                        refusal = asyncio.create_task(_read_reply(exchange, timeout_s=WHOLE_UPLOAD_TIMEOUT_S))
                     elif refusal.done():  # the node rejected the upload early, for example because a disk is full
                         return refusal.result()
                     await asyncio.sleep(0)  # after a refusal, `send` no longer waits, and the source may not either
@@ -230,16 +230,18 @@ async def derive(link: Link, request: ComposeFile | CopyKey, client: OutcomeQuer
     node reported the outcome in time.
     """
     try:
-        reply = await link.call(request, timeout_s=_WHOLE_UPLOAD_TIMEOUT_S)
+        reply = await link.call(request, timeout_s=WHOLE_UPLOAD_TIMEOUT_S)
     except PeerError as error:
         if not is_own_link_error(error, link):
             raise
-        return await _settle(request, error, client)
+        return await settle_request(request, error, client)
     assert isinstance(reply, FileStored)
     return reply
 
 
-async def _settle(request: StoreFile | ComposeFile | CopyKey, lost: PeerError, client: OutcomeQueries) -> FileStored:
+async def settle_request(
+    request: StoreFile | ComposeFile | CopyKey, lost: PeerError, client: OutcomeQueries
+) -> FileStored:
     """Find out whether a request that creates a version succeeded, after its connection was lost.
 
     Retries until a node replies, and returns the result if the version was committed. Otherwise the cluster makes sure

@@ -47,9 +47,10 @@ class TargetCopies:
         found = await self._inline.run(catalog.copies_for, keys) if catalog is not None else [0] * len(keys)
         return [copies or default for copies in found]
 
-    async def has_own_number(self, path: str) -> bool:
-        """Return whether a number of copies is set for exactly this key or folder."""
-        return (catalog := self._catalog()) is not None and await self._inline.run(catalog.has_own_copies, path)
+    async def with_own_number(self, paths: Sequence[str]) -> set[str]:
+        """Return those of `paths` for which a number of copies is set, and not only inherited."""
+        catalog = self._catalog()
+        return set() if catalog is None else await self._inline.run(catalog.with_own_copies, paths)
 
     async def for_keys(self, keys: Sequence[str]) -> int:
         """Return the target number of copies for a batch of new files: the highest among `keys`.

@@ -67,6 +67,31 @@ class _PendingPage(NamedTuple):
     recount: Callable[[], Awaitable[int]]
 
 
+def copy_request(source: OpenVersion, target: str, version_id: VersionId, *, move: bool, expects: int) -> UploadRequest:
+    """Return the request for a copy of `source`. See `FileCopier.copy` for the arguments."""
+    version = source.version
+    return UploadRequest(
+        target,
+        version_id,
+        version.size,
+        version.mtime_ns,
+        version.mode,
+        expects=expects,
+        attributes=lambda: source.head.attributes,
+        source=version,
+        moved_from=version.key if move else "",
+    )
+
+
+def with_source(request: UploadRequest, commit: Commit) -> Commit:
+    """Return the commit of a `copy_request`, with the source that the catalog must check, and remove for a move."""
+    source = request.source
+    assert source is not None
+    return msgspec.structs.replace(
+        commit, source_key=source.key, source_version=source.number, moves=bool(request.moved_from)
+    )
+
+
 class FileCopier:
     """Creates new versions from the chunks of existing ones, for copying, moving and composing files."""
 
@@ -92,26 +117,10 @@ class FileCopier:
         Raises Refused if the source version no longer exists or, for a move, is no longer current. Other errors are
         those of `FileWriter.store`.
         """
-        version = source.version
-        request = UploadRequest(
-            target,
-            version_id,
-            version.size,
-            version.mtime_ns,
-            version.mode,
-            attributes=lambda: source.head.attributes,
-            source=version,
-            moved_from=version.key if move else "",
-        )
-
-        def with_source(commit: Commit) -> Commit:
-            return msgspec.structs.replace(
-                commit, source_key=version.key, source_version=version.number, moves=move, expects=expects
-            )
-
+        request = copy_request(source, target, version_id, move=move, expects=expects)
         if not (move and is_hidden(target)):  # that is a conditional deletion
             await self._admit_pages([source])
-        return await self._commit(request, source.head, [source], with_source)
+        return await self._commit(request, source.head, [source], partial(with_source, request))
 
     async def compose(self, request: UploadRequest, sources: Sequence[OpenVersion], progress: Progress) -> FileStored:
         """Commit a new version whose content is the concatenation of `sources`.

@@ -113,7 +113,7 @@ class FolderMovesApi:
 
         The number is then removed from `source`. A move to a hidden key is a deletion, and is ignored.
         """
-        if is_hidden(target) or not await self._writer.chunks.target_copies.has_own_number(source):
+        if is_hidden(target) or not await self._writer.chunks.target_copies.with_own_number([source]):
             yield
             return
         numbers = await asyncio.to_thread(self._numbers)

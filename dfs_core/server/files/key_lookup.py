@@ -30,7 +30,7 @@ class Lookup:
 
     def __init__(self, log: LogProgress, reader: FileReader) -> None:
         self._log, self._reader = log, reader
-        self._currents_for_change = Batcher(self._find_currents_for_change, concurrency=METADATA_OPS_IN_FLIGHT)
+        self._currents_for_change = Batcher(self.find_currents_for_change, concurrency=METADATA_OPS_IN_FLIGHT)
 
     async def find(self, key: str, content_hash: str = "", version: int = 0) -> OpenVersion:
         """Find a version by `content_hash` if that is given, otherwise by `key` and `version` (0 means the current
@@ -68,11 +68,10 @@ class Lookup:
         await catch_up_or_fail(self._log)
         return await self._find(key, version, stale=False)
 
-    async def _find_currents_for_change(self, keys: Sequence[str]) -> list[OpenVersion | DfsError]:
+    async def find_currents_for_change(self, keys: Sequence[str]) -> list[OpenVersion | DfsError]:
         """Find the current version of each key, never a stale one. For a key that fails, the list contains the error.
 
-        Concurrent requests, such as those of a folder move, are batched so that they share one catch-up with the log
-        and one query.
+        The keys share one catch-up with the log and one query.
         """
         await catch_up_or_fail(self._log)
         return await self._open_currents(keys, stale=False)

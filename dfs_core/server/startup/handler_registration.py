@@ -7,8 +7,10 @@ from functools import partial
 
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
+from dfs_core.replication.files.batch_copier import BatchCopier
 from dfs_core.replication.files.version_operations import FileRepairer, KeyRemover
 from dfs_core.server.api.access_keys import AccessApi
+from dfs_core.server.api.batch_copies import BatchCopiesApi
 from dfs_core.server.api.delta_uploads import BasesApi
 from dfs_core.server.api.file_transfers import FilesApi
 from dfs_core.server.api.folder_moves import FolderMovesApi
@@ -143,6 +145,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             buckets=buckets,
             renames=renames,
         ),
+        BatchCopiesApi(lookup, BatchCopier(reader, writer), levels),
         S3Api(
             context,
             lookup=lookup,

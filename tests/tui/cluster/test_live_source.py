@@ -20,6 +20,7 @@ from dfs_core.encoding.control_messages import (
     StoreFiles,
     StoreFileWith,
 )
+from dfs_core.encoding.folder_move_messages import CopyKeys
 from dfs_core.limits import MIB
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import events
@@ -137,6 +138,9 @@ async def test_changes_to_many_files_continue_after_a_lost_link(world):
         assert notes(bridge)[-1].startswith("Moved 5 files")
         assert not world.answers
         assert not world.changes
+        world.requests.clear()
+        await bridge.files.move_or_copy({key: (f"{key}.moved", [f"{key}.moved"]) for key in keys}, moves=True)
+        assert (len(world.asked(CopyKeys)), world.asked(CopyKey)) == (1, []), "the files share a request"
 
 
 async def test_the_undo_of_a_deletion_says_that_the_file_has_been_purged(world):

@@ -12,7 +12,7 @@ import pytest
 from dfs_core.client import FileVersion, MemberChange, NotEnoughCopies, PeerUnreachable, Refused
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.encoding.control_messages import CopyKey
-from dfs_core.encoding.folder_move_messages import EndFolderMove, PrepareFolderCopy
+from dfs_core.encoding.folder_move_messages import CopyKeys, EndFolderMove, PrepareFolderCopy
 from dfs_core.errors import PeerTooOld
 from dfs_core.limits import MIB
 from dfs_core.model.ids import FOLDER_PART
@@ -203,7 +203,8 @@ async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(w
     assert not (await sync()).notes
     with_deleted_files = {"k/edited": 4, "k/films": 1}
     assert await numbers(world) == {"k/tax": 4, "k/tax/2024": 5, "k/new": 4} | with_deleted_files
-    moved = {request.source.removeprefix(world.key("k/taxes/")) for request in world.asked(CopyKey) if request.move}
+    requests = [*world.asked(CopyKey), *(each for batch in world.asked(CopyKeys) for each in batch.copies)]
+    moved = {request.source.removeprefix(world.key("k/taxes/")) for request in requests if request.move}
     assert moved >= {"2024/a", "b", "empty", "2024/later/‛folder"}, "nothing of the folder counts as deleted"
     assert not (await sync()).acts
     (folder / "tax/b").rename(folder / "b")

@@ -11,6 +11,7 @@ import pytest
 
 from dfs_core.encoding.admin_messages import MarkKeyRemoved
 from dfs_core.encoding.control_messages import CopyKey, ListLevel, RemoveKeys
+from dfs_core.encoding.folder_move_messages import CopyKeys
 from dfs_core.errors import NoMajority
 from dfs_core.gateway import server
 from dfs_core.gateway.drive import files, locks, responses
@@ -197,6 +198,7 @@ async def test_names_that_other_programs_have_stored_are_usable_and_symlinks_are
         await world.client.store(f"{box}/d/{name}", b"1")
     await world.client.store(f"{box}/d/link", b"target", mode=stat.S_IFLNK | 0o777)
     assert await dav.status("MOVE", f"{box}/d", to=f"{box}/e") == 201
+    assert (len(world.asked(CopyKeys)), world.asked(CopyKey)) == (1, []), "the files share a request"
     assert (await dav("PROPFIND", f"{box}/e", depth="1")).paths == [f"/{box}/e/{name}" for name in names]
     assert [await dav.status("GET", f"{box}/e/{name}") for name in (*names, "link")] == [200] * 4 + [404]
     assert await world.client.retrieve(f"{box}/e/link") == b"target"
