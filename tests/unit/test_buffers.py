@@ -55,7 +55,7 @@ async def test_a_short_upload_shows_no_earlier_content():
         assert bytes(section.buffer) == content.ljust(2 * MIB, b"\0")
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="direct I/O is used only on Linux")
+@pytest.mark.needs("O_DIRECT")
 def test_a_forked_child_shares_no_page_of_a_buffer_and_can_still_use_it():
     program = """if True:
         import os

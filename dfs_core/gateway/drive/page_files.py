@@ -1,6 +1,6 @@
 """Serve the files of the page, which need no login.
 
-Their URLs contain a hash of them all, so a browser keeps them for good, and asks only for "/" again. That names the
+Their URLs contain a hash of them all, so a browser keeps them indefinitely, and asks only for "/" again. That names the
 current hash, and every module, so that a first visit does not discover the imports one level at a time.
 """
 
@@ -28,7 +28,7 @@ _STATIC_TYPES = {
 }
 _INDEX = "index.html"
 _URL = re.compile(r"/\.page/(?:(?P<hash>[0-9a-f]{16})/)?(?P<name>[^/]+)")
-_FOR_GOOD = {"cache-control": "max-age=31536000, immutable"}
+_IMMUTABLE = {"cache-control": "max-age=31536000, immutable"}
 
 
 class StaticFiles:
@@ -53,21 +53,21 @@ class StaticFiles:
         if request.method not in ("GET", "HEAD"):
             return None
         if url == "/" and self._index:
-            return self._send(request, _INDEX, self._index, is_for_good=False)
+            return self._send(request, _INDEX, self._index, is_immutable=False)
         found = _URL.fullmatch(url)
         if found is None or found["name"] not in self._files:
             return None
         # Another hash comes from a page that another release has served, during an upgrade or at a shared address.
-        return self._send(request, found["name"], self._files[found["name"]], is_for_good=found["hash"] == self._hash)
+        return self._send(request, found["name"], self._files[found["name"]], is_immutable=found["hash"] == self._hash)
 
-    def _send(self, request: web.BaseRequest, name: str, content: bytes, *, is_for_good: bool) -> web.Response:
+    def _send(self, request: web.BaseRequest, name: str, content: bytes, *, is_immutable: bool) -> web.Response:
         headers = PROTECTION | {
             CSP: _PAGE_POLICY,
             "content-type": _STATIC_TYPES[_extension(name)],
             "etag": f'W/"{self._hash}"',  # weak, because the compressed file has the same
         }
-        if is_for_good:
-            headers |= _FOR_GOOD
+        if is_immutable:
+            headers |= _IMMUTABLE
         if matches(request.headers.get("if-none-match", ""), self._hash):
             return web.Response(status=304, headers=headers)
         return compressed(request, web.Response(headers=headers, body=content))
