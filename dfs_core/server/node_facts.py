@@ -7,7 +7,8 @@ without a comment is explained in `NodeReport` or `NodeStatus`. The defaults are
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+
+import msgspec
 
 from dfs_core.encoding.control_messages import Load, RunningDrive, WatchedFolder
 from dfs_core.encoding.peer_messages import Met, OperatorSeen
@@ -16,7 +17,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.replication.snapshot_pointers import SavedPointers
 
 
-class ProcessFacts(NamedTuple):
+class ProcessFacts(msgspec.Struct, frozen=True):
     """The facts of `Node`: its life cycle, and what it observes on its machine."""
 
     state: str
@@ -27,7 +28,7 @@ class ProcessFacts(NamedTuple):
     address_state: str
 
 
-class ChunkFacts(NamedTuple):
+class ChunkFacts(msgspec.Struct, frozen=True):
     """The facts of `ChunkService`."""
 
     stored_bytes: int
@@ -39,7 +40,7 @@ class ChunkFacts(NamedTuple):
     crowded: bool
 
 
-class ClientFacts(NamedTuple):
+class ClientFacts(msgspec.Struct, frozen=True):
     """The facts of `ClientRegistry`."""
 
     gateways: list[str]
@@ -48,7 +49,7 @@ class ClientFacts(NamedTuple):
     waiting: list[str]
 
 
-class HoldFacts(NamedTuple):
+class HoldFacts(msgspec.Struct, frozen=True):
     """The facts of `VaultHold`."""
 
     hold_s: float = -1.0  # the length of the deletion hold, or -1 if there is none
@@ -56,7 +57,7 @@ class HoldFacts(NamedTuple):
     restore_points: int = 0
 
 
-class LogFacts(NamedTuple):
+class LogFacts(msgspec.Struct, frozen=True):
     """The facts of a node's copy of the Raft log: of `LogReplica`, `WitnessRole` or `CatalogRenewal`."""
 
     voters: Sequence[bytes] = ()
@@ -70,14 +71,14 @@ class LogFacts(NamedTuple):
     awaited_index: int = 0  # on a node that has lost its catalog, the log index that a new one must reach
 
 
-class AutolockFacts(NamedTuple):
+class AutolockFacts(msgspec.Struct, frozen=True):
     """The facts of `Keeper` and of the data directory's key slots."""
 
     setup: AutolockSetup | None
     unlock_refusals: list[UnlockRefusal]
 
 
-class NodeFacts(NamedTuple):
+class NodeFacts(msgspec.Struct, frozen=True):
     """The records of the parts that any node can have. `status/full_node_facts.py` has those of a full node."""
 
     process: ProcessFacts
