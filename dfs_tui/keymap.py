@@ -259,6 +259,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("sort", "o", "Sort", "choose the column to sort by; or click a heading", _SORTED, 30),
         ReadAction("reverse", "O", "Reverse", "reverse the order", _SORTED),
         ReadAction("copy", "y", "Clipboard", "copy this row's name, hash or command to the clipboard", hint=50),
+        ReadAction("text", "", "Copied text", "show what you copied from a list as plain text, to select it"),
     ),
     *_group(
         "Views",

@@ -1,7 +1,6 @@
 """Menu items for copying the values of a row to the clipboard. The id of each item is the text to copy.
 
-The text is sent to the terminal encoded (OSC 52), so control characters in it have no effect. Names in commands are
-shell-quoted.
+Names in commands are shell-quoted.
 """
 
 from __future__ import annotations

@@ -88,6 +88,7 @@ COMMANDS: tuple[CommandSpec, ...] = (  # descriptions have at most 40 characters
     CommandSpec("clusters", "clusters [/FILTER]", "list all clusters; enter opens one"),
     CommandSpec("freeze", "freeze", "freeze the screen, or resume"),
     CommandSpec("copy", "copy", "copy the selected row, or a part of it"),
+    CommandSpec("text", "text", "show what you copied, to select it"),
     CommandSpec("undo", "undo", "undo the last deletion, move or copy"),
     CommandSpec("redo", "redo", "redo what was undone"),
     CommandSpec("guide", "guide", "restart the first-minute guide"),

@@ -107,6 +107,7 @@ from dfs_tui.widgets.fields import DropInput, FilterLine
 from dfs_tui.widgets.format import sentence
 from dfs_tui.widgets.input_events import ActionRequested, CursorMoved, FilterTyped, HeadingClicked, RowChosen
 from dfs_tui.widgets.screen_diff import ScreenDiff
+from dfs_tui.widgets.system_clipboard import SystemClipboard
 from dfs_tui.widgets.table import NAVIGATION_KEYS, VirtualTable
 from dfs_tui.widgets.text_lines import Hints, Lines, Tabs
 
@@ -144,6 +145,7 @@ class DfsApp(BaseApp):
             self.add_line_filter(NearestColours())
         self.screen_diff = ScreenDiff()
         self.clear_images: Callable[[], None] = lambda: None  # clears images drawn with a terminal graphics protocol
+        self._system_clipboard = SystemClipboard()
         self.bridge = bridge
         self.glyphs = glyphs
         self.read_only = False
@@ -448,6 +450,13 @@ class DfsApp(BaseApp):
         if isinstance(self.screen, Dialog):
             self.screen.hide_secrets()
         return super().export_screenshot(title=title, simplify=simplify)
+
+    def copy_to_clipboard(self, text: str) -> None:
+        """Copy `text` through the terminal (OSC 52), and with the programs of the desktop and of tmux."""
+        text = text.encode("utf-8", "replace").decode()  # file names may not be valid UTF-8
+        super().copy_to_clipboard(text)
+        if not self.is_web:  # the browser may be on another machine
+            self._system_clipboard.copy(text)
 
     # -- actions
 

@@ -25,6 +25,7 @@ from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
 from dfs_tui.widgets.fields import FilterLine
 from dfs_tui.widgets.filter import Ordering, example, parse_rows
+from dfs_tui.widgets.plain_text import show_plain_text
 from dfs_tui.widgets.row_marks import NOUNS, Marks
 from dfs_tui.widgets.table import VirtualTable
 
@@ -49,6 +50,7 @@ class ListActions(Controller):
     def prepare(self) -> None:
         self._filtered: VirtualTable | None = None  # the table whose filter is being typed
         self._everywhere = False  # whether that filter searches all folders of the Files view
+        self._copied = ""
 
     # -- marks
 
@@ -304,7 +306,7 @@ class ListActions(Controller):
         elif self.app.view_name != "cluster":
             self.app.enter("cluster")
 
-    # -- copying to the clipboard of the terminal (OSC 52)
+    # -- copying to the clipboard
 
     def do_copy(self) -> None:
         if self.app.list_name == MACHINE:
@@ -351,6 +353,17 @@ class ListActions(Controller):
 
     def copy_text(self, text: str) -> None:
         if text:
-            self.app.copy_to_clipboard(text.encode("utf-8", "replace").decode())  # file names may not be valid UTF-8
+            self.app.copy_to_clipboard(text)
+            self._copied = text
             shown = fmt.clip(fmt.printable(text.replace("\n", " ")), 60, self.glyphs.ellipsis)
-            self.show_message(f"Copied {shown} (if the terminal allows clipboard access)")
+            self.show_message(f"Copied {shown} (if you cannot paste it, type :text)")
+
+    def do_text(self) -> None:
+        if self._copied:
+            self.show_text(self._copied)
+        else:
+            self.show_message("Nothing has been copied from a list yet.", Level.WARNING)
+
+    def show_text(self, text: str) -> None:
+        """Show `text`, which is no secret, so that the user can select it."""
+        self.run(show_plain_text(self.app, text, has_secrets=False), "text", "text", exclusive=True)

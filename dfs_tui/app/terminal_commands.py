@@ -129,7 +129,8 @@ class TerminalCommands(Controller):
         if command.machine or not self.can_hand_over:
             where = f"Run this in a terminal on {command.machine or os.uname().nodename}:"
             copy = Answer("Copy the command", partial(self.app.lists.copy_text, line), harmless=True)
-            self.confirm(title, [*lines, "", where, shown], copy)
+            select = Answer("Text to select", partial(self.app.lists.show_text, line), harmless=True)
+            self.confirm(title, [*lines, "", where, shown], copy, select)
             return
 
         async def run() -> None:

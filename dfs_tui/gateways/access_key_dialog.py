@@ -15,6 +15,7 @@ from dfs_tui.widgets.cells import Glyphs, cell
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.form_dialog import FormDialog
 from dfs_tui.widgets.format import printable
+from dfs_tui.widgets.plain_text import IF_PASTE_FAILS, TEXT_KEY
 from dfs_tui.widgets.text_lines import Lines
 
 
@@ -56,15 +57,18 @@ class AccessKeyDialog(FormDialog[Permission, CreatedKey]):
         return None
 
     def on_key(self, event: events.Key) -> None:
-        if self.outcome is None or event.key not in ("i", "c", "s"):
+        if self.outcome is None or event.key not in ("i", "c", "s", "t"):
             return
         event.stop()
+        key = self.outcome.key
         if event.key == "s":
             self._hidden = False
+        elif event.key == "t":
+            self.show_as_text(f"access key id\n{key.access_key_id}", f"secret access key\n{key.secret_access_key}")
         else:
-            is_id, key = event.key == "i", self.outcome.key
+            is_id = event.key == "i"
             self.app.copy_to_clipboard(key.access_key_id if is_id else key.secret_access_key)
-            self._copied = f"Copied the {'id' if is_id else 'secret'}, if the terminal allows clipboard access."
+            self._copied = f"Copied the {'id' if is_id else 'secret'}. {IF_PASTE_FAILS}"
         self.draw()
 
     def draw(self) -> None:
@@ -89,5 +93,5 @@ class AccessKeyDialog(FormDialog[Permission, CreatedKey]):
         if grants := created.grants:  # only one, so that the secret stays on a small screen
             more = f" The log of your actions (@) has {len(grants) - 1} more." * (len(grants) > 1)
             notes.insert(1, cell(f"Note: {grants[0]}.{more}", "warn"))
-        buttons = self.buttons([("i", "Copy the id"), ("c", "Copy the secret"), ("esc", "Close")])
+        buttons = self.buttons([("i", "Copy the id"), ("c", "Copy the secret"), TEXT_KEY, ("esc", "Close")])
         self._text.set_lines([*lines, *secret, (), *self.paragraphs(notes, width), buttons])

@@ -25,6 +25,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.form_dialog import FormDialog
+from dfs_tui.widgets.plain_text import TEXT_KEY
 from dfs_tui.widgets.qr_code import QrCode, code_within, size_of
 from dfs_tui.widgets.text_lines import Lines
 
@@ -170,18 +171,21 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     # -- the login
 
     def on_key(self, event: events.Key) -> None:
-        if self.outcome is None or event.key not in ("c", "l", "s", "tab"):
+        if self.outcome is None or event.key not in ("c", "l", "s", "t", "tab"):
             return
         event.stop()
         event.prevent_default()
         self._copied = ""
         if event.key == "s":
             self._hidden = False
+        elif event.key == "t":
+            secret = [f"secret\n{self.outcome.created.key.secret_access_key}"] * self.outcome.is_new
+            self.show_as_text(f"link\n{self._link}", *secret)
         elif event.key == "tab":
             self._shows_authority = not self._shows_authority and bool(self.outcome.drive.fingerprint)
         elif event.key == "l" or self.outcome.is_new:
             self.app.copy_to_clipboard(self._link if event.key == "l" else self.outcome.created.key.secret_access_key)
-            self._copied = "Copied, if the terminal allows it."
+            self._copied = "Copied."
         self.draw()
 
     def _draw_login(self, login: DeviceLogin) -> None:
@@ -223,6 +227,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
             cell(self._copied, "dim"),
             self.buttons([("l", "Copy the link")]),
             *[self.buttons([("c", "Copy the secret")])] * login.is_new,
+            self.buttons([TEXT_KEY]),
             self.buttons([*[("tab", "Certificate")] * bool(login.drive.fingerprint), ("esc", "Close")]),
         ]
 

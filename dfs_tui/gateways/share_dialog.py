@@ -22,7 +22,7 @@ from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.dialog import MARGIN
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.form_dialog import FormDialog
-from dfs_tui.widgets.plain_text import show_plain_text
+from dfs_tui.widgets.plain_text import IF_PASTE_FAILS, TEXT_KEY
 from dfs_tui.widgets.qr_code import Code, QrCode, code_within, size_of
 from dfs_tui.widgets.text_lines import Lines
 
@@ -164,8 +164,7 @@ class ShareDialog(FormDialog[Audience, SharedLink]):
             self._hidden = False
             self.draw()
         elif event.key == "t":
-            if not self.app.is_web:
-                self.run_worker(show_plain_text(self.app, self.outcome.url), exclusive=True, exit_on_error=False)
+            self.show_as_text(self.outcome.url)
         else:
             self._only_code = not self._only_code
             self.draw()
@@ -176,16 +175,15 @@ class ShareDialog(FormDialog[Audience, SharedLink]):
         shown = [cell("hidden for a screenshot: press s", "dim")] if self._hidden else unbroken(link.url, width)
         above = [*shown, (), *terms(link.route, link.expires_s, width)]
         above += self._warnings(link.route, width)
-        below = self.paragraphs([cell("The link was copied, if the terminal allows clipboard access.", "dim")], width)
+        below = self.paragraphs([cell(f"The link was copied. {IF_PASTE_FAILS}", "dim")], width)
         alone = self._code_within(link.url, self.app.size.height - _BORDER)
         code = self._code_within(link.url, self.app.size.height - _BORDER - _PADDING - len(above) - len(below) - 1)
         only_code = self._only_code and bool(alone) and not code
         if not alone and not self._hidden:
             below += self._why_no_code(link.url)
         shows_code = [("q", "QR code")] if alone and not code else []
-        shows_text = [] if fits or self.app.is_web else [("t", "Text to select")]
         self._above.set_lines(above)
-        self._below.set_lines([*below, self.buttons([("c", "Copy again"), *shows_text, *shows_code, ("esc", "Close")])])
+        self._below.set_lines([*below, self.buttons([("c", "Copy again"), TEXT_KEY, *shows_code, ("esc", "Close")])])
         self._above.display = self._below.display = not only_code
         self._frame.styles.padding = (0, 0) if only_code else (1, 2)
         self._frame.styles.width = max(size_of(alone)[0] + _BORDER, 76) if only_code else width + MARGIN

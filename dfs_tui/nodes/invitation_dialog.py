@@ -14,7 +14,7 @@ from dfs_tui.nodes.role_dialog import ROLES
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.dialog import Dialog, Prose
-from dfs_tui.widgets.plain_text import show_plain_text
+from dfs_tui.widgets.plain_text import IF_PASTE_FAILS, TEXT_KEY
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
@@ -107,9 +107,8 @@ class InvitationDialog(Dialog[list[str]]):
             self._draw()
 
     def action_show_text(self) -> None:
-        if self._invitation is not None and not self.app.is_web:
-            work = show_plain_text(self.app, self._invitation.command, self._invitation.line)
-            self.run_worker(work, group="text", exclusive=True, exit_on_error=False)
+        if self._invitation is not None:
+            self.show_as_text(self._invitation.command, self._invitation.line)
 
     def hide_secrets(self) -> None:
         self._is_hidden = True
@@ -129,9 +128,8 @@ class InvitationDialog(Dialog[list[str]]):
             self._text.set_lines(progress_lines(self._progress, self.glyphs))
             self._below.set_lines(["", self._status(), self.buttons([*remove, close])])
         else:
-            select = [] if self.app.is_web else [("t", "Text to select")]
             self._text.set_lines(self._instructions(self._invitation))
-            self._below.set_lines(["", self._status(), self.buttons([("c", "Copy the invitation"), *select, close])])
+            self._below.set_lines(["", self._status(), self.buttons([("c", "Copy the invitation"), TEXT_KEY, close])])
 
     def _instructions(self, invitation: Invitation) -> list[str | Cell]:
         line = HIDDEN if self._is_hidden else fmt.printable(invitation.line)
@@ -155,5 +153,5 @@ class InvitationDialog(Dialog[list[str]]):
             return ()
         if self._progress.nodes:
             return cell("You can close this dialog: Home also shows the progress.", "dim")
-        copied = " Copied, if the terminal allows it." if self._is_copied else ""
+        copied = f" Copied. {IF_PASTE_FAILS}" if self._is_copied else ""
         return (f"{self.glyphs.starting} Waiting for the machine ...", "accent"), (copied, "dim")

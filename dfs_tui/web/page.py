@@ -24,6 +24,7 @@ html, body { margin: 0; height: 100%; background: #11151c; color: #cdd3de; font-
 .said { position: fixed; inset: 0; display: flex; align-items: center; justify-content: center; text-align: center; }
 body.-first-byte .opening, .over { display: none; }
 body.-closed .over { display: flex; background: #11151cdd; z-index: 9; }
+dialog, textarea { background: inherit; color: inherit; font: inherit; } textarea { width: 70vw; height: 14em; }
 form { width: 24rem; margin: 20vh auto; } input, button { font: inherit; padding: .4rem; width: 100%; margin: .3rem 0; }
 """
 
@@ -43,7 +44,16 @@ addEventListener("drop", async (event) => {
   }
 });
 const open = window.open.bind(window);
+const plain = document.getElementById("plain");
+const plainText = plain.querySelector("textarea");
+plain.addEventListener("close", () => (plainText.value = ""));  // it may be a secret
 window.open = (url, target) => {
+  if (url.startsWith("text:")) {
+    plainText.value = decodeURIComponent(url.slice("text:".length));
+    plain.showModal();
+    plainText.select();
+    return null;
+  }
   const wanted = new URL(url, location.href);
   if (wanted.origin === location.origin && wanted.pathname.startsWith("/download/")) {
     const link = document.createElement("a");
@@ -85,6 +95,8 @@ def terminal_page(title: str, nonce: str) -> str:
 <div class="said opening">Opening the dashboard ...</div>
 <div class="said over"><div>The dashboard has ended.<br>Reload this page to open it again.</div></div>
 <div id="terminal" class="textual-terminal" data-font-size="15"></div>
+<dialog id="plain"><p>Select and copy the text, then press esc to go back.</p>
+<textarea readonly aria-label="Text to select"></textarea></dialog>
 <script nonce="{nonce}">{_SCRIPT}</script>
 <script src="static/js/textual.js"></script>
 </body></html>

@@ -28,6 +28,7 @@ from dfs_tui.textual_internals.accessors import painted_lines
 from dfs_tui.textual_internals.modal_screen import BaseModalScreen
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell, wrap_cell
+from dfs_tui.widgets.plain_text import show_plain_text
 from dfs_tui.widgets.text_lines import Lines
 
 
@@ -167,6 +168,10 @@ class Dialog(BaseModalScreen[Result], Generic[Result]):
     def set_frame_title(self, frame: Container, title: str) -> None:
         """Change the title of the frame."""
         frame.border_title = Content(fmt.clip_middle(fmt.printable(title), 64, self.glyphs.ellipsis))
+
+    def show_as_text(self, *texts: str) -> None:
+        """Show `texts`, which may be secret, outside of all frames, so that the user can select them."""
+        self.run_worker(show_plain_text(self.app, *texts), group="text", exclusive=True, exit_on_error=False)
 
     def hide_secrets(self) -> None:
         """Hide any secrets that the dialog shows. Called before a screenshot is saved."""

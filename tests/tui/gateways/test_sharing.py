@@ -4,6 +4,7 @@ import asyncio
 import re
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
+from unittest import mock
 
 import aiohttp
 import pytest
@@ -47,6 +48,17 @@ def _network_is_loopback(monkeypatch):
 async def fetch(url):
     async with aiohttp.request("GET", URL(url, encoded=True)) as response:
         return await response.read()
+
+
+async def plain_text(drive):
+    """Return the lines that the open dialog shows for selecting."""
+    assert "t Text to select" in drive.text
+    with mock.patch("dfs_tui.widgets.plain_text.lent_terminal") as lent:
+        terminal = lent.return_value.__enter__.return_value
+        terminal.wait_for_enter = mock.AsyncMock()
+        await drive.press("t")
+    assert lent.call_args.kwargs == {"has_secrets": True}
+    return terminal.write.call_args.args[0].partition("Select and copy")[0].strip().splitlines()
 
 
 async def test_a_temporary_link_ends_with_its_gateway(own_world):
@@ -188,6 +200,7 @@ async def test_an_existing_key_gets_a_new_code_for_the_address_of_a_proxy(own_wo
         await drive.press("l", "c")
         assert is_valid(drive.app.clipboard.removeprefix("https://a.org/#login="), key, LINK)
         assert key.secret_access_key[:20] not in drive.text
+        assert await plain_text(drive) == ["link", drive.app.clipboard]
 
 
 async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_the_dialog(own_world):
@@ -214,6 +227,7 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
         await drive.press("enter", "c")
         assert secret in drive.text
         assert drive.app.clipboard == secret
+        assert secret in await plain_text(drive)
         assert secret not in drive.app.export_screenshot()
         await drive.press("escape")
         await drive.sees("objects only")
@@ -261,7 +275,8 @@ async def test_a_long_link_is_on_one_line_or_can_be_shown_without_frames(own_wor
         await drive.sees("a long name")
         await drive.press("L", "up", "enter")
         await drive.sees("The link was copied")
-        assert (drive.app.clipboard in drive.text, "t Text to select" in drive.text) == (width == 120, width == 80)
+        assert (drive.app.clipboard in drive.text) == (width == 120)
+        assert await plain_text(drive) == [drive.app.clipboard]
 
 
 @pytest.mark.slow
