@@ -1,4 +1,4 @@
-"""The dialog Settings. Its rows are whatever the node lists, so a new setting needs no code here."""
+"""The dialog Settings. Its rows are whatever the node lists."""
 
 from __future__ import annotations
 
@@ -7,10 +7,11 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client.texts.setting_preview import SettingPreview, preview_setting
-from dfs_core.client.texts.setting_text import expected_input, format_value
+from dfs_core.client.texts.setting_text import expected_input
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.settings.fetched_list_dialog import FetchedListDialog
 from dfs_tui.settings.tasks import change_setting
+from dfs_tui.settings.titles import TITLE_WIDTH, shown_value, title_of
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, Column, Row, cell
 from dfs_tui.widgets.format import printable, sentence
@@ -21,10 +22,10 @@ if TYPE_CHECKING:
     from dfs_tui.cluster.controller_base import Controller
 
 _COLUMNS = (
-    Column("setting", "SETTING", 17),
+    Column("setting", "SETTING", TITLE_WIDTH),
     Column("value", "VALUE", 12),
     Column("default", "DEFAULT", 12),
-    Column("means", "MEANS", 10, flex=1, priority=1),
+    Column("name", "NAME IN COMMANDS", 17, priority=1),
 )
 _VALUE_CHARS_MAX = 40
 
@@ -37,7 +38,7 @@ class _Change(NamedTuple):
 class SettingsDialog(FetchedListDialog):
     """The settings of the cluster. Enter asks for a new value, and previews it."""
 
-    width_max = 156
+    width_max = 98
 
     def __init__(self, controller: Controller, selected: str) -> None:
         super().__init__("Settings of the cluster", _COLUMNS, controller.bridge, controller.glyphs)
@@ -54,7 +55,7 @@ class SettingsDialog(FetchedListDialog):
         return {each.name: _cells(each) for each in found.settings}
 
     def details(self, row: str) -> list[Cell]:
-        lines = [cell(sentence(self._settings[row].means))]
+        lines = [cell(printable(f"{row}: {self._settings[row].means}."))]
         if self._is_stale:
             lines.append(cell("No majority has confirmed these values, so they may be out of date.", "warn"))
         return lines
@@ -67,12 +68,18 @@ class SettingsDialog(FetchedListDialog):
         text = [
             sentence(setting.means),
             "",
-            f"It is {format_value(row, setting.value)} now; the default is {format_value(row, setting.default)}.",
+            f"It is {shown_value(row, setting.value)} now; the default is {shown_value(row, setting.default)}.",
             f"Type {expected_input(row)}. If data would move or be deleted, you get a preview first.",
         ]
         verb = "Show the command" if self._read_only else "Change it"
         prompt: ValueDialog[_Change] = ValueDialog(
-            row, text, partial(self._preview, row), self.glyphs, label="value", verb=verb, max_length=_VALUE_CHARS_MAX
+            title_of(row),
+            text,
+            partial(self._preview, row),
+            self.glyphs,
+            label="value",
+            verb=verb,
+            max_length=_VALUE_CHARS_MAX,
         )
         self._controller.ask(prompt, self._confirm)
 
@@ -107,8 +114,8 @@ class SettingsDialog(FetchedListDialog):
 
 def _cells(setting: SettingEntry) -> Row:
     return {
-        "setting": cell(printable(setting.name), "strong"),
-        "value": cell(format_value(setting.name, setting.value), "" if setting.value == setting.default else "accent"),
-        "default": cell(format_value(setting.name, setting.default), "dim"),
-        "means": cell(printable(setting.means), "dim"),
+        "setting": cell(printable(title_of(setting.name)), "strong"),
+        "value": cell(shown_value(setting.name, setting.value), "" if setting.value == setting.default else "accent"),
+        "default": cell(shown_value(setting.name, setting.default), "dim"),
+        "name": cell(printable(setting.name), "dim"),
     }

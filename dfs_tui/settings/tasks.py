@@ -9,11 +9,11 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client.texts.mute_text import describe_mute
-from dfs_core.client.texts.setting_text import format_with_unit
 from dfs_core.client.texts.timespec import parse_duration
 from dfs_core.util.format import shell_line, shell_word, short_id
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.settings.titles import shown_value
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, Receiver, RememberedFolder
@@ -30,7 +30,7 @@ class Report(NamedTuple):
 async def change_setting(bridge: Bridge, name: str, value: int, typed: str) -> Report:
     async def change(client: Client) -> str:
         await client.change_setting(name, value)
-        return f"{name} is now {format_with_unit(name, value)}"
+        return f"{name} is now {shown_value(name, value)}"
 
     return await _tracked(bridge, f"dfs-core settings {shell_line([name, typed])}", f"Changing {name} failed", change)
 

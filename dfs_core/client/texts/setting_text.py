@@ -30,14 +30,14 @@ def parse_value(name: str, text: str) -> int:
     if displayed := re.fullmatch(r"([0-9]+|[1-9][0-9]{0,2}(?:,[0-9]{3})+)(?: ?([a-z]+))?", text):
         number = int(displayed[1].replace(",", ""))
         unit = displayed[2]
-        if unit is None:
+        if unit is None or (unit == "ms" and is_duration(name)):
             return number
         if number and is_duration(name) and unit in _UNITS_MS:
             return number * _UNITS_MS[unit]
     if is_duration(name):
         return int(parse_duration(text) * 1000)
     if is_size(name):
-        return parse_size(text)
+        return parse_size(text.removesuffix("/s") if name.endswith("_s") else text)
     raise InvalidInput(f"{name} must be a whole number, not {text!r}")
 
 

@@ -2,7 +2,9 @@
 
 import pytest
 
+from dfs_core.client.texts.setting_text import parse_value
 from dfs_core.model.settings import SETTINGS
+from dfs_tui.settings.titles import TITLES, shown_value
 from tests.support.virtual_time import advance
 from tests.tui.real_node import dashboard_of, dialog_text
 
@@ -14,17 +16,29 @@ async def value_of(world, name):
 async def test_every_setting_is_explained_and_a_refused_value_can_be_corrected(own_world):
     async with dashboard_of(own_world) as drive:
         await drive.command("settings")
-        await drive.sees("unlock_from")
-        for setting in SETTINGS.values():
-            assert setting.means[1:] in dialog_text(drive)
+        await drive.sees("same-network")
+        assert "…" not in "".join(line[2:-2] for line in drive.text.splitlines()[2:-2])
+        assert "Speed limit of repairs, for each node 0 (no limit)" in " ".join(drive.text.split())
+        for name, setting in SETTINGS.items():
+            assert TITLES[name] in drive.text
+            assert f"{name}: {setting.means}" in dialog_text(drive)
             await drive.press("down")
         await drive.press("enter")
         await drive.enter("any")
         await drive.sees("must be same-network or anywhere")
         await drive.enter("where")
         await drive.sees("unlock_from is now anywhere")
-        assert "unlock_from anywhere same-network" in " ".join(drive.text.split())
+        assert "asks from anywhere same-network" in " ".join(drive.text.split())
         assert await value_of(own_world, "unlock_from") == 1
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "shown"),
+    [("repair_bytes_s", 80 << 20, "80.0 MiB/s"), ("grace_ms", 0, "0 ms"), ("out_ms", 1500, "1,500 ms")],
+)
+def test_a_value_has_a_unit_and_can_be_typed_as_it_is_shown(name, value, shown):
+    assert shown_value(name, value) == shown
+    assert parse_value(name, shown) == value
 
 
 @pytest.mark.parametrize("name", ["copies", "history_versions"])
@@ -39,7 +53,7 @@ async def test_a_loss_has_the_preview_of_the_command_and_needs_consent(own_world
     assert "--yes" in refusal
     async with dashboard_of(own_world) as drive:
         drive.app.cluster_settings.open(name)
-        await drive.sees("unlock_from")
+        await drive.sees("same-network")
         await drive.press("enter")
         await drive.enter("1")
         await drive.sees(f"Reduce {name} to 1?")
@@ -57,7 +71,7 @@ async def test_read_only_shows_the_preview_and_the_command(own_world):
     await own_world.client.change_setting("copies", 1)
     async with dashboard_of(own_world, read_only=True) as drive:
         await drive.command("settings")
-        await drive.sees("unlock_from")
+        await drive.sees("same-network")
         await drive.press("enter")
         await drive.enter("2")
         await drive.sees("$ dfs-core settings copies 2")
