@@ -65,7 +65,7 @@ class Commands(Controller):
         The function reads the current data on every call, because the cluster's keys may change while the user types.
         """
         return lambda text: [
-            *(self._actions(text) if palette else ()),
+            *(self._actions(text) if palette or text.strip() else ()),
             *command_parser.completions(text, self._completion_sources()),
         ]
 

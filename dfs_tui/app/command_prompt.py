@@ -1,13 +1,14 @@
 """The command line dialog: an input field above a list of completions.
 
-Tab completes, up and down select, and enter runs the command. The palette (ctrl+p) is the same dialog, but also lists
-all actions of the keymap and searches their descriptions. An invalid command stays in the field, with the error below
-it.
+Tab completes, up and down select, and enter runs the command. An invalid command stays in the field, with the error
+below it. The list also has the actions that match the text: after the commands, or before them in the palette (ctrl+p).
+In the command line, enter takes the first action only if the text is no command and begins none.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import ClassVar
 
@@ -30,6 +31,19 @@ _COMMANDS = (Column("line", "", 26, flex=4), Column("text", "", 40, flex=3, prio
 _ACTIONS = (Column("line", "", 26, flex=1), Column("text", "", 40, flex=9, priority=1))  # long texts, short names
 Offers = Callable[[str], Sequence[CommandCompletion]]
 Paths = Callable[[str], Awaitable[Sequence[CommandCompletion]]]
+
+
+def _is_action(offer: CommandCompletion) -> bool:
+    return offer.line.startswith("!")
+
+
+def _commands_first(text: str, offers: Sequence[CommandCompletion]) -> list[CommandCompletion]:
+    """Return `offers` with the actions last. If enter would run `text` as a command, no action is on top."""
+    ordered = sorted(offers, key=_is_action)
+    if ordered and _is_action(ordered[0]):
+        with suppress(InvalidCommand):
+            ordered.insert(0, CommandCompletion(text.strip(), parse_command(text).spec.text))
+    return ordered
 
 
 class PromptDialog(Dialog[str]):
@@ -116,6 +130,9 @@ class PromptDialog(Dialog[str]):
             self._show(text, [*self._offers(text), *found])
 
     def _show(self, text: str, offers: Sequence[CommandCompletion]) -> None:
+        if not self._palette:
+            offers = _commands_first(text, offers)
+            self._chosen = bool(offers) and _is_action(offers[0])
         self._offered = text
         self._shown = {offer.line: offer for offer in offers}
         self._table.set_rows(list(self._shown), self._cells, empty=self._empty_text(text))
@@ -128,19 +145,19 @@ class PromptDialog(Dialog[str]):
 
     def _cells(self, row: str) -> Row:
         offer = self._shown[row]
-        shown = offer.line.partition(" ")[2] if offer.line.startswith("!") else offer.line
+        shown = offer.line.partition(" ")[2] if _is_action(offer) else offer.line
         shown = offer.shown or shown
         return {"line": cell(fmt.printable(shown), "accent"), "text": cell(offer.text, "dim")}
 
     def action_complete(self) -> None:
         """Insert the common prefix of all completions, or the selected completion if that prefix adds nothing."""
-        plain = [offer for offer in self._shown.values() if not offer.line.startswith("!")]
+        plain = [offer for offer in self._shown.values() if not _is_action(offer)]
         fill = common_prefix(plain)
         if len(plain) == 1:
             fill = plain[0].line + ("" if plain[0].line.rstrip("'").endswith("/") else " ")  # a folder may continue
         elif len(fill) <= len(self._field.value.strip()) and self._chosen and self._table.cursor_id:
             offer = self._shown[self._table.cursor_id]
-            fill = "" if offer.line.startswith("!") else f"{offer.line} "
+            fill = "" if _is_action(offer) else f"{offer.line} "
         if fill and fill != self._field.value and len(fill) >= len(self._field.value.rstrip()):
             self._set_line(fill)
 

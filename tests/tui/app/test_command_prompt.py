@@ -1,5 +1,7 @@
 """The command line as a dialog."""
 
+import pytest
+
 from dfs_tui.app.command_parser import CompletionSources, completions
 from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.widgets.cells import UNICODE
@@ -47,3 +49,20 @@ async def test_a_click_runs_its_row_even_if_the_list_has_changed_since():
         table.post_message(click)
         await dialog.press("z")
         assert dialog.app.answers == ["!kill"]
+
+
+@pytest.mark.slow
+async def test_the_command_line_finds_the_actions_of_the_palette_and_still_prefers_a_command(drive):
+    for word in ("disk", "autolock", "doctor", "drill", "S3", "remove node"):
+        found = []
+        for key in ("ctrl+p", "colon"):
+            await drive.press(key)
+            await drive.type(word)
+            found.append([row for row in drive.app.screen.query_one(VirtualTable).ids if row.startswith("!")])
+            await drive.press("escape")
+        assert found[0] == found[1] != [], word
+    await drive.command("doctor")
+    assert "dfs-core doctor" in drive.text
+    await drive.press("escape")
+    await drive.command("remove node")
+    assert drive.app.view_name == "keys", "remove is the command for files"
