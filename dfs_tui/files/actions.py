@@ -215,9 +215,10 @@ class KeyActions(Controller):
         current = wanted.chosen.get(path, 0)
         inherited = wanted.of(path.rpartition("/")[0])
         most = max(COPIES_OFFERED, current)
-        items = [MenuItem("0", "Default", f"as many as the parent folder: {inherited}")]
+        items = [MenuItem("0", "Default", f"as many as the parent folder: {inherited}", key="0")]
         for number in range(1, most + 1):
-            items.append(MenuItem(str(number), fmt.plural(number, "copy", "copies"), survival(number)))
+            key = str(number) if number < 10 else ""
+            items.append(MenuItem(str(number), fmt.plural(number, "copy", "copies"), survival(number), key=key))
         menu = MenuDialog(f"Copies of {row}", items, self.glyphs, chosen=str(current))
         self.ask(menu, lambda chosen: self.run(self.choose_copies(path, int(chosen)), "copies"))
 

@@ -117,7 +117,7 @@ async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
         drive.app.keys.pane.table.select("photos/")
         await drive.act("Copies")
         await drive.sees("files survive the loss of one node")
-        await drive.choose("2 copies")
+        await drive.press("2")
         await drive.sees("Disk usage falls")
         assert not drive.cluster.copies_chosen
         await drive.press("y")
