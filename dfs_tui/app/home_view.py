@@ -1,8 +1,9 @@
 """The Home view (shortcut 1): health, the map of nodes, the newest files, transfers, traffic and events.
 
 The boxes form one grid, so that their frames line up. While the cluster recovers from the loss of a node, the timeline
-of the incident and the under-replicated files take the places of the events and the storage. The transfers always
-stay. In a large window, the files have a column of their own.
+of the incident and the under-replicated files take the places of the events and the storage. A low window has one row
+below the map: the transfers and the traffic, or the events while there is no transfer and no incident. In a large
+window, the files have a column of their own.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from dfs_tui.logs.render import HOME_LOG_COLUMNS, home_log_cells, log_empty
 from dfs_tui.logs.state import LogLine
 from dfs_tui.logs.timeline import TIMELINE_COLUMNS, Incident, incident_step_cells
 from dfs_tui.nodes.load_graphs import overload_summary
+from dfs_tui.nodes.render import leader_legend
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.repair.render import UNDER_REPLICATED_COLUMNS, UnderReplicatedKeys
 from dfs_tui.repair.view import list_under_replicated
@@ -37,14 +39,16 @@ from dfs_tui.transfers.render import TRANSFER_COLUMNS, counts, nothing_running, 
 from dfs_tui.transfers.state import in_order, summarise
 from dfs_tui.transfers.view import ACTIVITY_ROW, list_transfers, show_traffic
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import wrap_cell
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import BoxTitles, Lines
 
 LOG_LINES = 50
 TWO_COLUMNS_MIN = 76  # in a narrower pane, the map takes the whole width and the traffic is left out
-THREE_ROWS_MIN = 26  # a lower pane has no row for events and storage
+THREE_ROWS_MIN = 26  # a lower pane has only one row below the map
 LARGE_MIN = (160, 42)  # the size of a pane in which the files get a column of their own
 _FIGURES_HEIGHT = 8  # of the traffic and the storage in such a pane
+_TO_DO_LINES_MAX = 3
 _ROW_MIN = 4  # a frame, a heading and one row
 
 
@@ -137,12 +141,14 @@ class ClusterPane(Pane):
         has_storage = width >= TWO_COLUMNS_MIN and height >= THREE_ROWS_MIN
         problems = health_lines(view_model, width - 2, max(height // 6, 1), self._weakest, with_room=not has_storage)
         self.health.set_lines(problems)
-        self.to_do.set_lines([to_do_text(view_model, has_enter=self.enter_opens_to_do(view_model))])
+        text = to_do_text(view_model, has_enter=self.enter_opens_to_do(view_model))
+        to_do = wrap_cell(text, max(width - 2, 1))[:_TO_DO_LINES_MAX]
+        self.to_do.set_lines(to_do)
         for tone in ("warn", "bad"):
             self.health.set_class(health_tone(view_model) == tone, f"-{tone}")
         incident = view_model.incident
         weak = incident is not None and list_under_replicated(self.weak, self._weakest, view_model, counted=False)
-        self._arrange(view_model, max(len(problems), 1), weak=weak)
+        self._arrange(view_model, max(len(problems), 1), len(to_do), weak=weak)
         self._show_nodes(view_model)
         self.files.show(view_model)
         self._show_transfers(view_model)
@@ -155,16 +161,22 @@ class ClusterPane(Pane):
         elif self.events.display:
             self._show_events(view_model)
 
-    def _arrange(self, view_model: ViewModel, health_height: int, *, weak: bool) -> None:
+    def _arrange(self, view_model: ViewModel, health_height: int, to_do_height: int, *, weak: bool) -> None:
         """Choose the boxes that fit and the height of each row, and lay them out at once if that changes anything."""
         width, height = self.size
         three = height >= THREE_ROWS_MIN
-        boxes: list[Widget] = [self.table, self.files, self.transfers]
-        if width >= TWO_COLUMNS_MIN:
-            boxes += [self.traffic, *((self.events, self.weak if weak else self.storage) if three else ())]
         stacked = width < TWO_COLUMNS_MIN
+        boxes: list[Widget] = [self.table, self.files]
+        if stacked:
+            boxes.append(self.transfers)
+        elif three:
+            boxes += [self.transfers, self.traffic, self.events, self.weak if weak else self.storage]
+        elif view_model.transfers or view_model.incident is not None:
+            boxes += [self.transfers, self.traffic]
+        else:
+            boxes.append(self.events)
         large, nodes = width >= LARGE_MIN[0] and height >= LARGE_MIN[1], len(node_rows(view_model.view))
-        grid_height = height - health_height - 1  # for the line "To do"
+        grid_height = height - health_height - to_do_height
         rows = row_heights(grid_height, nodes, three=len(boxes) > 4)
         if large:
             boxes = [
@@ -177,7 +189,7 @@ class ClusterPane(Pane):
                 self.events,
             ]
             rows = large_row_heights(grid_height, nodes, transfers=bool(view_model.transfers))
-        if not height or (arrangement := (boxes, rows, health_height, stacked)) == self._arrangement:
+        if not height or (arrangement := (boxes, rows, health_height, to_do_height, stacked)) == self._arrangement:
             return
         self._arrangement = arrangement
         self._grid.sort_children(key=lambda box: boxes.index(box) if box in boxes else len(boxes))
@@ -185,9 +197,11 @@ class ClusterPane(Pane):
             box.display = box in boxes
         self._grid.set_class(stacked, "-stacked")
         self._grid.set_class(large, "-large")
+        self.events.set_class(not three, "-wide-row")
         self.files.set_class(large and not weak, "-whole")
         self._grid.styles.grid_rows = " ".join(map(str, rows))
         self.health.styles.height = health_height
+        self.to_do.styles.height = to_do_height
         self.lay_out()
 
     def _show_nodes(self, view_model: ViewModel) -> None:
@@ -197,7 +211,8 @@ class ClusterPane(Pane):
         connections = self.table.show(rows, view_model)
         # A healthy cluster names the overload in its line of health.
         full = overload_summary(rows) if live and health_tone(view_model) != "good" else ""
-        parts = [*filter(None, (full, connections * live))]
+        legend = leader_legend(view_model.glyphs) * any(row.leader for row in rows)
+        parts = [*filter(None, (full, connections * live, legend))]
         dot = f" {view_model.glyphs.dot} "
         while len(parts) > bool(full) and cell_len(dot.join(parts)) > self.table.size.width - 4:
             parts.pop()

@@ -7,6 +7,7 @@ describe a node, a connection or a kind of data. While Space is selected, the ta
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from textual import events
@@ -27,7 +28,15 @@ from dfs_tui.nodes.load_graphs import (
     overload_summary,
     running,
 )
-from dfs_tui.nodes.render import NODE_COLUMNS_WIDE, fit_names, node_cells, node_detail, nodes_empty, operator_lines
+from dfs_tui.nodes.render import (
+    NODE_COLUMNS_WIDE,
+    fit_names,
+    leader_legend,
+    node_cells,
+    node_detail,
+    nodes_empty,
+    operator_lines,
+)
 from dfs_tui.nodes.state import NAME_MAX, NodeRow, attention_first, node_rows, row_id, shared_disk_note
 from dfs_tui.nodes.table import NodeTable
 from dfs_tui.peers.render import PEER_COLUMNS, link_detail, link_graphs, reachability_lines
@@ -47,7 +56,7 @@ from dfs_tui.space.render import (
 )
 from dfs_tui.space.state import groups_in, with_inline_content
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Row, cell
+from dfs_tui.widgets.cells import Cell, Column, Row, cell
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import BoxTitles, Lines
 
@@ -56,6 +65,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 _PARTS = ("nodes", "peers", "repair", "space")  # in the order of the tab key
+_LOAD_COLUMNS = ("cpu", "memory", "disk")
 _FRAME = 2  # lines
 _BOX_MIN = _FRAME + 1
 _DETAIL_MIN, _DETAIL_FULL = 6, 14  # heights of the detail box, with its frame
@@ -194,7 +204,7 @@ class NodesPane(Pane):
         has_loads = part == "nodes" and size >= 0 and width >= _NARROW and len(machines(rows)) > 1 and loads >= 3
         loads = height_for(rows, loads) + _FRAME if has_loads else 0
         groups = min(self.groups.full_height + _FRAME, rest - band)
-        shown += [self.machines] * has_loads + self._boxes_below(rest - band - groups)
+        shown += [self.machines, self.detail] if has_loads else self._boxes_below(rest - band - groups)
 
         arrangement = (part, shown, top, band, repair, loads, groups, size)
         if not height or arrangement == self._arrangement:
@@ -205,6 +215,7 @@ class NodesPane(Pane):
         self._summaries.display = self.repair in shown or self.space in shown
         self.table.display, self._band.display, self._below.display = has_top, band > 0, size >= 0
         self._below.set_class(part == "space", "-stacked")
+        self._below.set_class(has_loads, "-no-graphs")
         for name, box in in_band.items():
             box.set_class(name == part, "-selected")
         heights = {self.table: top, self._band: band, self.repair: repair, self.machines: loads, self.groups: groups}
@@ -234,20 +245,28 @@ class NodesPane(Pane):
             return {"name": drawn["node"], ">used": drawn["state"]} if accounts else drawn
 
         marked = self.show_marks(self.table, view_model, rows)
-        self.table.set_columns(
-            ACCOUNT_COLUMNS if accounts else fit_names(NODE_COLUMNS_WIDE, [*rows.values()], NAME_MAX)
-        )
         self.table.set_nodes([*rows.values()], cells, nodes_empty(view_model))
         self._arrange(view_model, [*rows.values()])
+        self.table.set_columns(ACCOUNT_COLUMNS if accounts else self._node_columns([*rows.values()]))
         remark = overload_summary([*rows.values()]) or shared_disk_note(view_model.view)
-        self.table.set_title("Nodes", marked or self.table.unseen_note() or remark)
+        legend = leader_legend(view_model.glyphs) * any(row.leader for row in rows.values())
+        self.table.set_title("Nodes", marked or self.table.unseen_note() or remark or legend)
+
+    def _node_columns(self, rows: Sequence[NodeRow]) -> Sequence[Column]:
+        """Return the columns of the nodes. They leave the load to the graphs, if those show it for all machines."""
+        has_own_graphs = self.part == "nodes" and self._below.display and self.graphs.display
+        is_graphed = self.machines.display or (has_own_graphs and len(machines(rows)) == 1)
+        columns = fit_names(NODE_COLUMNS_WIDE, rows, NAME_MAX)
+        return [replace(each, optional=is_graphed) if each.name in _LOAD_COLUMNS else each for each in columns]
 
     def _show_node(self, view_model: ViewModel, chosen: NodeRow | None) -> None:
         self.detail.set_title(chosen.name if chosen is not None else "")
         has_graphs = self.graphs.display
         lines: Sequence[Cell] = [cell("Details of the selected node appear here.", "dim")]
         if chosen is not None:
-            load = "" if has_graphs or not running([chosen]) else load_summary(chosen.load, view_model.glyphs)
+            count = len(machines(node_rows(view_model.view)))
+            is_graphed = has_graphs or (self.machines.display and count < self.machines.size.height)
+            load = "" if is_graphed or not running([chosen]) else load_summary(chosen.load, view_model.glyphs)
             lines = node_detail(chosen, view_model, load)
         if has_graphs:
             self.graphs.set_title("Load", overload_summary([chosen]) if chosen is not None else "")

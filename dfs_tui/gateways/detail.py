@@ -12,7 +12,7 @@ from dfs_tui.gateways.state import Gateway, Grant
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.sections import Section, labelled, paragraph
 
-_SIGNER_PURPOSE = "issues the owner's links, and signs direct downloads, which cannot be listed"
+_SIGNER_PURPOSE = "dfs made it to sign your links, also direct downloads, which cannot be listed"
 
 
 def selected_section(row: Gateway | Grant | None, width: int) -> Section:

@@ -87,7 +87,7 @@ def _key_cells(key: AccessEntry) -> Row:
     rights, scope = describe_access(key)
     return {
         "name": cell(fmt.printable(key.name), "strong"),
-        "kind": cell("public" if key.public else "signer" if is_issuer(key) else "login"),
+        "kind": cell("public" if key.public else "built-in" if is_issuer(key) else "login"),
         "id": cell(fmt.printable(key.access_key_id)),
         "rights": cell(rights, "dim" if key.ended else "bad" if key.public else "" if key.read_only else "accent"),
         "bucket": cell(fmt.printable(scope), "" if key.bucket else "dim"),

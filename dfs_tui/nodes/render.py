@@ -102,6 +102,10 @@ def state_label(row: NodeRow, glyphs: Glyphs) -> tuple[str, Tone]:
     return f"{getattr(glyphs, sign)} {row.state}", tone
 
 
+def leader_legend(glyphs: Glyphs) -> str:
+    return f"{glyphs.leader} leader"
+
+
 def node_cells(
     row: NodeRow, glyphs: Glyphs, rates: NodeRates | None = None, *, changeable: bool = True, trend: int = 0
 ) -> Row:
@@ -212,10 +216,11 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
         text = f"  {fmt.size(row.size_bytes)} of {fmt.size(row.capacity_bytes)}, {fmt.size(row.free_bytes)} free"
         lines.append((("used      ", "dim"), *used, (text, "")))
     if row.chunks >= 0:
-        lines += _detail_line("chunks", fmt.count(row.chunks))
+        lines += _detail_line("chunks", f"{fmt.count(row.chunks)} (pieces of files)")
     for disk in row.disks:
         lines += _disk_lines(disk)
-    lines += _detail_line("role", f"{row.role}{', Raft leader' if row.leader else ''}")
+    leads = f"; {leader_legend(glyphs)}: puts all changes in order" * row.leader
+    lines += _detail_line("role", row.role + leads)
     lines += _detail_line("address", row.address)
     if row.pid and row.state not in GONE:
         lines += _detail_line("process", f"{row.pid}, up for {fmt.duration(row.up_s)}" if row.up_s else str(row.pid))

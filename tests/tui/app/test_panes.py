@@ -4,12 +4,14 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.client import Load, WatchedFolder
+from dfs_tui.app import home_view
 from dfs_tui.app.home_view import ClusterPane
 from dfs_tui.app.nodes_view import NodesPane
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Direction, Level
 from dfs_tui.cluster.state import reduce
+from dfs_tui.widgets.cells import cell
 from tests.tui.app_driver import dashboard
 from tests.tui.widget_host import hosted
 from tests.tui.worlds import IDS, healthy, peers, picture_of, report, transfers_of
@@ -113,3 +115,25 @@ async def test_a_folder_that_another_program_syncs_has_a_row_only_if_it_has_a_pr
         assert "calm" not in drive.text
     await drive.press("enter")
     assert "/srv/scans" in drive.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("host", "graphs"), [("127.0.0.1", "DISK BUSY  0 %"), ("192.0.2.1", "Load of all machines")])
+async def test_a_large_window_shows_the_load_once(host, graphs):
+    async with dashboard(size=(160, 45), nodes=3) as drive:
+        for node in drive.cluster.nodes.values():
+            node.listen = node.listen.replace("127.0.0.1", host)
+        drive.app.bridge.receive(drive.cluster.local_nodes())
+        await drive.press("2")
+        await drive.sees(graphs)
+        assert drive.text.count("CPU") == 1
+
+
+@pytest.mark.slow
+async def test_a_small_home_gives_the_room_of_idle_transfers_to_events_and_wraps_the_line_to_do(monkeypatch):
+    monkeypatch.setattr(home_view, "to_do_text", lambda *_, **__: cell("word " * 20 + "the end"))
+    async with dashboard(size=(80, 24)) as drive:
+        assert "the end" in drive.text
+        assert ("─ Events ─" in drive.text, "─ Transfers ─" in drive.text) == (True, False)
+        drive.app.bridge.receive(events.TransferQueued("own/1", Direction.STORE, "a.raw", 10, 1))
+        await drive.sees("─ Traffic ─")
