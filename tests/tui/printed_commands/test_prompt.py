@@ -22,6 +22,7 @@ ARGUMENTS = {":attach": " demo", ":theme": " nord", ":at": " 1h"}
 NOTHING_TO_DO = {
     ":open": "retrieved",
     ":redo": "nothing to redo",
+    ":text": "Nothing has been copied",
     ":chaos stop": "No chaos run",
     ":node unlock n2": "No node is waiting",
 }
