@@ -214,10 +214,10 @@ ACTIONS: tuple[Action, ...] = (
         Action("add_folder", "A", "Add folder", "start syncing another local folder", _FOLDERS, 10),
         Action("pause_folder", "P", "Pause", "pause or resume the selected folder", _FOLDERS, 11),
         Action("run_folder", "ctrl+s", "Sync now", "compare and sync the whole selected folder now", _FOLDERS, 12),
+        Action("take_along", "", "Take along", "sync it with this cluster from now on", _FOLDERS),
         Action("remove_folder", "", "Remove", "stop syncing the selected folder", _FOLDERS),
         Action("exclude_from_folder", "", "Exclude", "leave files out of the selected synced folder", _FOLDERS),
         Action("move_folder", "", "Moved", "continue a sync where its directory is now", _FOLDERS),
-        Action("take_along", "", "Take along", "continue a sync of another cluster with this one", _FOLDERS),
         ReadAction("all_machines", "", "All machines", "the synced folders of every machine; forget one", _FOLDERS),
     ),
     *_group(

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 _PRACTICE = (
     "This cluster is for practice: all copies are on this machine. A real one keeps them on three or more machines."
-    " The practice files are not moved."
+    " Synced folders can come along; other files stay here."
 )
 _WAYS_TO_A_REAL_CLUSTER = {
     "create_cluster": "Create a cluster on this machine",

@@ -22,6 +22,7 @@ from dfs_core.system_node import may_use, system_node_in
 from dfs_tui.cluster.core_command import CoreCommand
 
 if TYPE_CHECKING:
+    from dfs_core.client.sync_service.config import SyncedFolder
     from dfs_core.client.texts.pasted_invitation import Invitation
     from dfs_core.local.service import Service
 
@@ -43,6 +44,7 @@ class Setup(NamedTuple):
     options: Sequence[str]  # of the command
     invitation: Invitation | None = None
     is_cut_short: bool = False  # the command has failed or was interrupted, but the node exists
+    folders: Sequence[SyncedFolder] = ()  # of the practice cluster, to take along
 
     @property
     def is_operator(self) -> bool:

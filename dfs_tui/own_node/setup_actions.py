@@ -163,7 +163,14 @@ class SetupActions(Controller):
         practice = self._practice()
         create = partial(self._create, machine)
         dialog = SetupDialog(
-            title, way, directories, create, self.glyphs, invitation=invitation, leaves_practice=practice is not None
+            title,
+            way,
+            directories,
+            create,
+            self.glyphs,
+            invitation=invitation,
+            leaves_practice=practice is not None,
+            folders=await self.app.take_along.folders_of(practice.cluster) if practice else (),
         )
 
         async def go_on(setup: Setup | None) -> None:
@@ -251,6 +258,7 @@ class SetupActions(Controller):
         invitation = setup.invitation
         if practice and invitation and any(peer.node == str(invitation.inviter) for peer in practice.peers):
             practice = None  # this machine has joined that very cluster
+            setup = setup._replace(folders=())
         if setup.is_operator:
             await self._show(joined_cluster(self.app.clusters.operator_folder), practice)
         else:
@@ -264,10 +272,13 @@ class SetupActions(Controller):
                 return
         if not await self._answers():
             return
+        await self.app.take_along.take(setup.folders, partial(self._lead_on, setup, practice))
+
+    def _lead_on(self, setup: Setup, practice: NodeStatus | None) -> None:
         if setup.way == "restore_cluster":
             self.bridge.note(Level.INFO, "The cluster is restored. C lists what remains to be done.")
             return
-        if invitation is None:
+        if setup.invitation is None:
             self.bridge.note(Level.INFO, "The cluster runs. Save its recovery sheet (E), then add a machine (A).")
             self.app.do("recovery")
             return

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, ClassVar
 
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 
+from dfs_core.client.connections.name_query import name_in_use
+from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.client.texts.pasted_invitation import Invitation, is_recovery_sheet
 from dfs_core.local.run_modes import RunMode
 from dfs_tui.cluster.connect import is_path
@@ -35,6 +37,7 @@ _ROLES = {
     "vault": "a vault or witness, which cannot read files",
     "operator": "an operator, which uses the cluster without a node",
 }
+_FOLDERS_WIDTH = 30
 _VERBS = {Way.CREATE: "Create", Way.JOIN: "Join", Way.RESTORE: "Restore"}
 _IS_SHEET = "This is a recovery sheet, not an invitation. Enter goes on to Restore from a vault."
 _RESTORES = (
@@ -48,11 +51,11 @@ class SetupDialog(FormDialog[RunMode, Setup]):
 
     `directories` has the usual data directory of each possible mode. `invitation` is the initial text of that field.
     `create` returns its argument, or an error message. If the user gives a recovery sheet in place of an invitation,
-    the form closes with `wants_restore`.
+    the form closes with `wants_restore`. `folders` are the synced folders that it offers to take along.
     """
 
     takes_text = True
-    BINDINGS: ClassVar[list[BindingType]] = [Binding("ctrl+o", "toggle_autolock", show=False, priority=True)]
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("ctrl+o", "switch_option", show=False, priority=True)]
 
     def __init__(
         self,
@@ -64,6 +67,7 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         *,
         invitation: str,
         leaves_practice: bool,
+        folders: Sequence[SyncedFolder] = (),
     ) -> None:
         super().__init__(list(directories), next(iter(directories)), glyphs)
         self.heading = title
@@ -74,6 +78,9 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         self.wants_restore = False
         self._has_autolock = False
         self._leaves_practice = leaves_practice
+        self._folders = () if way is Way.RESTORE else folders
+        self._takes_folders = True
+        self._warned_name = ""
         self._invitation = InvitationField(invitation)
         self._vaults = Field(
             id="vaults", compact=True, placeholder="HOST:PORT or its directory; commas between several"
@@ -98,10 +105,24 @@ class SetupDialog(FormDialog[RunMode, Setup]):
             first.append(self.field("name", self._node_name))
         yield self.frame(self.heading, *first, *self._node_rows, self._text)
 
-    def action_toggle_autolock(self) -> None:
-        if not self.is_working:
+    def action_switch_option(self) -> None:
+        """Switch the one option that the form has: autolock for a restore, and otherwise the synced folders."""
+        if self.is_working:
+            return
+        if self._way is Way.RESTORE:
             self._has_autolock = not self._has_autolock
-            self.draw()
+        else:
+            self._takes_folders = not self._takes_folders
+        self.draw()
+
+    def _offered_folders(self, invitation: Invitation | None) -> Sequence[SyncedFolder]:
+        return () if invitation is not None and invitation.role == "vault" else self._folders
+
+    def _folders_line(self) -> Cell:
+        names = fmt.names_or_count([fmt.tilde(one.path) for one in self._folders], "folders")
+        names = fmt.clip_middle(fmt.printable(names), _FOLDERS_WIDTH, self.glyphs.ellipsis)
+        state = f"take {names} along" if self._takes_folders else f"leave {names} behind"
+        return ("sync".ljust(11), "dim"), (state, ""), ("  ctrl+o", "accent"), (" Switch", "")
 
     def draw(self) -> None:
         if self.outcome is not None or self.wants_restore:
@@ -118,6 +139,8 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         if self._way is Way.RESTORE:
             state = "on" if self._has_autolock else "off; turn it on if the lost nodes had it"
             lines.append((("autolock".ljust(11), "dim"), (state, ""), ("  ctrl+o", "accent")))
+        if self._offered_folders(invitation):
+            lines.append(self._folders_line())
         if has_node:
             lines += self.choice_lines("run as".ljust(11))
         if has_node and len(self._choices) > 1:
@@ -140,7 +163,9 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         if invitation is None or invitation.role != "operator":
             text.append(_MODES[self.choice])
         if self._leaves_practice:
-            text.append("The practice cluster stops. Its files are not moved.")
+            is_taken = self._takes_folders and self._offered_folders(invitation)
+            kept = "Only synced folders come along." if is_taken else "Its files are not moved."
+            text.append(f"The practice cluster stops. {kept}")
         return text
 
     def _read_invitation(self) -> tuple[Invitation | None, str]:
@@ -161,7 +186,20 @@ class SetupDialog(FormDialog[RunMode, Setup]):
             self.error = fmt.printable(str(error))
             return None
         self._invitation.select_all()  # after a failure, a new invitation replaces this one
-        return self._create(Setup(self._way, self.choice, directory, options, invitation))
+        folders = self._offered_folders(invitation) if self._takes_folders else ()
+        return self._warn_or_create(Setup(self._way, self.choice, directory, options, invitation, folders=folders))
+
+    async def _warn_or_create(self, setup: Setup) -> Setup | str:
+        """Create the node, unless the user has not yet seen that its name is in use."""
+        name = await name_in_use(setup.invitation, self._node_name.value.strip()) if setup.invitation else ""
+        if name in ("", self._warned_name):
+            return await self._create(setup)
+        self._warned_name = name
+        self.call_later(self._node_name.focus)
+        return (
+            f"The name {name} is in use. Type another. Enter again keeps it, as for a replacement: both machines then"
+            " get a suffix, until one is removed or renamed."
+        )
 
     def _options(self) -> list[str]:
         """Return the options of the command. Raises SourceError if a field cannot be used."""

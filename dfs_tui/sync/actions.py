@@ -17,6 +17,7 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.state import parent_of
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.sync import tasks
+from dfs_tui.sync.advice import is_left_behind
 from dfs_tui.sync.questions import prompt_for
 from dfs_tui.sync.state import FolderChoices, FolderWithState, attention_count
 from dfs_tui.widgets.answers import Answer
@@ -118,6 +119,8 @@ class SyncedFolders(Controller):
         chosen = self.pane.selected
         if chosen is not None and chosen.state.questions:
             self._ask_confirmation(chosen)
+        elif chosen is not None and is_left_behind(chosen.state.problem):
+            self.app.perform("take_along")
         elif self.pane.shown:
             self.pane.issues.focus()
 
@@ -130,6 +133,8 @@ class SyncedFolders(Controller):
             self._ask_confirmation(chosen)
         elif issue.kind == "conflict":
             self.run(self._compare(issue.path, only_downloads=chosen.folder.direction == "down"), "conflict")
+        elif is_left_behind(chosen.state.problem):
+            self.app.perform("take_along")
         else:
             self.show_message("This entry needs no decision.")
 

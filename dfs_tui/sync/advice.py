@@ -9,7 +9,6 @@ _BY_KIND = {
     "list_folders": "",
     "remove_folder": 'To stop that sync first, choose "Remove" in its menu (a); all files are kept',
     "move_folder": 'If you have moved it, choose "Moved" in its menu (a)',
-    "other_cluster": 'To sync it with the new cluster, choose "Take along" in its menu (a)',
     "exclude": 'Make room, or choose "Exclude" in the menu (a)',
     "free": "Press u to free up space",
     "restore": "In Files (4), d lists them and U brings them back",
@@ -22,3 +21,8 @@ def with_keys(message: Explanation | str) -> str:
     if parts.kind in _BY_KIND:
         parts = parts._replace(advice=_BY_KIND[parts.kind], separator=". ")
     return str(parts)
+
+
+def is_left_behind(problem: str) -> bool:
+    """Return whether a folder's `problem` is that this machine now uses another cluster."""
+    return decode_sync_text(problem).kind == "other_cluster"

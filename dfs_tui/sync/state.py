@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 from dfs_core.client.filename_key_mapping import original_name
 from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.client.sync_service.state import FolderState, Question
-from dfs_tui.sync.advice import with_keys
+from dfs_tui.sync.advice import is_left_behind, with_keys
 from dfs_tui.widgets import format as fmt
 
 Kind = Literal["question", "conflict", "problem", "pending", "recent"]
@@ -53,8 +53,10 @@ def issues_of(one: FolderWithState) -> Iterator[FolderIssue]:
     state = one.state
     for question in state.questions:
         yield FolderIssue("question", "question", f"{question.path}: {with_keys(question.text)}")
-    if state.problem:
-        yield FolderIssue("problem", "problem", with_keys(state.problem))
+    if is_left_behind(state.problem):
+        yield FolderIssue("problem", "problem", "it belongs to an earlier cluster; enter offers to take it along")
+    elif state.problem:
+        yield FolderIssue("problem", "problem", state.problem)
     for note in state.notes:
         yield FolderIssue("problem", "note", with_keys(note))
     for copy in state.conflicts:

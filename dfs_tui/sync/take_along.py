@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -14,12 +14,13 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.sync import tasks
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
+from dfs_tui.widgets.confirm_dialogs import ConfirmDialog
 
 if TYPE_CHECKING:
     from dfs_core.client.sync_service.add import CheckedFolder
     from dfs_tui.app.event_bridge import Bridge
 
-_LATER = '"Take along" in the menu of Sync (3) continues it here.'
+_LATER = 'To do that later, choose "Take along" in the menu of Sync (3).'
 
 
 class TakeAlong(Controller):
@@ -42,16 +43,22 @@ class TakeAlong(Controller):
         if found := await self._examine([folder]):
             self._ask(found)
 
-    async def take(self, folders: Sequence[SyncedFolder]) -> bool:
-        """Take `folders` along, and return whether that has opened a question.
+    async def folders_of(self, cluster: str) -> list[SyncedFolder]:
+        """Return the folders that are synced with `cluster`. The Sync view reports a list that cannot be read."""
+        known = await self.bridge.result_or_error(tasks.folders())
+        return [] if isinstance(known, str) else [one.folder for one in known if one.folder.cluster == cluster]
+
+    async def take(self, folders: Sequence[SyncedFolder], then: Callable[[], object] = lambda: None) -> None:
+        """Take `folders` along, and call `then` once no question is open.
 
         The user has agreed to that, but not yet to mixing a folder with files that the cluster has under its name.
         """
         found = await self._examine(folders)
         await _change(self.bridge, [each for each in found if not each.warning])
         if mixed := [each for each in found if each.warning]:
-            self._ask(mixed)
-        return bool(mixed)
+            self._ask(mixed, then)
+        else:
+            then()
 
     async def _examine(self, folders: Sequence[SyncedFolder]) -> list[CheckedFolder]:
         bridge, clusters = self.bridge, self.app.clusters
@@ -65,12 +72,22 @@ class TakeAlong(Controller):
                 found.append(checked)
         return found
 
-    def _ask(self, found: Sequence[CheckedFolder]) -> None:
+    def _ask(self, found: Sequence[CheckedFolder], then: Callable[[], object] = lambda: None) -> None:
         names = fmt.names_or_count([tilde(each.folder.path) for each in found], "folders")
         text = [fmt.sentence(each.warning) for each in found if each.warning]
         text += [*[""] * bool(text), "The sync with the other cluster ends. No file is deleted, here or there."]
-        take = Answer("Take along", lambda: self.run(_change(self.bridge, found), "take along"))
-        self.confirm(f"Sync {names} with this cluster?", text, take, missed=f"{names} was not taken along. {_LATER}")
+        bridge, left = self.bridge, f"Not taken along: {names}. {_LATER}"
+        take = Answer("Take along", lambda: self.run(_change(bridge, found), "take along"))
+
+        def closed(answer: Answer | None) -> None:
+            if answer is None:
+                self.show_message(left, Level.WARNING)
+            else:
+                answer.run()
+            then()
+
+        dialog = ConfirmDialog(f"Sync {names} with this cluster?", text, [take], self.glyphs)
+        self.show_dialog(dialog, closed, missed=left)
 
 
 async def _change(bridge: Bridge, found: Sequence[CheckedFolder]) -> None:

@@ -1,11 +1,14 @@
 """From the practice cluster to a real one, in a terminal of 80 x 24 and on a machine without systemd."""
 
+import asyncio
 import socket
 from contextlib import suppress
 
 import psutil
 import pytest
 
+from dfs_core.client import Client
+from dfs_core.client.sync_service.config import SyncedFolder, daemon_pid, edit_folders
 from dfs_core.local import LocalCluster
 from tests.support.cli import Cli, draw_base_port
 from tests.support.terminal import Terminal
@@ -72,6 +75,37 @@ def test_a_cluster_is_created_on_another_disk_and_its_stopped_node_is_started(da
     terminal.sees("after you quit")
     terminal.answer(ENTER, "after you quit")
     terminal.sees("nodes 1/1")
+
+
+def test_joining_warns_of_a_name_in_use_and_takes_synced_folders_along(dashboard, make_cluster, tmp_path):
+    make_cluster(1)
+    cli, home = Cli(tmp_path), tmp_path / "second"
+    terminal = dashboard("second")
+    terminal.sees("nodes 1/1")
+    (tmp_path / "Work").mkdir()
+    (tmp_path / "Work/plan").write_text("plan")
+    practice = asyncio.run(cluster_of(LocalCluster(home / "local")))
+    with edit_folders(home / "client/synced") as folders:
+        folders.append(SyncedFolder("work", str(tmp_path / "Work"), "Work", cluster=practice))
+    terminal.paste(cli.ok("invite", "--role", "operator").decode())
+    terminal.sees("take ~/Work along")
+    terminal.wait_for_dialog()
+    terminal.press("\t")
+    terminal.press(f"n1{ENTER}")
+    terminal.sees("The name n1 is in use")
+    terminal.press(f"pc{ENTER}")
+    try:
+        terminal.sees("Delete the practice cluster?")
+        terminal.sees("pc (operator)")
+        terminal.until(lambda: b"Work/plan" in cli.ok("ls", "-r"), "the first sync")
+    finally:
+        if pid := daemon_pid(home / "client/synced"):
+            psutil.Process(pid).kill()
+
+
+async def cluster_of(local):
+    async with Client.connect(local.nodes()[0].control) as client:
+        return (await client.status()).cluster
 
 
 @pytest.mark.parametrize("role", ["witness", "operator"])

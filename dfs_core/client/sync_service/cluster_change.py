@@ -14,6 +14,7 @@ import msgspec
 
 from dfs_core.client.api.client import Client
 from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.sync_service.add import CheckedFolder, describe_first_sync
@@ -22,7 +23,8 @@ from dfs_core.client.sync_service.config import FolderRequest, NodeTarget, Synce
 
 async def examine_for_cluster(client: Client, folder: SyncedFolder, reach: NodeTarget) -> CheckedFolder:
     """Return `folder` as a folder of the cluster at `reach`, with a warning if that has other files under its key."""
-    key, is_stored = await find_folder(client, folder.key)
+    with confirmed_reads():  # a node that has just joined may not know the folder yet
+        key, is_stored = await find_folder(client, folder.key)
     cluster = (await with_reconnect(client.status)).cluster
     changed = msgspec.structs.replace(
         folder, id=secrets.token_hex(4), key=key, cluster=cluster, reach=reach, added_ms=now_ms(), wish=FolderRequest()
