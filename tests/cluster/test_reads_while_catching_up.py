@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from dfs_core.errors import ChunkNotFound, PeerError, VersionNotFound
+from dfs_core.errors import ChunkNotFound, PeerError, StoreError, VersionNotFound
 from dfs_core.server.recovery.secret_rotation import Rotation
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK
@@ -22,7 +22,7 @@ async def test_a_read_fetches_the_secret_of_a_missed_rotation(own_world):
         second = await world.start("n2")
     await advance_until(lambda: second.full.replica.keyring.missing_epochs)
     client = await world.client_of(second)
-    with patch.object(Rotation, "_fetch", AsyncMock(return_value=(set(), "no node is connected yet"))):
+    with patch.object(second.full.replica.keyring, "save", side_effect=StoreError("the disk is busy")):
         with pytest.raises(PeerError, match=BEHIND):
             await client.retrieve(world.key("new"))
         with pytest.raises(PeerError, match=BEHIND):
