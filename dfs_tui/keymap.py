@@ -55,7 +55,7 @@ PERMISSION_NEEDED = dict.fromkeys(
 ) | dict.fromkeys(
     (
         *("copies", "drain", "remove_node", "rename_node", "disconnect", "ban", "free_space", "free_selected"),
-        *("revoke", "share", "share_folders", "add_access", "resume_link"),
+        *("revoke", "share", "share_folders", "add_access", "resume_link", "stolen", "new_secrets"),
     ),
     "manage",
 )
@@ -184,6 +184,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("restore_cluster", "", "Restore from a vault", "bring a lost cluster back, with its sheet"),
         ReadAction("operators", "", "Operators", "list the operators, or remove one"),
         ReadAction("disks", "", "Disks", "add, replace or remove a disk of the node"),
+        Action("stolen", "", "Report theft", "lock out a stolen machine; take the next steps"),
         ReadAction("autolock", "", "Autolock", "encrypt the node, in case it is stolen"),
         Action("rename_node", "", "Rename node", "give the machine another name"),
         Action("disconnect", "", "Disconnect", "drop the connection; the nodes reconnect", _PEERS),
@@ -297,6 +298,8 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("alerts", "", "Alerts", "who is told about problems: add, test, remove"),
         Action("recovery", "E", "Recovery sheet", "show the recovery sheet; confirm that it is kept safe"),
         ReadAction("save_sheet", "", "Save the sheet", "write the recovery sheet to a file, for printing"),
+        Action("new_secrets", "", "New secrets", "replace the secret, the sheet and the access keys"),
+        ReadAction("recover_files", "", "Purged files", "get purged or replaced files back from a vault"),
         ReadAction("drill", "", "Drill", "test a restore from the vaults"),
         ReadAction("doctor", "", "Doctor", "check the cluster and this machine"),
         ReadAction("suspend", "ctrl+z", "Suspend", "suspend to the shell; fg resumes"),

@@ -50,6 +50,7 @@ from dfs_tui.files.navigation import FolderNavigation
 from dfs_tui.files.organize import OrganizeActions
 from dfs_tui.files.quota_actions import QuotaActions
 from dfs_tui.files.view import KeysPane
+from dfs_tui.follow_up.actions import FollowUpActions
 from dfs_tui.gateways.actions import AccessActions, AccessPoller
 from dfs_tui.gateways.device_actions import DeviceActions
 from dfs_tui.gateways.s3_actions import S3Actions
@@ -185,6 +186,7 @@ class DfsApp(BaseApp):
         self.upkeep = UpkeepActions(self)
         self.to_do = ToDoActions(self)
         self.machine_check = MachineCheck(self)
+        self.follow_up = FollowUpActions(self)
         self.logs = LogActions(self)
         self.access = AccessPoller(self)
         self.cluster_settings = ClusterSettings(self)

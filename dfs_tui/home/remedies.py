@@ -26,6 +26,7 @@ from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.follow_up.remedies import FOLLOW_UP_STEPS
 from dfs_tui.home.absent_nodes import new_addresses, start_them
 from dfs_tui.home.lost_majority import go_on_without, restore_elsewhere
 from dfs_tui.home.stopped_node import offer_while_stopped
@@ -344,6 +345,7 @@ _MAKE_ROOM = (_FREE_SPACE, _DISKS, _ADD_NODE)
 
 # The first step is what enter takes, so it destroys nothing. Any other error or warning leads to `_examine`.
 STEPS: Mapping[Kind, Sequence[Step]] = {
+    **FOLLOW_UP_STEPS,
     health.DATA_LOST: [
         _command("List the lost files", "lost"),
         _import,
@@ -372,7 +374,6 @@ STEPS: Mapping[Kind, Sequence[Step]] = {
     cluster.QUOTA_HISTORY_LARGE: [_folder_history, _quota],
     cluster.UPLOADS_REFUSED: [_quota, _room_in_cluster, _action("Open Files, to restore a version", "view_keys")],
     cluster.SNAPSHOT_STUCK: [_ADD_VAULT],
-    cluster.GC_PAUSED: [_command("Resume garbage collection")],
     cluster.DRILL_FAILED: [_DRILL],
     cluster.BACKUP_OVERDUE: [
         _request(
@@ -411,7 +412,7 @@ STEPS: Mapping[Kind, Sequence[Step]] = {
     node.VAULT_ISOLATED: [start_them, restore_elsewhere],
     node.CAPACITY_EXCEEDED: [_lower_capacity],
     node.KEY_FILE_UNUSABLE: [_AUTOLOCK],
-    node.MASS_DELETION: [_HELD],
+    node.MASS_DELETION: [_action("Get the files back", "recover_files"), _HELD, _action("Report a theft", "stolen")],
     node.HOLD_FULL: [_ADD_VAULT, _HELD],
     cluster.ALERT_UNDELIVERED: [_ALERTS],
     machine.NODE_LOCKED: [_action("Unlock this machine", "unlock")],

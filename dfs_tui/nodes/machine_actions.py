@@ -146,11 +146,15 @@ class MachineActions(Controller):
             menu = MenuDialog("Operators: choose one to remove it", items, self.glyphs)
             self.ask(menu, lambda node: self.remove_operator(by_id[node]))
 
-    def remove_operator(self, operator: OperatorStatus) -> None:
+    def remove_operator(self, operator: OperatorStatus, stolen: bool | None = None) -> None:
+        """Offer to remove `operator`. If `stolen` is None, first ask whether somebody else may have its machine."""
         if self.refuse_unless_manager("removing an operator") or self.refuse_without_majority("remove an operator"):
             return
+        if stolen is None:
+            self.app.removal.ask_if_stolen(operator.name, partial(self.remove_operator, operator))
+            return
         text = "The command lists the invitations and keys that end with this operator, and then asks you."
-        self.app.terminal.offer(f"Remove {operator.name}?", [text], remove_command(operator.node))
+        self.app.terminal.offer(f"Remove {operator.name}?", [text], remove_command(operator.node, stolen=stolen))
 
 
 async def _invite_as_client(bridge: Bridge, role: str) -> Invited:

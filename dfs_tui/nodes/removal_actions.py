@@ -1,16 +1,17 @@
 """Drain nodes and remove them from the cluster, with the previews and warnings of the command line.
 
-Nothing is offered without a preview, or against its refusal. Removal is confirmed separately for each node.
+Nothing is offered without a preview, or against its refusal. Removal is confirmed separately for each node. For an
+absent machine, the user says whether it may be stolen; `stolen` is None until then.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import LayoutPreviewed, MemberChange
-from dfs_core.client.texts.removal_preview import RemovalPreview, preview_removal
+from dfs_core.client.texts.removal_preview import STEPS_NOT_REMEMBERED, RemovalPreview, preview_removal, remove_stolen
 from dfs_core.problems.released_texts import decode_message
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand
@@ -23,13 +24,14 @@ from dfs_tui.nodes.state import RESPONDING, NodeRow, full_node_besides, node_row
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell
-from dfs_tui.widgets.confirm_dialogs import ask_name
+from dfs_tui.widgets.confirm_dialogs import Choice, ask_name
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_tui.app.event_bridge import Bridge
 
 HEIGHT_FOR_SHARES = 30  # in a window with fewer lines, the preview omits how much each node would store
+_READABLE = "The files on its disk stay readable for the thief, unless autolock protects them."
 
 
 class RemovalActions(Controller):
@@ -108,12 +110,22 @@ class RemovalActions(Controller):
         if len(unmade) < len(chosen):
             self.ask_remove(self._members(chosen))
 
-    def ask_remove(self, rows: Sequence[NodeRow]) -> None:
+    def ask_remove(self, rows: Sequence[NodeRow], *, stolen: bool | None = None) -> None:
         """Ask to confirm the removal of the first node in `rows`. Once it is removed, continue with the next."""
         if rows and not self.app.to_do.divert_without_majority(f"remove {names_of(rows)}"):
-            self.run(self._preview_removal(self.bridge, rows[0], rows[1:]), "preview", "preview", exclusive=True)
+            preview = self._preview_removal(self.bridge, rows[0], rows[1:], stolen)
+            self.run(preview, "preview", "preview", exclusive=True)
 
-    async def _preview_removal(self, bridge: Bridge, row: NodeRow, rest: Sequence[NodeRow]) -> None:
+    def ask_if_stolen(self, name: str, then: Callable[[bool], object]) -> None:
+        choices = [
+            Choice("No", partial(then, False), "it is destroyed, or in my hands"),
+            Choice("Yes, or not sure", partial(then, True), "it is stolen or lost"),
+        ]
+        self.choose_from(f"May somebody else have {name}?", choices)
+
+    async def _preview_removal(
+        self, bridge: Bridge, row: NodeRow, rest: Sequence[NodeRow], stolen: bool | None
+    ) -> None:
         async def fetch(client: Client) -> RemovalPreview:
             for peer in await client.peers():
                 if peer.node == row.node:
@@ -126,38 +138,47 @@ class RemovalActions(Controller):
         if isinstance(found, str):
             self.show_message(f"{row.name} cannot be removed: {found}", Level.WARNING)
         elif found.peer.liveness == "self":
-            command = remove_command(row.node)._replace(machine=full_node_besides(bridge.view, row.node))
+            command = remove_command(row.node, stolen=bool(stolen))._replace(
+                machine=full_node_besides(bridge.view, row.node)
+            )
             text = "A node cannot remove itself. The dashboard of another full node can."
             self.app.terminal.offer(f"Remove {row.name} from another node", [text], command)
         elif found.refusal:
-            self._show_refusal(row, found, rest)
+            self._show_refusal(row, found, rest, stolen)
         else:
-            self._ask_name(row, found, rest)
+            self._ask_name(row, found, rest, stolen)
 
-    def _show_refusal(self, row: NodeRow, found: RemovalPreview, rest: Sequence[NodeRow]) -> None:
+    def _show_refusal(self, row: NodeRow, found: RemovalPreview, rest: Sequence[NodeRow], stolen: bool | None) -> None:
         """Show why the node cannot be removed. Advice that the dashboard can follow becomes an answer."""
         can_be_moved = row.state in RESPONDING and any(item.copies for item in found.layout.lost_files)
         needs_node = found.layout.storing_after == 1 and not (found.layout.lost_files or found.layout.lost_unknown)
         text = decode_message(found.refusal).problem
-        remedy = Answer("Check again", partial(self.ask_remove, [row, *rest]), harmless=True)
+        remedy = Answer("Check again", partial(self.ask_remove, [row, *rest], stolen=stolen), harmless=True)
         if not found.can_force or not (can_be_moved or needs_node):
             text = found.refusal
         elif needs_node:
             remedy = Answer(self.app.label_of("add"), partial(self.app.machines.add, "node"), harmless=True)
         elif not row.is_draining:
             remedy = Answer("Drain it first", partial(self.ask_drain, [row], undo=False), harmless=True)
-        force = [Answer("Force it", partial(self._ask_name, row, found, rest))] if found.can_force else []
+        force = [Answer("Force it", partial(self._ask_name, row, found, rest, stolen))] if found.can_force else []
         lines = [cell(fmt.sentence(text), "warn"), (), *self._preview_lines(found.layout)]
         self.confirm(f"{row.name} cannot be removed yet", lines, remedy, *force)
 
-    def _ask_name(self, row: NodeRow, found: RemovalPreview, rest: Sequence[NodeRow]) -> None:
+    def _ask_name(self, row: NodeRow, found: RemovalPreview, rest: Sequence[NodeRow], stolen: bool | None) -> None:
         if self.refuse_without_majority(f"remove {row.name}"):
+            return
+        if stolen is None and not row.local and found.peer.liveness != "up":
+            self.ask_if_stolen(row.name, partial(self._ask_name, row, found, rest))
             return
         text: list[str | Cell] = []
         if found.refusal:
             text.append(cell(fmt.sentence(f"this is forced: {decode_message(found.refusal).problem}"), "bad"))
         if row.local:
             text.append(f"{row.name} leaves the cluster permanently: it is stopped, and its data directory is deleted.")
+        elif stolen:
+            text.append(f"{row.name} is locked out permanently. To do then leads you through the steps after a theft.")
+            if row.role == "full":
+                text.append(cell(_READABLE, "warn"))
         else:
             text.append(f"{row.name} leaves the cluster permanently; {found.aftermath}.")
             if found.old_disk_warning:
@@ -168,18 +189,23 @@ class RemovalActions(Controller):
         if rest:
             text += ["", f"Next, you will be asked about {names_of(rest)}."]
         dialog = ask_name(row.name, text, self.glyphs)
-        self.ask(dialog, lambda _: self.run(self._remove(self.bridge, row, found, rest), "remove", "nodes"))
+        self.ask(
+            dialog, lambda _: self.run(self._remove(self.bridge, row, found, rest, bool(stolen)), "remove", "nodes")
+        )
 
-    async def _remove(self, bridge: Bridge, row: NodeRow, found: RemovalPreview, rest: Sequence[NodeRow]) -> None:
+    async def _remove(
+        self, bridge: Bridge, row: NodeRow, found: RemovalPreview, rest: Sequence[NodeRow], stolen: bool
+    ) -> None:
         if not rest:
             self.app.lists.unmark()
-        if await remove_node(bridge, row, found) and rest:  # an earlier preview would still count on this node
-            await self._preview_removal(bridge, rest[0], rest[1:])
+        is_removed = await remove_node(bridge, row, found, stolen=stolen)
+        if is_removed and rest:  # an earlier preview would still count on this node
+            await self._preview_removal(bridge, rest[0], rest[1:], None)
 
 
-def remove_command(member: str) -> CoreCommand:
+def remove_command(member: str, *, stolen: bool = False) -> CoreCommand:
     """Return the command that removes a member. Its id comes from a node, so only hex digits are passed on."""
-    return CoreCommand(("remove", fmt.short_id(bytes.fromhex(member).hex())))
+    return CoreCommand(("remove", fmt.short_id(bytes.fromhex(member).hex()), *["--stolen"] * stolen))
 
 
 def _link_besides(view: ClusterView, row: NodeRow) -> str:
@@ -207,13 +233,20 @@ async def drain_nodes(bridge: Bridge, rows: Sequence[NodeRow], revision: int, *,
         action.message = f"{subject} no longer draining" if undo else f"{subject} draining"
 
 
-async def remove_node(bridge: Bridge, row: NodeRow, found: RemovalPreview) -> bool:
+async def remove_node(bridge: Bridge, row: NodeRow, found: RemovalPreview, *, stolen: bool = False) -> bool:
     """Remove a node, with force if the confirmed preview has a refusal. Return whether it was removed."""
     force = bool(found.refusal)
     with bridge.track_action(f":node remove {row.name}", f"{row.name} was not removed") as action:
         action.message = f"Removed {row.name} permanently"
         if row.local:
             await bridge.source.manage(lambda nodes: nodes.remove(row.id, force=force))
+        elif stolen:
+            link = _link_besides(bridge.view, row)
+            is_noted = await bridge.source.call(
+                lambda client: remove_stolen(client, row.node, force), link, wait_s=None
+            )
+            action.message += ". C shows the next step" if is_noted else f"; {STEPS_NOT_REMEMBERED}"
+            action.level = Level.WARNING
         else:
             link = _link_besides(bridge.view, row)
             await bridge.source.call(lambda client: client.remove_member(row.node, force), link, wait_s=None)

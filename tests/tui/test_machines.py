@@ -54,6 +54,11 @@ async def three_nodes(world):
     return others
 
 
+async def say_not_stolen(drive, name):
+    await drive.sees(f"May somebody else have {name}?")
+    await drive.press("enter")
+
+
 async def test_a_dead_machine_is_replaced_and_the_invitation_is_kept_nowhere(own_world, caplog):
     caplog.set_level("DEBUG")
     nas, pi = await three_nodes(own_world)
@@ -76,6 +81,7 @@ async def test_a_dead_machine_is_replaced_and_the_invitation_is_kept_nowhere(own
         own_world.resume("resync")
         await drive.sees("It holds its share")
         await drive.press("enter")
+        await say_not_stolen(drive, "pi")
         await drive.sees("Remove pi?")
         assert "Keep its disk until the cluster is HEALTHY" in dialog_text(drive)
         assert "erase it before you give it away" in dialog_text(drive)
@@ -92,6 +98,7 @@ async def test_a_leader_of_three_is_removed_right_after_its_death(own_world):
         await drive.sees("desk ★")
         await own_world.stop(own_world.node)
         await drive.command("node remove desk")
+        await say_not_stolen(drive, "desk")
         await drive.sees("Remove desk?")
         assert "cannot tell" not in drive.text
         await drive.enter("desk")
@@ -133,6 +140,7 @@ async def test_a_removal_that_would_be_refused_offers_the_remedy_or_force(own_wo
         await drive.command("node remove pi")
         await drive.sees("pi cannot be removed yet")
         await drive.press("tab", "y")
+        await say_not_stolen(drive, "pi")
         assert "This is forced" in drive.text
         assert "single" in drive.text
         await drive.enter("pi")
@@ -154,7 +162,10 @@ async def test_the_other_roles_join(own_world, steps, role):
             await drive.act("Operators")
             await drive.sees("can manage")
             await drive.press("enter")
+            await drive.sees("May somebody else have attic?")
+            await drive.press("down", "enter")
             assert "Remove attic?" in drive.text
+            assert "--stolen" in drive.text
         else:
             assert {row.role: row.autolock for row in node_rows(drive.app.bridge.view)} == {"full": "off", "vault": ""}
 

@@ -225,6 +225,8 @@ OPERATORS_PAUSE_S = 60.0  # between an operator's snapshots, because each one ev
 _log = logging.getLogger(__name__)
 
 
+_NOTHING_DELETED = "nothing is deleted until you have checked your files"
+
 GC_PAUSED = "after the forced recovery (generation {} of the log), garbage collection and expiry are paused"
 
 GC_PAUSED_AFTER_ROLLBACK = (
@@ -335,7 +337,7 @@ class RecoveryService:
 
     def _update(self, epochs: Sequence[SecretEpochRecord], log: GenerationRecord) -> None:
         paused = GC_PAUSED_AFTER_ROLLBACK if log.is_rolled_back else GC_PAUSED.format(log.number)
-        self._pause = cluster_kinds.GC_PAUSED(paused, LIFT()) if log.held else None
+        self._pause = cluster_kinds.GC_PAUSED(_NOTHING_DELETED, LIFT(), details=paused) if log.held else None
         before = self.keyring.current
         self.keyring.follow(epochs)
         if self.keyring.current != before:

@@ -36,6 +36,7 @@ def a_machine_is_off_and_later_dead(site, dashboard):
     screen.choose("Add a machine", "full")
     add_machine(screen, site.machine("new"))
     screen.sees("It holds its share")
+    screen.enter("May somebody else have attic")
     screen.enter(r"Remove attic\?")
     screen.type("attic", "Removed attic")
     return screen
@@ -51,7 +52,8 @@ def a_failing_disk_has_the_only_copies(site, dashboard):
     screen = dashboard(desk)
     screen.to_do("cellar is offline")
     screen.choose("Remove cellar", "cellar cannot be removed yet")
-    screen.press("f", "This is forced")
+    screen.press("f", "May somebody else have cellar")
+    screen.enter("This is forced")
     screen.type("cellar", "Removed cellar")
     screen.press("1", "LOST")
     screen.to_do("no copy anywhere")

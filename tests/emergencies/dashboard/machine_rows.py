@@ -2,6 +2,7 @@
 
 import shutil
 
+from tests.emergencies.dashboard.follow_up_steps import finish_recovery
 from tests.emergencies.dashboard.screen import DOWN, ESC, RETURN
 from tests.emergencies.dashboard.table import cluster, row
 from tests.support.autolock import encrypt_stopped_nodes, reboot
@@ -57,7 +58,7 @@ def a_node_that_force_quorum_left_out(site, dashboard):
     screen.sees("Store the recovered files")
     screen.press("y", "Stored the recovered files")
     assert list(attic.data_dir.glob("former-1/catalog.sqlite"))
-    desk.run("dfs-core recovery lift --yes")
+    finish_recovery(screen, skipped=("and had",))
     return screen
 
 
@@ -96,7 +97,7 @@ def a_fire(site, dashboard):
     screen.comes_back()
     screen.sees("The cluster is restored")
     assert desk.reads(FILM)
-    desk.run("dfs-core recovery lift --yes")
+    finish_recovery(screen, restored=True)
     return screen
 
 

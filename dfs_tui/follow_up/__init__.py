@@ -1,0 +1,1 @@
+"""The steps after a theft or a recovery."""

@@ -1,0 +1,144 @@
+"""Get files back with `recovery files`: list the snapshots, write the chosen one to a folder, and store it again.
+
+The real commands run in the terminal, and ask for the recovery sheet there. Only the last one changes the cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.core_command import CoreCommand, Outcome
+from dfs_tui.cluster.local_fs import list_directory
+from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.nodes.state import RESPONDING, NodeRow, node_rows
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
+from dfs_tui.widgets.cells import MenuItem
+from dfs_tui.widgets.confirm_dialogs import MenuDialog, ask_text
+
+_TITLE = "Get files back"
+
+
+class _Snapshot(msgspec.Struct, frozen=True):
+    """A line of `recovery files --json`."""
+
+    since_ms: int
+    files: int
+    cliff: bool
+    catalog: str = ""
+    changed: int = 0
+    removed: int = 0
+
+    @property
+    def at(self) -> str:
+        return fmt.exact_time(self.since_ms / 1000)
+
+    @property
+    def text(self) -> str:
+        change = f"{self.removed:,} removed, {self.changed:,} replaced" + " <- look here" * self.cliff
+        return f"{fmt.plural(self.files, 'file')}; {'/'.join(Path(self.catalog).parts[-2:]) or change}"
+
+
+class LostFiles(Controller):
+    """The dialogs that lead from a vault, or from a node's earlier catalog, to files that are stored again."""
+
+    def from_vaults(self) -> None:
+        vaults = [row for row in node_rows(self.bridge.view) if row.role == "vault" and row.capacity_bytes]
+        if running := [row.address for row in vaults if row.state in RESPONDING]:
+            text = "Vaults keep purged and replaced files for 30 days. This only lists their snapshots."
+            self._begin(text, CoreCommand(_arguments(running), selects_node=False))
+        elif vaults:
+            self.show_message("No vault is running: start one, and try again.", Level.WARNING)
+        else:
+            self.show_message("There is no vault. In Files (4), d shows the deleted files that remain.", Level.WARNING)
+
+    def from_node(self, row: NodeRow) -> None:
+        """Get the files that only an earlier catalog of the node of `row` lists."""
+        view = self.bridge.view
+        running = [each.address for each in node_rows(view) if each.role == "full" and each.state in RESPONDING]
+        is_here = self.app.terminal.is_here(row)
+        folders = (each.report.data_dir for each in view.reports.values() if is_here and each.report.node == row.node)
+        command = CoreCommand(
+            _arguments([next(folders, "DATA_DIR"), *running]),
+            sudo=self.app.terminal.is_system_node,
+            machine="" if is_here else row.name,
+            selects_node=False,
+        )
+        self._begin(f"{row.name} has kept its earlier lists of files. This shows them, and changes nothing.", command)
+
+    def _begin(self, text: str, command: CoreCommand) -> None:
+        if command.machine or not self.app.terminal.can_hand_over:
+            self.app.terminal.offer(_TITLE, [text], command)
+            return
+        start = Answer("List them", lambda: self.run(self._list(command), "command"), harmless=True)
+        self.confirm(_TITLE, [text, "", "Have the recovery sheet ready: the command asks for its code."], start)
+
+    async def _list(self, command: CoreCommand) -> None:
+        outcome = await self.app.terminal.hand_over(_with(command, "--json"), capture=True, pause=False)
+        if outcome.code:
+            return
+        found = msgspec.json.Decoder(_Snapshot).decode_lines(outcome.output)
+        found = [each for each in found if each.catalog] or found
+        if not found:
+            self.show_message("The vaults have no complete snapshot.", Level.WARNING)
+            return
+        items = [MenuItem(str(at), each.at[:-4], each.text) for at, each in enumerate(found)]
+        menu = MenuDialog("Take the files as they were at", items[::-1], self.glyphs, chosen=str(_likeliest(found)))
+        self.renew_origin()
+        self.ask(menu, lambda at: self._ask_folder(command, found[int(at)]))
+
+    def _ask_folder(self, command: CoreCommand, snapshot: _Snapshot) -> None:
+        def ask_place(folder: str) -> None:
+            only = [f"--only={folder.strip()}"] if folder.strip(" /") else []
+            write = partial(self._write, _with(command, *only), snapshot)
+            self.app.terminal.ask_path(_TITLE, "The files are written to a new folder in this one.", write, "~")
+
+        self.ask(
+            ask_text(_TITLE, "Which folder or file do you need? Leave this empty for all.", self.glyphs), ask_place
+        )
+
+    def _write(self, command: CoreCommand, snapshot: _Snapshot, parent: str) -> None:
+        # The name depends only on the snapshot, so that another attempt continues an interrupted one.
+        target = Path(parent) / f"recovered-{snapshot.since_ms}"
+
+        def written(outcome: Outcome) -> None:
+            if outcome.code == 0:
+                self.renew_origin()
+                self.run(self._offer_to_store(target), "store")
+
+        text = [
+            "This writes the files to this machine, and changes nothing in the cluster. It asks for the sheet again."
+        ]
+        self.app.terminal.offer(_TITLE, text, _with(command, "--at", snapshot.at, "--to", str(target)), written)
+
+    async def _offer_to_store(self, target: Path) -> None:
+        paths = [str(target / name) for name in sorted(await list_directory(str(target)))]
+        if not paths:
+            self.show_message("No file was written. Try another line of the list.", Level.WARNING)
+            return
+        text = [
+            f"The files are in {fmt.printable(str(target))}. Check them, and delete any that you do not want back.",
+            "Storing them replaces even newer versions, which stay in the history.",
+        ]
+        command = CoreCommand(("put", "-r", "--links", "keep", "--include", "*", "--", *paths))
+        self.app.terminal.offer("Store the files again?", text, command, harmless=False)
+
+
+def _arguments(sources: Sequence[str]) -> tuple[str, ...]:
+    return "recovery", "files", *(f"--from={each}" for each in sources)
+
+
+def _with(command: CoreCommand, *more: str) -> CoreCommand:
+    return command._replace(arguments=(*command.arguments, *more))
+
+
+def _likeliest(found: Sequence[_Snapshot]) -> int:
+    """Return the position of the last catalog that was set aside, or else of the snapshot before a mass change."""
+    set_aside = [at for at, each in enumerate(found) if "given-up" in each.catalog or "former-" in each.catalog]
+    before_change = [at - 1 for at, each in enumerate(found) if each.cliff and at]
+    return (set_aside or before_change or [len(found) - 1])[-1]
