@@ -25,6 +25,7 @@ from dfs_core.local.service_plan import REJECTED_CODE
 from dfs_core.local.service_text import state_text
 from dfs_core.local.state import is_node_running
 from dfs_core.paths import record_naming
+from dfs_core.problems.advice import FORCE_FIRST
 from dfs_core.problems.released_texts import decode_message, decode_refusal, says_no_marker
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.system_node import may_use, system_node_in
@@ -127,8 +128,12 @@ def _removed(data_dir: Path, message: str) -> Machine:
     role = ""
     with suppress(DfsError):
         role = marker_of(data_dir).role
-    problem = decode_message(message).problem
-    return Machine(State.REMOVED, str(data_dir), problem, is_left_out=decode_refusal(problem).is_given_up, role=role)
+    reason, refusal = decode_message(message).problem, decode_refusal(message)
+    if refusal.is_removed:  # the state says it all
+        reason = ""
+    elif refusal.destroyed:  # the others have no majority without this node, so they could not admit it again
+        reason += f"; {FORCE_FIRST(node=refusal.destroyed)}"
+    return Machine(State.REMOVED, str(data_dir), reason, is_left_out=refusal.is_given_up, role=role)
 
 
 def _needs_key(data_dir: Path) -> bool:

@@ -84,6 +84,7 @@ from dfs_tui.nodes.state import node_rows
 from dfs_tui.nodes.unlock_actions import UnlockActions
 from dfs_tui.nodes.upkeep_actions import UpkeepActions
 from dfs_tui.own_node.actions import OwnNodeActions
+from dfs_tui.own_node.give_up_actions import GiveUpActions
 from dfs_tui.own_node.page import MachinePage
 from dfs_tui.own_node.rejoin_actions import RejoinActions
 from dfs_tui.own_node.setup_actions import SetupActions
@@ -202,6 +203,7 @@ class DfsApp(BaseApp):
         self.own_node = OwnNodeActions(self)
         self.machine_page = MachinePage(self)
         self.setup = SetupActions(self)
+        self.giving_up = GiveUpActions(self)
         self.rejoining = RejoinActions(self)
         self.clusters = Clusters(self)
         self.commands = Commands(self)

@@ -47,7 +47,7 @@ def to_do_text(view_model: ViewModel, *, has_enter: bool = False) -> Cell:
     if view_model.view.connection is not Connection.LIVE:
         return (*start, ("unknown until a node answers", "dim"))
     if is_for_practice(view_model.view):
-        return (*start, ("this cluster is for practice; create or join a real one", "dim"))
+        return (*start, ("this cluster is for practice; create, join or restore a real one", "dim"))
     if suggestions:
         first = fmt.printable(suggestions[0].summary)
         return (*start, (fmt.plural(len(suggestions), "suggestion"), ""), (f" {view_model.glyphs.dot} {first}", "dim"))

@@ -22,6 +22,7 @@ from dfs_tui.cluster.connect import is_path
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.known_clusters import OWN_NODE_LABEL
 from dfs_tui.cluster.local_fs import expand_home
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import Connection
 from dfs_tui.own_node import render
@@ -195,7 +196,7 @@ class MachinePage(Controller):
 
     def show(self) -> None:
         self.app.enter("cluster")
-        self.show_message("It cannot simply be started: enter does the selected step.")
+        self.show_message("It cannot simply be started: enter does the selected step.", Level.WARNING)
 
     def handle_key(self, key: str) -> bool:
         """Move the cursor or start a step, and return True, if the page is in front and has this key."""
@@ -227,7 +228,7 @@ class MachinePage(Controller):
             case render.REPLACE:
                 self._offer(step.label, (render.JOIN, render.RESTORE, render.CREATE))
             case render.GIVE_UP:
-                self.app.setup.ask_to_give_up(machine)
+                self.app.giving_up.ask_to_give_up(machine)
             case render.JOIN:
                 self.app.setup.join_as_new_node()
             case _:

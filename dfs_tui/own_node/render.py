@@ -62,7 +62,7 @@ _MATTERS: dict[State, tuple[str, Tone, str]] = {
         "This machine's node is missing.",
         "bad",
         "It belongs in {place}. If its disk is only unplugged, mount it: this page notices that. If the node is lost"
-        " for good, give the machine a new one.",
+        " permanently, give the machine a new one.",
     ),
     State.RUNNING: ("You may not use this machine's node yet.", "warn", "It runs as a system service, in {place}."),
 }

@@ -1,28 +1,26 @@
 """Give this machine a node: create a cluster, join one, or restore one from a vault.
 
 The real `init`, `join` or `recovery restore` creates the node. Everything after that is the start of a stopped node
-(`actions.py`), and the page "This machine" continues a setup that was interrupted. An earlier node is given up, but its
-directory is never changed. Modules are imported late, because most sessions never need them.
+(`actions.py`), and the page "This machine" continues a setup that was interrupted. Modules are imported late,
+because most sessions never need them.
 """
 
 from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client import DfsError
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.directory_state import State
-from dfs_core.node_record import DEFAULT_SERVICE
-from dfs_core.paths import expand_path, forget_service, local_root, operator_dir
+from dfs_core.paths import expand_path, local_root, operator_dir
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.known_clusters import OWN_NODE_LABEL, Cluster, joined_cluster, own_cluster, usual_cluster
+from dfs_tui.cluster.known_clusters import Cluster, joined_cluster, own_cluster
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.own_node.give_up_actions import REPLACEABLE
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 
@@ -34,12 +32,6 @@ if TYPE_CHECKING:
 
 _FIRST_REPORT_S = 30.0
 _POLL_S = 0.1
-_REMOVE_OLD = "The cluster lists the old node until you remove it there."
-_REPLACEABLE = {
-    State.MISSING: f"If its disk is only unplugged, cancel and mount it. {_REMOVE_OLD}",
-    State.STOPPED: f"If it can still run, cancel and start it. {_REMOVE_OLD}",
-    State.REMOVED: "To return to the same cluster, cancel and choose Join again, which keeps the data in use.",
-}
 _FAILURES = {
     "create_cluster": "No cluster was created. Enter tries again.",
     "join_cluster": "This machine has not joined. Enter tries again; a pasted invitation replaces this one.",
@@ -92,59 +84,10 @@ class SetupActions(Controller):
         open_form = partial(self._open_form, action, invitation, machine)
         if machine.state in VACANT:
             await open_form()
-        elif is_on_page and machine.state in _REPLACEABLE and self.app.terminal.can_hand_over:
-            self._ask_to_replace(machine, open_form)
+        elif is_on_page and machine.state in REPLACEABLE and self.app.terminal.can_hand_over:
+            self.app.giving_up.ask_to_replace(machine, open_form)
         else:
             self._offer_existing(self.app.label_of(action), machine)
-
-    def _ask_to_replace(self, machine: Machine, then: Callable[[], Awaitable[None]]) -> None:
-        async def replace() -> None:
-            if await self._let_go(machine.directory):
-                self.renew_origin()
-                await then()
-
-        place = fmt.tilde(machine.data_dir)
-        text = [
-            f"This machine stops using the node in {place}, and gets a new one. Nothing is deleted. Keep the old"
-            " directory and its disks until the cluster is HEALTHY: they may have the last copies of files.",
-            "",
-            _REPLACEABLE[machine.state],
-            "Its service is removed, if it has one. Synced folders and mounts stop with it.",
-        ]
-        self.confirm("Give up the old node?", text, Answer("Give it up", lambda: self.run(replace(), "setup")))
-
-    async def _let_go(self, data_dir: Path) -> bool:
-        """Remove the service of the node in `data_dir`, forget the node if it is missing, and return the success."""
-        from dfs_tui.own_node.commands import removal_command
-
-        try:
-            if command := await asyncio.to_thread(removal_command, data_dir):
-                return not (await self.app.terminal.hand_over(command, pause=False)).code
-            await asyncio.to_thread(forget_service, DEFAULT_SERVICE, system=False)
-        except (DfsError, OSError) as error:
-            self.show_message(f"The old node was not given up: {error}", Level.ERROR)
-            return False
-        finally:
-            self.app.machine_page.look_again()
-        return True
-
-    def ask_to_give_up(self, machine: Machine) -> None:
-        """Offer to end an unfinished setup, and to show the cluster that the dashboard would open without it."""
-
-        async def give_up() -> None:
-            from dfs_core.local.begun_setup import give_up_setup
-
-            try:
-                await asyncio.to_thread(give_up_setup, machine.directory)
-                cluster = await asyncio.to_thread(usual_cluster, self.app.clusters.operator_folder)
-            except (DfsError, OSError) as error:
-                self.show_message(f"The setup was not given up: {error}", Level.ERROR)
-                return
-            self.app.clusters.known.pop(OWN_NODE_LABEL, None)
-            await self._show(cluster, None)
-
-        text = ["Its node has no files. If a cluster already lists this machine, remove it there."]
-        self.confirm("Give up the setup?", text, Answer("Give it up", lambda: self.run(give_up(), "setup")))
 
     async def _open_form(self, action: str, invitation: str, machine: Machine) -> None:
         from dfs_tui.own_node.commands import Way, offered_directories, shown_setup_command

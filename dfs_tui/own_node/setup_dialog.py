@@ -134,7 +134,7 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         for row in self._node_rows:
             row.display = has_node
         self._directory.placeholder = fmt.printable(fmt.tilde(str(self._directories[self.choice])))
-        keys = [("enter", _VERBS[self._way]), ("tab", "Next field")]
+        keys = [("enter", "Go on" if problem == _IS_SHEET else _VERBS[self._way]), ("tab", "Next field")]
         lines: list[Cell] = []
         if self._way is Way.RESTORE:
             state = "on" if self._has_autolock else "off; turn it on if the lost nodes had it"

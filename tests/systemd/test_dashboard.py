@@ -267,7 +267,7 @@ def test_a_lost_system_node_is_restored_and_a_removed_one_joins_again(network: N
     on_each(machines, install)
     desk.run("dfs-core init >/dev/null && dfs-core settings copies 1")
     shed.run(f"dfs-core join {desk.run('dfs-core invite --role vault 2>/dev/null')}")
-    on_each(machines, lambda machine: machine.run(f"dfs-core service admit {ADMIN}"))
+    on_each(machines, lambda machine: machine.run(f"usermod -aG dfs {ADMIN}"))
     desk.run("echo 'a letter' >/tmp/letter.txt && dfs-core put /tmp/letter.txt && dfs-core recovery snapshot")
     desk.run("dfs-core recovery export /tmp/sheet.txt")
     desk.soon("dfs-core recovery drill /tmp/sheet.txt | grep '^OK.* 1 file'")

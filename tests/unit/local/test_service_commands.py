@@ -20,7 +20,7 @@ from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_f
 from dfs_core.client.sync_service.connections import connect
 from dfs_core.directory_state import State
 from dfs_core.errors import DfsError, InvalidInput
-from dfs_core.local import machine_state
+from dfs_core.local import begun_setup, machine_state
 from dfs_core.local.data_disk import mount_point_of, mount_unit
 from dfs_core.local.folder_service import folder_service
 from dfs_core.local.mount_service import installed_mounts, mount_service, plan_for
@@ -581,3 +581,15 @@ async def test_a_member_learns_from_the_service_what_root_sees_in_the_directory(
     for_member = await machine_state.examine(data_dir)
     assert (for_root.state, for_root.is_left_out, for_root.is_certain) == (state, cause == "force-quorum", True)
     assert (for_member.state, for_member.is_left_out, for_member.is_certain) == (state, for_root.is_left_out, False)
+
+
+async def test_giving_up_a_setup_removes_only_a_node_that_has_never_run(machine):
+    old, new = machine / "node", machine / "new"
+    begun_setup.begin_setup(begun_setup.BegunSetup(str(new), is_system=False, way="join", replaces=str(old)))
+    DataDir.create(new).close()
+    assert await machine_state.examine() == machine_state.Machine(State.UNFINISHED, str(new))
+    files = sorted(old.rglob("*"))
+    for directory in (new, old):
+        begun_setup.give_up_setup(directory)
+    assert (list(new.iterdir()), sorted(old.rglob("*"))) == ([], files)
+    assert await machine_state.examine() == machine_state.Machine(State.STOPPED, str(old))
