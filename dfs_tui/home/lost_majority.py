@@ -7,11 +7,13 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.problems.health_kinds import NO_MAJORITY
+from dfs_core.problems.node_kinds import REFUSED
 from dfs_core.problems.problem import Problem
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.core_command import CoreCommand
+from dfs_tui.home.problem_list import all_problems
 from dfs_tui.home.stopped_node import offer_while_stopped
-from dfs_tui.nodes.render import names_of
+from dfs_tui.nodes.render import it_or_them, names_of
 from dfs_tui.nodes.state import RESPONDING, NodeRow, node_rows
 from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.confirm_dialogs import AskDialog, Choice
@@ -31,6 +33,8 @@ def go_on_without(app: DfsApp, problem: Problem) -> Choice | None:
     has_majority = sum(row.voter for row in running) > sum(row.voter for row in absent)
     if not absent or not full_nodes or (has_majority and problem.kind != NO_MAJORITY.name):
         return None
+    if any(each.kind == REFUSED.name for each in all_problems(app.bridge.view)):
+        return _go_on_there(app, problem, [row for row in absent if row.role == "full"])
     survivor = max(full_nodes, key=lambda row: (row.voter, app.terminal.is_here(row)))
     # The command requires the name of every witness, and the option below if no complete log is left. A node without a
     # leader for another reason may be the outdated one, so it must not override that check.
@@ -49,11 +53,22 @@ def go_on_without(app: DfsApp, problem: Problem) -> Choice | None:
         title = f"Go on without {names_of(destroyed)}?"
         offer_while_stopped(app, survivor, title, lines, arguments + ["--last-voter"] * is_last)
 
-    ask = partial(_ask_destroyed, absent, app)
-    return Choice("Go on without them", lambda: app.to_do.ask(ask(), offer), "only if they are destroyed")
+    def ask() -> None:
+        app.to_do.ask(_ask_destroyed(app, absent), offer)
+
+    return Choice("Go on without them", ask, "only if they are destroyed")
 
 
-def _ask_destroyed(absent: Sequence[NodeRow], app: DfsApp) -> AskDialog[list[NodeRow]]:
+def _go_on_there(app: DfsApp, problem: Problem, others: Sequence[NodeRow]) -> Choice | None:
+    """Return the step for an outdated node that the only other full node refuses, which then has no majority either."""
+    if len(others) != 1:
+        return None
+    title = f"Go on with {others[0].name}"
+    show = partial(offer_while_stopped, app, others[0], title, [problem.text], ["recovery", "force-quorum"])
+    return Choice(title, show, "if it has no majority either")
+
+
+def _ask_destroyed(app: DfsApp, absent: Sequence[NodeRow]) -> AskDialog[list[NodeRow]]:
     """Return the dialog in which the owner types the names. It suggests none, so no habitual key can answer it."""
     by_name = {row.name: row for row in absent}
 
@@ -65,7 +80,7 @@ def _ask_destroyed(absent: Sequence[NodeRow], app: DfsApp) -> AskDialog[list[Nod
         if unknown := [name for name in names if name not in by_name]:
             return f"{unknown[0]} is none of the missing machines."
         if left := [row for row in absent if row.voter and row.name not in names]:
-            return f"If {names_of(left)} can still run, cancel and start that first."
+            return f"If {names_of(left)} can still run, cancel and start {it_or_them(left)} first."
         return "" if names else "Name at least one."
 
     def parse(typed: str) -> list[NodeRow] | None:

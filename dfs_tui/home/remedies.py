@@ -241,6 +241,15 @@ def _restore_secret(app: DfsApp, problem: Problem) -> Choice | None:
     return Choice(title, partial(offer_while_stopped, app, row, title, lines, ["recovery", "restore"]))
 
 
+def _rejoin(app: DfsApp, problem: Problem) -> Choice | None:
+    """Return the step for a node that still runs, although others refuse it."""
+    if (row := _node_of(app, problem)) is None:
+        return None
+    title = f"Let {row.name} join again"
+    lines = [problem.statement, "", "The command asks for an invitation of another full node. The node keeps its data."]
+    return Choice(title, partial(offer_while_stopped, app, row, title, lines, ["recovery", "rejoin", "-"]))
+
+
 def _lower_capacity(app: DfsApp, problem: Problem) -> Choice | None:
     """Return the step that asks for the capacity of a disk or a vault. A vault may not supply values of a command."""
     if (row := _node_of(app, problem)) is None:
@@ -400,6 +409,7 @@ STEPS: Mapping[Kind, Sequence[Step]] = {
     node.GATEWAY_CERTIFICATE: [_SHARING],
     node.WORKER_PAUSED: [_request("Resume the worker", lambda client, name: client.set_worker(name, "resume"))],
     node.PEER_BANNED: [_request("Lift the ban", lambda client, peer: client.allow_peer(peer))],
+    node.REFUSED: [_examine, go_on_without, _rejoin],
     node.SECRET_MISSING: [start_them, _restore_secret],
     node.CATALOG_MISSING: [start_them],
     node.WITNESS_STOPPED: [

@@ -39,7 +39,7 @@ def offer_while_stopped(
 
     For a node that the dashboard cannot stop, only say where to run it.
     """
-    if row != own_row(app):
+    if (own := own_row(app)) is None or own.node != row.node:
         command = CoreCommand(tuple(arguments), sudo=app.terminal.is_system_node, machine=row.name)
         elsewhere = f"The dashboard on {row.name} can do it. By hand, stop the node first, and start it afterwards."
         app.terminal.offer(title, [*lines, elsewhere], command)

@@ -12,6 +12,7 @@ import pytest
 from dfs_core.problems.kinds import DASHBOARD_KINDS, HEALTH_KINDS, KINDS, MACHINE_KINDS, NODE_KINDS
 from dfs_core.problems.problem import ERROR, REMARK, Problem
 from dfs_core.server.status.metrics import Scrape, render_metrics
+from dfs_tui.home.remedies import STEPS
 from tests.cluster.problems.table import ADVICE, MARKS, ROWS, listed_on
 from tests.support.advice_patterns import pattern_of
 from tests.support.virtual_time import advance_until
@@ -25,6 +26,14 @@ SEEN_ON_ITS_NODE = {
     "refused": "the others take no report from it; they show `rejected`",
     "log_split": "full nodes stop with this error, so only a vault is left to show it",
     "no_leader": "each node says whether it can follow a leader; the others show `lagging`",
+}
+# The dashboard has a remedy for every other kind whose advice names a command.
+WITHOUT_STEPS = {
+    "disk_size_misread": "its command belongs to another installation",
+    "lagging": "its command shows what `doctor` does, to which every problem leads",
+    "unclassified": "the advice of an older release is only text",
+    "node_stopped": "the page of a machine without a running node has the steps",
+    "operator_invalid": "the dashboard cannot open without a certificate",
 }
 
 
@@ -90,6 +99,7 @@ async def check_row(world, monkeypatch, kind):
         if not is_local:
             assert f'kind="{kind}"' in render_metrics(Scrape(await observer().status(), [])).decode()
             assert await in_doctor()
+        assert "dfs-core " not in problem.remedy.text or KINDS[kind] in STEPS or kind in WITHOUT_STEPS
         assert bool(problem.remedy.command) == bool(KINDS[kind].command)
         if problem.remedy.command:
             await follow(world, problem, caused, observer())

@@ -76,9 +76,13 @@ class Screen:
 
         while True:
             self.terminal.until(lambda: None not in (cursor(), target()), f"a row with {pattern!r}")
-            if (at := cursor()) == target():
+            self._read()  # rows come and go, so a cursor that has moved may not have got its key yet
+            at, to = cursor(), target()
+            if None in (at, to):
+                continue
+            if at == to:
                 return
-            self.press(DOWN if at < target() else UP)
+            self.terminal.child.send(DOWN if at < to else UP)
             self.terminal.until(lambda at=at: cursor() != at, "the moved cursor")
 
     def choose(self, pattern: str, then: str) -> None:
