@@ -251,10 +251,11 @@ async def test_a_vault_offers_no_files(own_world):
 
 
 async def test_a_disk_is_replaced_in_one_pass_and_doctor_fits_on_the_screen(own_world, monkeypatch):
-    async def run(argv, *_, capture):
-        return Outcome(*await own_world.run(*argv, node=nas))
+    async def run_in_this_process(*arguments, **_):
+        code, output = await own_world.run(*arguments, node=nas)
+        return Mock(communicate=AsyncMock(return_value=(output.encode(), None)), wait=AsyncMock(return_value=code))
 
-    monkeypatch.setattr("dfs_tui.app.terminal_commands._run", run)
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", run_in_this_process)
     monkeypatch.setattr("dfs_tui.app.terminal_commands.lent_terminal", lambda *_, **__: nullcontext(terminal))
     monkeypatch.setattr(TerminalCommands, "argv_of", lambda _, command: command.arguments)
     terminal = Mock(wait_for_enter=AsyncMock())
