@@ -9,6 +9,7 @@ from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_options import SyncOptions
 from tests.unit.client.conftest import Watcher
 
+BATCH_FILES = 2  # so that a few new files take the path of many
 TWO_WAY = ("sync both", "sync both --delete")
 UPLOADS = ("store", "store", "sync up", "sync up --delete", *TWO_WAY)
 DOWNLOADS = ("retrieve --replace", "retrieve --replace", "sync down", "sync down --delete", *TWO_WAY)

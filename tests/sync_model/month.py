@@ -16,11 +16,12 @@ from dfs_core.client.api import client
 from dfs_core.client.connections import connection
 from dfs_core.client.folders import scheduler
 from dfs_core.client.folders.excluded_paths import MOVED_MARK
+from dfs_core.client.folders.observe import new_files
 from dfs_core.client.transfers import batch, delta_upload
 from dfs_core.encoding.control_messages import KeyChanged, KeyEntry
 from dfs_core.errors import KeyNotFound, NotFound, Unconfirmed
 from tests.sync_model import laws
-from tests.sync_model.commands import DOWNLOADS, TWO_WAY, UPLOADS, run_command
+from tests.sync_model.commands import BATCH_FILES, DOWNLOADS, TWO_WAY, UPLOADS, run_command
 from tests.sync_model.computer import Computer, simulated_disks
 from tests.sync_model.ledger import PATTERNS, Ledger, patterns_matching
 from tests.sync_model.loop import HOST, SkippingLoop
@@ -315,8 +316,12 @@ class Month:
 
 @contextlib.asynccontextmanager
 async def _running_world(place: Path) -> AsyncIterator[World]:
-    # Files of some kilobytes take the path of large ones.
-    with simulated_disks(), patch.object(scheduler, "PASS_BYTES", 0), asyncio.get_running_loop().as_system_clock():
+    with (
+        simulated_disks(),
+        patch.object(scheduler, "PASS_BYTES", 0),  # files of some kilobytes take the path of large ones
+        patch.object(new_files, "BATCH_FILES", BATCH_FILES),
+        asyncio.get_running_loop().as_system_clock(),
+    ):
         async with World.running(place) as world:
             yield world
 

@@ -22,10 +22,11 @@ from random import Random
 from typing import NamedTuple
 from unittest.mock import patch
 
+from dfs_core.client.folders.observe import new_files
 from tests.simulation.seeds import SeedResult
 from tests.support.memory_folder import memory_folder
 from tests.sync_model.__main__ import main
-from tests.sync_model.commands import DOWNLOADS, TWO_WAY, UPLOADS, run_command
+from tests.sync_model.commands import BATCH_FILES, DOWNLOADS, TWO_WAY, UPLOADS, run_command
 from tests.unit.client.conftest import store_singly
 from tests.world import World
 
@@ -205,7 +206,11 @@ class Exchange:
 
 async def _run_seed(seed: int) -> SeedResult:
     began, error = time.process_time(), ""
-    with memory_folder() as place, patch.dict(os.environ, DFS_HOME=str(place / "home")):
+    with (
+        memory_folder() as place,
+        patch.dict(os.environ, DFS_HOME=str(place / "home")),
+        patch.object(new_files, "BATCH_FILES", BATCH_FILES),
+    ):
         async with World.running(place) as world:
             world.folder = "programs"
             exchange = Exchange(world, place / "projects", seed)

@@ -91,6 +91,10 @@ class ChangingFiles:
             history.deadlines += 1
         return 0.0
 
+    def is_at_rest(self, key: str, size: int, age_s: float) -> bool:
+        """Return whether `wait_s` would be 0 for a file that is not open, and that it has not been called for."""
+        return key not in self._files and age_s >= _History((0, size, 0), 0.0, 0.0).rest() * self._unit_s
+
     def _observe(
         self, key: str, stamp: tuple[int, int, int], now_s: float, age_s: float, is_database: bool
     ) -> _History:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from dfs_core.client.folders.execute.repositories import report_removals, report_rescue
 from dfs_core.client.folders.execute.transfers import upload_candidate
 from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.batches import merged_steps
 from dfs_core.client.folders.plan.steps import RENAMES, HoldReason, Plan, Step, SyncAction
 from dfs_core.client.folders.store import require_uploadable
 from dfs_core.client.folders.sync_reports import PassReport
@@ -39,14 +41,19 @@ async def report_plan(seen: Observation, plan: Plan, report: PassReport) -> None
         report_rescue(seen, rescue, report)
     steps = [step for step in plan.steps if step.hold is None or step.is_held_for(HoldReason.CONFIRMATION)]
     report_removals(seen, plan, steps, report)
-    for step in sorted((one for one in steps if one.intended in _ORDER), key=lambda one: _ORDER[one.intended]):
-        if step.is_folder:
-            continue
+    for step in _in_order(seen, [step for step in steps if step.intended in _ORDER and not step.is_folder]):
         with report.per_file_errors(seen.disk_path(step.pair.key)):
             if step.intended is SyncAction.STORE:
                 upload = upload_candidate(step)
                 await asyncio.to_thread(require_uploadable, upload.found, upload.opener)
             _report_step(seen, step, report)
+
+
+def _in_order(seen: Observation, steps: Sequence[Step]) -> Iterator[Step]:
+    """Yield `steps` and those of the batches in the order in which a sync carries them out."""
+    batches = {_ORDER[SyncAction.RETRIEVE]: seen.new_files.stored, _ORDER[SyncAction.STORE]: seen.new_files.local}
+    for stage in sorted(set(_ORDER.values())):
+        yield from merged_steps((step for step in steps if _ORDER[step.intended] == stage), batches.get(stage, ()))
 
 
 def _report_step(seen: Observation, step: Step, report: PassReport) -> None:

@@ -27,6 +27,7 @@ from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.changing_files import ChangingFiles
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.pending_changes import PendingChanges
+from dfs_core.client.folders.plan.batches import with_packed_files
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction, holding, transfer_size
 from dfs_core.client.folders.transfer_queue import Batch, TransferQueue
 from dfs_core.client.folders.tree_diff import is_at_or_below
@@ -108,6 +109,26 @@ class Scheduler:
         self._began_s, self._began_ns = asyncio.get_running_loop().time(), time.time_ns()
         self._queue.started = {key for batch in self._queue.in_flight for key in batch.keys}
         self._changing.forget_quiet(self._began_s)
+
+    async def with_delayable_files(self, seen: Observation, steps: list[Step]) -> list[Step]:
+        """Return `steps` with those of the packed files that may have to wait, since a batch is never delayed."""
+        if not seen.new_files.file_count:
+            return steps
+        busy = set(self._queue.started)
+        in_flight = (step for batch in self._queue.in_flight for step in batch.steps)
+        uploading = {_identity(step.pair.found) for step in in_flight if step.action is SyncAction.STORE}
+
+        def may_wait(step: Step) -> bool:
+            key, found, _ = step.pair
+            if step.size > _TINY_BYTES or is_at_or_below(key, busy):
+                return True
+            if found is None:
+                return False
+            age_s = (self._began_ns - found.facts.st_mtime_ns) / 1e9
+            is_changing = key in self._changes.open_keys or not self._changing.is_at_rest(key, step.size, age_s)
+            return is_changing or _identity(found) in uploading
+
+        return await asyncio.to_thread(with_packed_files, seen, steps, may_wait)
 
     async def hold_transfers_in_flight(
         self, seen: Observation, steps: list[Step], abandoned: list[Found]

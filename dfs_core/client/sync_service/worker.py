@@ -159,7 +159,7 @@ class FolderWorker:
         sync = await asyncio.to_thread(Synchroniser, connection.client, path, self._folder.key, self._options(), self)
         self._root_paths = {"", self._folder.path, await asyncio.to_thread(os.path.realpath, path)}
         self._set(notes=())
-        sync.on_plan = partial(self._on_plan, sync)
+        sync.on_plan, sync.on_batch = partial(self._on_plan, sync), self._on_batch
         watched_folder = WatchedFolder(self._folder.path, sync.root.key, self._folder.direction, now_ms())
         self._registration = FolderAnnouncement(connection.client, watched_folder)
         tasks = [asyncio.create_task(self._registration.run())]
@@ -330,6 +330,9 @@ class FolderWorker:
         if self._pending:
             self._set(state="working", problem="")
 
+    def _on_batch(self, steps: Sequence[Step]) -> None:
+        self._pending |= self._pending_files(steps)
+
     def _pending_files(self, steps: Iterable[Step]) -> dict[str, PendingFile]:
         return {
             step.pair.key: PendingFile(step.action, self._name(step.pair.key), transfer_size(step), _stored_ms(step))
@@ -404,7 +407,8 @@ class FolderWorker:
             sizes = (one.size for one in later.values() if one.act != SyncAction.REMOVE)
             bytes_left += max(0, sum(sizes) - self._loop.scheduler.moved_bytes)
         listed = tuple(islice(pending.values(), LISTED_MAX))
-        return msgspec.structs.replace(self.state, pending_files=len(pending), pending_bytes=bytes_left, pending=listed)
+        count = len(pending) + (self._sync.new_files.file_count if self._sync is not None else 0)
+        return msgspec.structs.replace(self.state, pending_files=count, pending_bytes=bytes_left, pending=listed)
 
     def _name(self, key: str) -> str:
         """Return the path of `key` relative to the synced folder."""

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass, field, replace
 
 from dfs_core.client.api.client import Client
+from dfs_core.client.folders.observe.new_files import PackedFiles
 from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.batches import next_batch
 from dfs_core.client.folders.plan.steps import HoldReason, Step
 from dfs_core.client.folders.record.recorder import Recorder
 from dfs_core.client.folders.room_refusals import RoomRefusals
@@ -27,7 +30,22 @@ class Execution:
     report: PassReport
     check_root: Callable[[], None]
     refusals: RoomRefusals
+    on_batch: Callable[[Sequence[Step]], None] = lambda steps: None  # called before the steps of a batch
     removed_locally: list[Found] = field(default_factory=list)  # local files that were deleted or renamed
+
+
+async def in_batches(
+    run: Execution, files: PackedFiles, transfer: Callable[[Execution, list[Step]], Awaitable[object]]
+) -> None:
+    """Call `transfer` for each batch of `files`, and save its results before the next one begins."""
+    while steps := await asyncio.to_thread(next_batch, run.seen, files):
+        run.on_batch(steps)
+        recorder = await asyncio.to_thread(run.recorder.begin_batch, steps)
+        try:
+            await transfer(replace(run, recorder=recorder), steps)
+        finally:
+            await asyncio.to_thread(recorder.save)
+        await recorder.advance_checkpoint(run.client)  # or the run after an interruption would look up every version
 
 
 def report_holds(report: PassReport, steps: Iterable[Step]) -> None:

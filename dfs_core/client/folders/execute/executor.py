@@ -2,7 +2,8 @@
 
 The order is: prerequisites, conflict copies, renames, local deletions, downloads, uploads, and removals in the cluster.
 Removals precede the uploads only for ignore files, and to make room in a quota. A step whose precondition
-fails is left to the next pass. Steps of a later `Wave` follow in the same order.
+fails is left to the next pass. Steps of a later `Wave` follow in the same order. The batches of
+new files (`plan.batches`) follow the downloads and the uploads of the first wave.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from dfs_core.client.folders.execute.delete_propagation import (
     remove_empty,
     remove_keys,
 )
-from dfs_core.client.folders.execute.execution import Execution
+from dfs_core.client.folders.execute.execution import Execution, in_batches
 from dfs_core.client.folders.execute.ignore_files import IgnoreFiles
 from dfs_core.client.folders.execute.leftover_files import LeftoverFiles, remove_abandoned_downloads
 from dfs_core.client.folders.execute.quota_room import OverQuota, QuotaRoom, report_stalled_repositories
@@ -125,13 +126,17 @@ class Executor:
             self._later += later
         down = [step for step in steps if step.action in DOWNLOADS]
         up = [step for step in steps if step.action is SyncAction.STORE]
-        watcher.begins(sum(map(transfer_size, down + up)), sum(not step.is_folder for step in down + up))
+        new = run.seen.new_files
+        size = sum(map(transfer_size, down + up)) + new.local.total_bytes + new.stored.total_bytes
+        watcher.begins(size, sum(not step.is_folder for step in down + up) + new.file_count)
         await downloads.run(down)
+        await in_batches(run, new.stored, lambda part, batch: Downloads(part, watcher.moved).run(batch))
         await remove_empty(run)  # directories that renames have left empty
         removals = [step for step in steps if step.action is SyncAction.REMOVE]
         # After the uploads, a later pass would take the ignore file of a replaced directory for one deleted on purpose.
         await remove_keys(run, [step for step in removals if is_ignore_file(step.pair.key)])
-        over_quota = await self._upload(up, last=room.unlikely)
+        over_quota = await self._upload(run, up, last=room.unlikely)
+        await in_batches(run, new.local, self._upload)
         removals = [step for step in removals if not is_ignore_file(step.pair.key)]
         removals = self._allowed(room.allowed(removals, over_quota))
         if not run.report.postpones_removals:
@@ -140,10 +145,10 @@ class Executor:
         await copies.finish()
         return downloads
 
-    async def _upload(self, steps: Sequence[Step], last: Collection[str]) -> OverQuota:
+    async def _upload(self, run: Execution, steps: Sequence[Step], last: Collection[str] = ()) -> OverQuota:
         """Upload the keys in `last` after the others, whose room they must not take. Return those over a quota."""
         schedule = self._schedule
-        uploads = Uploads(self._run, self._run.report.watcher.moved, schedule.uploading if schedule else None)
+        uploads = Uploads(run, run.report.watcher.moved, schedule.uploading if schedule else None)
         await uploads.run([step for step in steps if step.pair.key not in last])
         await uploads.run([step for step in steps if step.pair.key in last])
         self._refused += uploads.refused

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import heapq
 import os
 import stat
 import time
@@ -35,6 +36,8 @@ from dfs_core.client.folders.name_mapping import may_differ, substitutes_for
 from dfs_core.client.folders.observe.base_correction import BaseCorrector, normalize_key
 from dfs_core.client.folders.observe.directory_identities import DirectoryIdentities
 from dfs_core.client.folders.observe.directory_modes import DirectoryModes, needs_step
+from dfs_core.client.folders.observe.name_clashes import clashing_names
+from dfs_core.client.folders.observe.new_files import NewFiles, may_be_packed
 from dfs_core.client.folders.observe.readers import BaseReader, ClusterReader, disk
 from dfs_core.client.folders.observe.tree_overlap import Overlap
 from dfs_core.client.folders.omissions import Note, failures, special_file_notes
@@ -46,7 +49,8 @@ from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.folders.tree_diff import IgnoredKeys, TreeDiff, is_at_or_below, merge_remapped
 from dfs_core.client.local_files.found_files import PackedStat
 from dfs_core.client.local_files.own_mounts import is_own_mount
-from dfs_core.client.tree import Problem, Root, Walked, path_below
+from dfs_core.client.local_files.partial_files import partial_prefix
+from dfs_core.client.tree import Problem, Root, Walked, is_partial, path_below
 from dfs_core.disk.mounts import devices_without_ctime, devices_without_modes
 
 Difference = tuple[Pair, SyncBaseEntry | None, Contents]
@@ -98,6 +102,7 @@ class Observation:
         self.summary = ComparisonSummary(0, False, [])
         self.compared_keys: list[str] = []  # the keys that were compared, each with everything below it
         self.overlap = Overlap()
+        self.new_files = NewFiles.empty()  # those that `compare` has not returned
         self.stored_folders: set[str] = set()  # keys of the folder entries in the cluster
         self.unreadable_keys: frozenset[str] = frozenset()  # keys whose content no node can read now
         self.without_modes: frozenset[int] = frozenset()  # the devices that store no permissions
@@ -123,7 +128,8 @@ class Observation:
     async def compare(self, only: Collection[str] = (), changed: Collection[str] | None = None) -> list[Difference]:
         """Compare both sides, and return the files that may need a step. Call this once.
 
-        If `only` is not empty, compare only those keys and everything below them.
+        If `only` is not empty, compare only those keys and everything below them. Otherwise, if there are many new
+        files, those whose names clash with no other stay in `new_files`.
 
         `changed` matters only on file systems without a ctime, where attributes cannot prove a file unchanged. There,
         the files with the keys in `changed` are read even if they look unchanged; if `changed` is None, all files are
@@ -149,6 +155,15 @@ class Observation:
     def real_folder(self) -> Path:
         """The synced directory's path without symlinks. Does blocking I/O."""
         return Path(os.path.realpath(self.root.path))
+
+    def has_partial_download(self, key: str) -> bool:
+        """Return whether an earlier download of a file with the name of `key` has left a temporary file."""
+        return bool(self._partials) and partial_prefix(file_name(key.rpartition("/")[2])) in self._partials
+
+    @cached_property
+    def _partials(self) -> set[str]:
+        names = map(os.path.basename, self.summary.left_out)
+        return {name.partition("-")[0] for name in names if is_partial(name)}
 
     def count_same(self, count: int) -> None:
         """Add to the number of files that match on both sides."""
@@ -220,6 +235,9 @@ class Observation:
             part.plain_folders.add(name)
         if row is not None:
             part.known[name] = row
+        elif self.is_whole and name not in part.base.sent and may_be_packed(pair, self._policy.direction):
+            self.new_files.add(_compact(pair))
+            return None
         return _compact(pair)
 
     async def _complete_pairs(self, part: _Part, pairs: list[Pair], ignored: IgnoredKeys) -> list[Pair]:
@@ -230,6 +248,8 @@ class Observation:
                 gone[name] = row
             elif not row.was_excluded and ignored.excludes(name):
                 self.excluded[name] = row._replace(shared=False, ctime_ns=EXCLUDED_NS)
+        if self.new_files.file_count:
+            pairs = await asyncio.to_thread(self._with_clashing_files, pairs, gone, ignored)
         others = chain(gone, self.overlap.stored_folders())
         pairs, unknown = await merge_remapped(pairs, self.root, ignored.unreadable, others, self._refused_names)
         self.obsolete_keys += [
@@ -239,6 +259,17 @@ class Observation:
         pairs = [one for one in pairs if one.entry or not one.found or one.found.key not in part.plain_folders]
         self.stored_folders.update(found.key for key, found, entry in pairs if found and entry and is_folder_key(key))
         return pairs
+
+    def _with_clashing_files(self, pairs: list[Pair], gone: Collection[str], ignored: IgnoredKeys) -> list[Pair]:
+        """Return `pairs` with the new files whose names may stand for others, or with all if they are few. Blocks."""
+        taken = self.new_files.take_if_few()
+        if not taken:
+            files = {*gone, *(pair.key for pair in pairs)}
+            unseen = map(self.disk_key, (*self.excluded_paths, *self.summary.left_out))
+            folders = {*self.overlap.folders(), *unseen, *ignored.unreadable}
+            if clashing := clashing_names(files, folders, self.new_files.keys()):
+                taken = self.new_files.take(lambda pair: is_at_or_below(pair.key, clashing))
+        return list(heapq.merge(pairs, taken, key=lambda pair: pair.key))
 
     async def _with_upload_hashes(self, part: _Part, pairs: list[Pair]) -> list[Pair]:
         """Add the hashes of the versions that may be uploads whose outcome was never recorded."""
@@ -324,7 +355,7 @@ class Observation:
 
 
 def _compact(pair: Pair) -> Pair:
-    """Return the pair with a compact form of its `stat` result, since a first sync keeps every pair in memory."""
+    """Return the pair with a compact form of its `stat` result, since a pass may keep many pairs in memory."""
     if pair.found is None:
         return pair
     file_stat = cast("os.stat_result", PackedStat.of(pair.found.facts))  # has the attributes that `sync` reads

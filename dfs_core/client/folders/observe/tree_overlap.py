@@ -54,6 +54,10 @@ class Overlap:
         """Return all key prefixes below which the cluster has at least one key."""
         return self._folders[1]
 
+    def folders(self) -> set[str]:
+        """Return the key prefixes of the directories of both sides."""
+        return self._folders[0] | self._folders[1]
+
     def hardly_any_left(self, gone: Collection[str], *, on_disk: bool, spoiled: int, renamed: int) -> bool:
         """Return whether the keys in `gone` are nearly everything that one side had, and more than one project.
 

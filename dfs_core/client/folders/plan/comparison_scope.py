@@ -24,6 +24,7 @@ from dfs_core.client.folders.linked_files import LinkedFiles
 from dfs_core.client.folders.observe.key_widening import KeyWidener
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.tree_overlap import MASS_DELETION_MIN
+from dfs_core.client.folders.plan.batches import with_concerned_files
 from dfs_core.client.folders.plan.decision import draft_steps
 from dfs_core.client.folders.plan.ignore_file_saves import IgnoreFileSaves
 from dfs_core.client.folders.plan.steps import REMOVALS, Step, SyncAction
@@ -58,6 +59,9 @@ class ComparisonScope:
             compared = self.keys | await widener.stored_ignore_files(self.keys)
             seen = observe()
             steps = await draft_steps(seen, compared, changed)
+            if seen.new_files.file_count:
+                changed_rules = await asyncio.to_thread(self._saves.changed_without_step, seen)
+                steps = await with_concerned_files(seen, steps, changed_rules)
             needed = await asyncio.to_thread(self._needed_keys, seen, steps)
             if may_add_events and any(step.action in REMOVALS for step in steps):
                 needed.update(self.later_events())  # a missing file may have been renamed after this run began

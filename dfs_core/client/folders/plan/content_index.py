@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import stat
 from collections import defaultdict, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from dfs_core.client.folders.content_comparison import hash_files, recorded_hash
 from dfs_core.client.folders.observe.observation import Observation
-from dfs_core.client.folders.plan.steps import Step
+from dfs_core.client.folders.plan.steps import Step, StepTest
 from dfs_core.client.folders.sync_reports import has_vanished
 from dfs_core.client.local_files.found_files import TIME_STEP_MAX_NS
 from dfs_core.client.tree import Problem
@@ -24,7 +24,7 @@ async def hash_lookalikes(seen: Observation, local: Sequence[Step], stored: Sequ
     """
     if not any(step.size for step in local) or not any(step.size for step in stored):
         return [], []
-    local, stored = _lookalikes(local, stored), _lookalikes(stored, local)
+    local, stored = [*filter(has_lookalike_among(stored), local)], [*filter(has_lookalike_among(local), stored)]
     entries = await seen.cluster.with_hashes([one.pair.entry for one in stored if one.pair.entry])
     unknown = [one.pair.found for one in local if one.pair.found and not recorded_hash(one.pair, one.base)]
     problems: list[Problem] = []
@@ -44,9 +44,15 @@ async def hash_lookalikes(seen: Observation, local: Sequence[Step], stored: Sequ
     )
 
 
-def _lookalikes(steps: Sequence[Step], others: Sequence[Step]) -> list[Step]:
-    near = {(size, tick + step) for other in others for size, tick in _signatures(other) for step in (-1, 0, 1)}
-    return [step for step in steps if step.size and not near.isdisjoint(_signatures(step))]
+def has_lookalike_among(others: Iterable[Step]) -> StepTest:
+    """Return a test for the files that are not empty, and have the size and about the mtime of one of `others`."""
+    known = {hash(signature) for other in others for signature in _signatures(other)}  # less memory than the tuples
+
+    def has_lookalike(step: Step) -> bool:
+        near = (hash((size, tick + offset)) for size, tick in _signatures(step) for offset in (-1, 0, 1))
+        return bool(known and step.size) and not known.isdisjoint(near)
+
+    return has_lookalike
 
 
 def _signatures(step: Step) -> Iterator[tuple[int, int]]:

@@ -15,6 +15,7 @@ import asyncio
 import contextlib
 import stat
 from collections import defaultdict
+from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 
@@ -37,7 +38,7 @@ from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.omissions import Note
 from dfs_core.client.folders.plan.decision import decide
 from dfs_core.client.folders.plan.safe_replace import is_unchanged
-from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
+from dfs_core.client.folders.plan.steps import HoldReason, Step, StepTest, SyncAction
 from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_files import sqlite_files as sqlite
@@ -203,6 +204,21 @@ class DatabaseUnits:
         action = decide(pair, seen.options.policy, base, Contents(same, unit.is_edited, stored_changed))
         # Attributes alone wait until the journal is gone.
         return Step(pair, SyncAction.AGREE if same and unit.journals else action, base)
+
+
+def may_join_unit(seen: Observation, draft: Iterable[Step]) -> StepTest:
+    """Return a test for the new files that `DatabaseUnits` may plan together with `draft`. It does blocking I/O."""
+    with_side_files = {sqlite.database_key(step.pair.key) for step in draft}
+
+    def may_join(step: Step) -> bool:
+        key, found, _ = step.pair
+        if key in with_side_files:
+            return True
+        if not sqlite.has_database_size(step.size):
+            return False
+        return sqlite.is_database(found.path) if found else bool(sqlite.live_journals(Path(seen.disk_path(key))))
+
+    return may_join
 
 
 def hold_unusable_databases(seen: Observation, steps: list[Step]) -> list[Step]:

@@ -12,7 +12,7 @@ from dfs_core.client.folders.kept_rules import KeptRules, rename_notice
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.plan.ignore_file_changes import excluded_in_cluster
-from dfs_core.client.folders.plan.steps import HoldReason, KeptCopy, Plan, Step, SyncAction, holding
+from dfs_core.client.folders.plan.steps import HoldReason, KeptCopy, Plan, Step, StepTest, SyncAction, holding
 from dfs_core.client.local_files.found_files import Found
 
 
@@ -28,6 +28,13 @@ async def hold_moved_exclusions(seen: Observation, plan: Plan) -> None:
     for step in plan.steps:
         if step.action is SyncAction.RETRIEVE and step.pair.found is not None and is_ignore_file(step.pair.key):
             plan.kept_copies += await _left_behind(seen, step)
+
+
+def has_moved_exclusion(seen: Observation) -> StepTest:
+    """Return a test for the new local files that `hold_moved_exclusions` holds. Both do blocking I/O."""
+    renamed = RenamedDirectories(seen.root, seen.base)
+    rules = KeptRules(seen.root, seen.options.excluded, renamed) if renamed else None
+    return lambda step: rules is not None and step.pair.found is not None and rules.covers(step.pair.found)
 
 
 def _follow_renames(seen: Observation, plan: Plan, new: Mapping[str, Found]) -> None:

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.batches import with_packed_files
 from dfs_core.client.folders.plan.database_units import hold_unusable_databases
 from dfs_core.client.folders.plan.guard import Verdict, hold_formerly_excluded, judge
 from dfs_core.client.folders.plan.ignore_file_changes import hold_exposed, protect_rules
@@ -40,8 +41,17 @@ class Planner:
         """Return the plan for the steps in `draft`. If the folder's own disk is missing, all its steps are held.
 
         `unsettled` are the keys of the ignore files that are still being saved, and `without_symlinks` those whose disk
-        has no symlinks.
+        has no symlinks. The files that are still packed afterwards are the plan's `batches`.
         """
+        plan = await self._plan(seen, draft, unsettled, without_symlinks)
+        if plan.is_suspect and seen.new_files.file_count:
+            draft = await asyncio.to_thread(with_packed_files, seen, draft)
+            plan = await self._plan(seen, draft, unsettled, without_symlinks)
+        return plan
+
+    async def _plan(
+        self, seen: Observation, draft: list[Step], unsettled: Collection[str], without_symlinks: Container[str]
+    ) -> Plan:
         plan = Plan(draft)
         await plan_repositories(seen, plan)
         draft = plan.steps
@@ -52,7 +62,7 @@ class Planner:
         await withhold_links(seen, plan, without_symlinks)
         if question := await asyncio.to_thread(MissingDisks(seen).hold, plan):
             steps = [step.held(HoldReason.CONFIRMATION) for step in plan.steps]
-            return Plan(steps, Judgement(question), plan.problems, plan.notices, lacks_own_disk=True)
+            return Plan(steps, Judgement(question), plan.problems, plan.notices, lacks_own_disk=True, is_suspect=True)
         hold_formerly_excluded(seen, plan)
         returned = await self._returned_files.find(seen, plan.steps)
         finished = await _finish(seen, plan, returned.held(plan.steps), (), unsettled)
@@ -61,6 +71,7 @@ class Planner:
             steps = verdict.applied_to(returned.answered(plan.steps))
             finished = await _finish(seen, plan, steps, verdict.restored_rules, unsettled)
         finished.judgement = verdict.judgement
+        finished.is_suspect = bool(verdict or plan.missing_disks) or verdict.judgement != Judgement()
         returned.add_to(finished, seen)
         if verdict.notice:
             finished.notices.append((seen.root.path, verdict.notice))

@@ -19,7 +19,8 @@ from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.losses import is_symlink
 from dfs_core.client.folders.plan.questions import returned_question
-from dfs_core.client.folders.plan.steps import HoldReason, Plan, Step, SyncAction, holding
+from dfs_core.client.folders.plan.steps import HoldReason, Plan, Step, StepTest, SyncAction, holding
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.errors import Unconfirmed
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
@@ -71,7 +72,7 @@ class ReturnedFiles:
             return ReturnedKeys()
         options = seen.options
         recorded = await asyncio.to_thread(seen.base.returned_keys)
-        if options.returned == "upload" or (options.returned is None and options.confirmed):
+        if _uploads_returned(options):
             return ReturnedKeys(has_changed=bool(recorded))
         is_new = seen.is_whole and await asyncio.to_thread(seen.base.is_new_to_two_way_sync)
         if not is_new and not recorded:
@@ -93,6 +94,20 @@ class ReturnedFiles:
             unknown = [step for step in unknown if step.pair.key in removed]
         self._known |= {step.pair.key: step.pair for step in await _with_last_content(seen, unknown)}
         return set(self._known)
+
+
+async def may_have_returned(seen: Observation) -> StepTest:
+    """Return a test for the new local files of a whole comparison that `ReturnedFiles` may hold."""
+    keys: set[str] = set()
+    if seen.is_two_way and not _uploads_returned(seen.options):
+        keys = await asyncio.to_thread(seen.base.returned_keys)
+        if await asyncio.to_thread(seen.base.is_new_to_two_way_sync):
+            keys |= await seen.cluster.removed_keys()
+    return lambda step: step.pair.key in keys
+
+
+def _uploads_returned(options: SyncOptions) -> bool:
+    return options.returned == "upload" or (options.returned is None and bool(options.confirmed))
 
 
 def _is_new_file(step: Step) -> bool:

@@ -11,6 +11,7 @@ import contextlib
 import stat
 from bisect import bisect_left
 from collections.abc import Collection, Sequence
+from itertools import count
 from typing import NamedTuple
 
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
@@ -18,7 +19,7 @@ from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
-from dfs_core.client.folders.plan.steps import REMOVALS, Source, Step, SyncAction, Wave
+from dfs_core.client.folders.plan.steps import REMOVALS, Source, Step, StepTest, SyncAction, Wave
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_files.found_files import Found
@@ -43,9 +44,7 @@ async def with_local_sources(seen: Observation, steps: list[Step]) -> list[Step]
     new = [step for step in steps if _is_new(step)]
     if not new:
         return steps
-    sizes = [step.size for step in new]
-    smallest = min(size - _SHIFT_BYTES_MAX * (size >= SIMILAR_BYTES_MIN) for size in sizes)
-    rows = await asyncio.to_thread(seen.base.with_sizes, max(smallest, COPY_BYTES_MIN), max(sizes) + _SHIFT_BYTES_MAX)
+    rows = await asyncio.to_thread(_candidates, seen, new, steps)
     if not rows:
         return steps
     arriving = {step.pair.key for step in new}
@@ -65,6 +64,34 @@ async def with_local_sources(seen: Observation, steps: list[Step]) -> list[Step]
         else changed.get(step.pair.key, step)
         for step in steps
     ]
+
+
+def _candidates(seen: Observation, new: Sequence[Step], steps: Sequence[Step]) -> dict[str, SyncBaseEntry]:
+    """Return the entries of the sync base whose sizes suit one of the `new` files. Does blocking I/O."""
+    wanted = {step.size for step in new if step.action is SyncAction.RETRIEVE}
+    large = [step for step in new if step.size >= SIMILAR_BYTES_MIN]
+    if large:
+        wanted.update(step.base.size for step in steps if step.action in REMOVALS and step.base is not None)
+        sizes = seen.base.sizes(COPY_BYTES_MIN)
+        for step in large[:_GUESSES_MAX]:
+            at = bisect_left(sizes, step.size)
+            wanted.update(sizes[max(0, at - _CANDIDATES) : at + _CANDIDATES])
+    return seen.base.with_sizes({size for size in wanted if size >= COPY_BYTES_MIN})
+
+
+def may_have_source(seen: Observation, draft: Sequence[Step]) -> StepTest:
+    """Return a test for the new files that may get a source, a similar file or a predecessor. Does blocking I/O."""
+    sizes, guesses = set(seen.base.sizes(COPY_BYTES_MIN)), count()
+    leaving = sorted((step for step in draft if step.action in REMOVALS), key=lambda step: step.size)
+
+    def may_have(step: Step) -> bool:
+        if step.action is SyncAction.RETRIEVE and step.size in sizes:
+            return True
+        if step.size < SIMILAR_BYTES_MIN:
+            return False
+        return (bool(sizes) and next(guesses) < _GUESSES_MAX) or bool(_nearest(leaving, step.size))
+
+    return may_have
 
 
 def predecessors(uploads: Sequence[Step], removals: Sequence[Step]) -> dict[str, Step]:

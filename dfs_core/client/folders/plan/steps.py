@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum, StrEnum, auto
 from pathlib import Path
@@ -170,6 +170,9 @@ class Step(NamedTuple):
         return self.base is None or self.base.ctime_ns == NEVER_SHARED_NS
 
 
+StepTest = Callable[[Step], bool]
+
+
 def transfer_size(step: Step) -> int:
     """Return the number of bytes that the step uploads or downloads."""
     entry = step.pair.entry
@@ -242,3 +245,4 @@ class Plan:
     mounts: set[Path] = field(default_factory=set)  # for the sync base
     missing_disks: set[str] = field(default_factory=set)  # their key prefixes
     lacks_own_disk: bool = False  # nothing may be carried out or recorded
+    is_suspect: bool = False  # a disk is missing, or the guard has found something

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
+from dfs_core.client.api.client import Client
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.observe.directory_modes import created_directories
 from dfs_core.client.folders.observe.observation import Observation
@@ -13,6 +15,7 @@ from dfs_core.client.folders.plan.steps import Plan, Step, SyncAction, basic_ste
 from dfs_core.client.folders.record.base_entries import downloaded_entry, read_entry
 from dfs_core.client.folders.record.enclosing_backups import tell_enclosing_backups
 from dfs_core.client.folders.record.excluded_records import record_excluded
+from dfs_core.client.folders.record.sync_checkpoint import advance_checkpoint
 from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import is_at_or_below
@@ -69,6 +72,15 @@ class Recorder:
         removals = (step for step in basic_steps(plan.steps) if step.action is SyncAction.REMOVE)
         if own := {step.pair.key: step.base for step in removals if step.base and not step.never_shared}:
             self._sync_base.record_own_versions(own)
+
+    def begin_batch(self, steps: Iterable[Step]) -> Recorder:
+        """Return a recorder for one batch of the plan, whose results can be saved before those of the pass."""
+        assert self._plan is not None
+        # If the process is killed, the entries of the batch must not make the files of an unmounted disk look deleted.
+        self._sync_base.write_mounts(self._plan.mounts)
+        if self._seen.is_backup:
+            self._sync_base.begin_uploads(step.pair.key for step in steps)
+        return Recorder(self._sync_base, self._seen, may_be_wrong_disk=self._may_be_wrong_disk)
 
     def write_now(self, entries: Mapping[str, SyncBaseEntry]) -> None:
         self._sync_base.write(entries)
@@ -132,6 +144,11 @@ class Recorder:
         the file look deleted by the user.
         """
         self.forget(self._renaming.pop(key)[0])
+
+    async def advance_checkpoint(self, client: Client) -> None:
+        """Tell the node that the cluster has had all versions that are saved, if that is certain."""
+        if self._seen.checkpoint.is_verified:
+            await advance_checkpoint(client, await asyncio.to_thread(self._sync_base.base_id))
 
     def save(self) -> None:
         """Write the results to the sync base, the record that the next sync starts from.

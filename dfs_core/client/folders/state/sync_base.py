@@ -353,10 +353,15 @@ class SyncBase:
         rows = ((key.encode(), origin.encode()) for key, origin in origins.items())
         self._state_file.write(("DELETE FROM origins", [()]), ("INSERT INTO origins VALUES (?, ?)", rows))
 
-    def with_sizes(self, smallest: int, largest: int) -> dict[str, SyncBaseEntry]:
-        """Return the entries whose sizes lie in this range."""
-        rows = self._state_file.read(f"{_ROWS} WHERE size BETWEEN ? AND ?", smallest, largest)
-        return SyncBaseCursor(rows, self.lost).finish()
+    def sizes(self, smallest: int) -> list[int]:
+        """Return the sizes of at least `smallest` that entries have, in ascending order."""
+        query = "SELECT DISTINCT size FROM agreed WHERE size >= ? ORDER BY size"
+        return [size for (size,) in self._state_file.read(query, smallest)]
+
+    def with_sizes(self, sizes: Collection[int]) -> dict[str, SyncBaseEntry]:
+        """Return the entries that have one of `sizes`."""
+        rows = self._state_file.read(f"{_ROWS} WHERE size BETWEEN ? AND ?", min(sizes), max(sizes)) if sizes else ()
+        return SyncBaseCursor((row for row in rows if row[2] in sizes), self.lost).finish()
 
     def with_key_part(self, text: str) -> dict[str, SyncBaseEntry]:
         """Return the entries whose keys contain `text`."""

@@ -1,0 +1,173 @@
+"""Choose the new files that a pass may transfer in batches, without ever having all their steps in memory.
+
+The comparison leaves its new files packed (`observe.new_files`). Those on which another step may depend, or which a
+planning rule may change, are *concerned* and join the draft. So does one more file of each directory, which stands for
+the others in all rules about directories. Only plain uploads and downloads remain, and the executor carries them out
+together with those of the plan.
+
+The guard does not see the batches. New files only ever make a change look more harmless, so it can miss nothing. If it
+finds anything, the planner unpacks all files and starts again, so that the question is the same as without batches.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import stat
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import chain
+
+from dfs_core.client.exclusions.excludes import is_ignore_file
+from dfs_core.client.folders.merge_join import Pair
+from dfs_core.client.folders.observe.new_files import PackedFiles
+from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.content_index import has_lookalike_among
+from dfs_core.client.folders.plan.database_units import may_join_unit
+from dfs_core.client.folders.plan.moved_exclusions import has_moved_exclusion
+from dfs_core.client.folders.plan.returned_files import may_have_returned
+from dfs_core.client.folders.plan.similar_files import may_have_source
+from dfs_core.client.folders.plan.steps import Step, StepTest, SyncAction
+from dfs_core.client.folders.plan.transfer_modes import with_upload_mode
+from dfs_core.client.folders.tree_diff import is_at_or_below
+
+
+async def with_concerned_files(seen: Observation, draft: list[Step], changed_rules: Collection[str]) -> list[Step]:
+    """Return `draft` with the steps of the packed files that cannot be part of a batch.
+
+    `changed_rules` are the keys of the ignore files whose change no step shows.
+    """
+    new = seen.new_files
+    if seen.summary.stale or seen.options.brings_back or seen.options.confirmation.is_given:
+        return await asyncio.to_thread(with_packed_files, seen, draft)
+    network_tests = [await may_have_returned(seen), await _needs_room(seen, draft)] if new.local else []
+
+    def take_concerned() -> list[Step]:
+        steps = draft
+        # Only the files of the smaller side are indexed. Their lookalikes are in the draft when that side follows.
+        smaller, larger = sorted(new, key=len)
+        for side, opposite in ((larger, smaller), (smaller, PackedFiles())):
+            if side is new.local and side:
+                tests = [*network_tests, *_upload_tests(seen, steps, opposite, changed_rules)]
+            elif side:
+                tests = _download_tests(seen, steps, opposite)
+            else:
+                continue
+            tests += [may_join_unit(seen, steps), may_have_source(seen, steps), _first_of_its_directory()]
+            steps = list(merged_steps(steps, _take(side, tests)))
+        return steps
+
+    return await asyncio.to_thread(take_concerned)
+
+
+def with_packed_files(seen: Observation, steps: list[Step], is_wanted: StepTest = lambda step: True) -> list[Step]:
+    """Return `steps` with those of the packed files for which `is_wanted` holds, by default of all. Blocks."""
+    return list(merged_steps(steps, seen.new_files.take(lambda pair: is_wanted(_step_of(pair)))))
+
+
+def next_batch(seen: Observation, files: PackedFiles) -> list[Step]:
+    """Remove the first batch from `files`, and return its steps, or [] if no file is left. Blocks."""
+    steps = map(_step_of, files.next_batch())
+    return [with_upload_mode(seen, step) for step in steps]
+
+
+def merged_steps(steps: Iterable[Step], new_files: Iterable[Pair]) -> Iterator[Step]:
+    """Yield `steps` and the steps of `new_files`, in the order that a plan without batches has."""
+    return heapq.merge(steps, map(_step_of, new_files), key=_position)
+
+
+def _step_of(pair: Pair) -> Step:
+    return Step(pair, SyncAction.RETRIEVE if pair.found is None else SyncAction.STORE)
+
+
+def _position(step: Step) -> tuple[bool, bool, str]:
+    """Return the sort key of a step. Planning moves the steps of databases and repositories to the end."""
+    return bool(step.repository), step.database is not None, step.pair.key
+
+
+def _take(files: PackedFiles, tests: Sequence[StepTest]) -> list[Pair]:
+    """Remove and return the files that pass one of `tests`. A test sees only the files that failed the earlier ones."""
+
+    def is_concerned(pair: Pair) -> bool:
+        step = _step_of(pair)
+        return any(test(step) for test in tests)
+
+    return files.take(is_concerned)
+
+
+def _first_of_its_directory() -> StepTest:
+    folders: set[str] = set()
+
+    def is_first(step: Step) -> bool:
+        folder = _folder(step.pair.key)
+        is_known = folder in folders
+        folders.add(folder)
+        return not is_known
+
+    return is_first
+
+
+def _upload_tests(
+    seen: Observation, draft: Sequence[Step], stored: Iterable[Pair], changed_rules: Collection[str]
+) -> list[StepTest]:
+    """`stored` are the packed downloads. Does blocking I/O."""
+    changes = [step for step in draft if step.action is not SyncAction.AGREE and (step.pair.entry or step.base)]
+    rules = chain(changed_rules, (step.pair.key for step in changes if is_ignore_file(step.pair.key)))
+    return [
+        _below({_folder(key) for key in rules}),
+        has_lookalike_among(chain(changes, map(_step_of, stored))),
+        _may_continue_one_of(changes),
+        has_moved_exclusion(seen),
+    ]
+
+
+def _download_tests(seen: Observation, draft: Sequence[Step], local: Iterable[Pair]) -> list[StepTest]:
+    """`local` are the packed uploads."""
+    unstored = (step for step in draft if step.pair.entry is None)
+    folders = (step.pair.entry for step in draft if step.is_folder and step.pair.entry is not None)
+    # The plan gives these directories their permissions before the batches begin.
+    closed = {_folder(entry.key) for entry in folders if entry.mode & stat.S_IRWXU != stat.S_IRWXU}
+    return [
+        _below(closed),
+        has_lookalike_among(chain(unstored, map(_step_of, local))),
+        lambda step: seen.has_partial_download(step.pair.key),
+    ]
+
+
+def _may_continue_one_of(changes: Sequence[Step]) -> StepTest:
+    """Return a test for the new local files that may be one of `changes` under another name, although no lookalike.
+
+    Such a file is empty, has the name of a missing file (`execute.renamed_folder_copies`), or has the attributes that
+    a replaced file had (`private_files`, `replaced_paths`).
+    """
+    missing = [step for step in changes if step.pair.found is None and step.action is not SyncAction.RETRIEVE]
+    missing = [step for step in missing if not step.is_folder]
+    lacks_empty_file = any(step.action is SyncAction.REMOVE and not step.size for step in missing)
+    names = {_name(step.pair.key) for step in missing}
+    attributes = {(step.base.size, step.base.mtime_ns) for step in changes if step.base is not None}
+
+    def may_continue(step: Step) -> bool:
+        key, found, _ = step.pair
+        assert found is not None
+        if _name(key) in names or (lacks_empty_file and not step.size):
+            return True
+        return bool(attributes) and (step.size, found.facts.st_mtime_ns) in attributes
+
+    return may_continue
+
+
+async def _needs_room(seen: Observation, draft: Sequence[Step]) -> StepTest:
+    """Return a test for the uploads that decide whether removals must come first (`execute.quota_room`)."""
+    removes = any(step.action is SyncAction.REMOVE for step in draft)
+    return _below(await seen.cluster.quota_folders() if removes else ())
+
+
+def _below(folders: Collection[str]) -> StepTest:
+    return lambda step: is_at_or_below(step.pair.key, folders)
+
+
+def _folder(key: str) -> str:
+    return key.rpartition("/")[0]
+
+
+def _name(key: str) -> str:
+    return key.rpartition("/")[2]
