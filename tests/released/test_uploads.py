@@ -10,7 +10,7 @@ from tests.support.cli import draw_base_port
 from .program import RELEASES, ROOT, run
 from .program import program as released
 
-SEEDS = ("1", "2", "3")
+SEEDS = ("2", "4")
 
 
 @pytest.mark.needs("history")

@@ -93,7 +93,7 @@ class UploadHistory:
         for _ in range(4):
             self._files.change(self._top)
         self._store_from_elsewhere()
-        self._sync("--both", "--delete", "--dry-run")
+        _print_run(self._sync_command("--both", "--delete", "--yes", "--dry-run"))
 
     def _upload(self) -> Callable[[], object]:
         """Choose the command or the Python function, and its arguments."""
@@ -158,8 +158,11 @@ class UploadHistory:
             key = f"{self._prefix}/{self._files.file(self._top)}"
             self._ask(lambda client: client.remove(key))
 
-    def _sync(self, *options: str) -> None:
-        _print_run(partial(main, ["sync", str(self._top), f"{self._prefix}/tree", *options]))
+    def _sync(self) -> None:
+        _run(self._sync_command())
+
+    def _sync_command(self, *options: str) -> Callable[[], int]:
+        return partial(main, ["sync", str(self._top), f"{self._prefix}/tree", *options])
 
     def _ask(self, request) -> None:
         async def ask() -> None:
@@ -209,6 +212,7 @@ def _run(command: Callable[[], object]) -> tuple[int, list[str]]:
 
 
 def _end_with(command: Callable[[], object]) -> NoReturn:
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a job in the background ignores it
     code = 1
     try:
         result = command()
