@@ -98,6 +98,7 @@ class Month:
         first = self._users[0]
         for name in self._random.sample(first.names, 4):
             first.act(lambda name=name: first.write(name))
+        first.act(first.unpack)
         if self._habits & {"ignore files", "projects"}:
             first.act(lambda: first.edit_ignore_file("d/", PATTERNS))
             first.act(lambda: first.write("d/x.env"))

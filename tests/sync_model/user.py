@@ -57,7 +57,7 @@ class User:
             "large files": [self.write_large] * 2,
         }
         chosen = [action for habit, actions in by_habit.items() if habit in habits for action in actions]
-        return [self.write, self.write, self.write, self.delete, self.rename, *chosen]
+        return [self.write, self.write, self.write, self.delete, self.rename, self.unpack, *chosen]
 
     def act(self, action: Callable[[], object]) -> None:
         """Carry out an action under this computer's umask, and note which exclusions it has ended."""
@@ -171,6 +171,15 @@ class User:
         self._save(name, token + b"." * (padding or PADDING_BYTES), in_place=in_place)
         if patterns_matching(name) and self._path(name).stat().st_nlink == 1:
             self._ledger.secrets[token] = excluding_patterns(read_tree(self._folder), name)
+
+    def unpack(self) -> None:
+        """Add several files with old dates to one directory, which is enough for a sync to use batches."""
+        folder = self._random.choice(("", "d/", "f/"))
+        for number in self._random.sample(range(9), 4):
+            if not os.path.lexists(self._path(name := f"{folder}old-{number}")):
+                self.write(name)
+                mtime_ns = time.time_ns() - self._random.randrange(60, 6000) * 10**9
+                os.utime(self._path(name), ns=(mtime_ns, mtime_ns))
 
     def write_large(self) -> None:
         self.write(padding=_LARGE_BYTES)

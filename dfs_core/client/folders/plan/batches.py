@@ -39,24 +39,18 @@ async def with_concerned_files(seen: Observation, draft: list[Step], changed_rul
     new = seen.new_files
     if seen.summary.stale or seen.options.brings_back or seen.options.confirmation.is_given:
         return await asyncio.to_thread(with_packed_files, seen, draft)
-    network_tests = [await may_have_returned(seen), await _needs_room(seen, draft)] if new.local else []
-
-    def take_concerned() -> list[Step]:
-        steps = draft
-        # Only the files of the smaller side are indexed. Their lookalikes are in the draft when that side follows.
-        smaller, larger = sorted(new, key=len)
-        for side, opposite in ((larger, smaller), (smaller, PackedFiles())):
-            if side is new.local and side:
-                tests = [*network_tests, *_upload_tests(seen, steps, opposite, changed_rules)]
-            elif side:
-                tests = _download_tests(seen, steps, opposite)
-            else:
-                continue
-            tests += [may_join_unit(seen, steps), may_have_source(seen, steps), _first_of_its_directory()]
-            steps = list(merged_steps(steps, _take(side, tests)))
-        return steps
-
-    return await asyncio.to_thread(take_concerned)
+    # Only the files of the smaller side are indexed. Their lookalikes are in the draft when that side follows.
+    smaller, larger = sorted(new, key=len)
+    for side, opposite in ((larger, smaller), (smaller, PackedFiles())):
+        if not side:
+            continue
+        if side is new.local:
+            tests = [await may_have_returned(seen), await _needs_room(seen, draft)]
+            tests += await asyncio.to_thread(_upload_tests, seen, draft, opposite, changed_rules)
+        else:
+            tests = await asyncio.to_thread(_download_tests, seen, draft, opposite)
+        draft = await asyncio.to_thread(_with_files_that_pass, seen, draft, side, tests)
+    return draft
 
 
 def with_packed_files(seen: Observation, steps: list[Step], is_wanted: StepTest = lambda step: True) -> list[Step]:
@@ -84,14 +78,18 @@ def _position(step: Step) -> tuple[bool, bool, str]:
     return bool(step.repository), step.database is not None, step.pair.key
 
 
-def _take(files: PackedFiles, tests: Sequence[StepTest]) -> list[Pair]:
-    """Remove and return the files that pass one of `tests`. A test sees only the files that failed the earlier ones."""
+def _with_files_that_pass(
+    seen: Observation, draft: list[Step], files: PackedFiles, own_tests: Sequence[StepTest]
+) -> list[Step]:
+    """Move to `draft` the `files` that pass a test of their side or of both sides. Does blocking I/O."""
+    # The last test sees only the files that have failed all others.
+    tests = [*own_tests, may_join_unit(seen, draft), may_have_source(seen, draft), _first_of_its_directory()]
 
     def is_concerned(pair: Pair) -> bool:
         step = _step_of(pair)
         return any(test(step) for test in tests)
 
-    return files.take(is_concerned)
+    return list(merged_steps(draft, files.take(is_concerned)))
 
 
 def _first_of_its_directory() -> StepTest:
@@ -109,7 +107,7 @@ def _first_of_its_directory() -> StepTest:
 def _upload_tests(
     seen: Observation, draft: Sequence[Step], stored: Iterable[Pair], changed_rules: Collection[str]
 ) -> list[StepTest]:
-    """`stored` are the packed downloads. Does blocking I/O."""
+    """Return the tests for new local files. `stored` are the packed downloads. Does blocking I/O."""
     changes = [step for step in draft if step.action is not SyncAction.AGREE and (step.pair.entry or step.base)]
     rules = chain(changed_rules, (step.pair.key for step in changes if is_ignore_file(step.pair.key)))
     return [
@@ -121,9 +119,9 @@ def _upload_tests(
 
 
 def _download_tests(seen: Observation, draft: Sequence[Step], local: Iterable[Pair]) -> list[StepTest]:
-    """`local` are the packed uploads."""
+    """Return the tests for new stored files. `local` are the packed uploads."""
     unstored = (step for step in draft if step.pair.entry is None)
-    folders = (step.pair.entry for step in draft if step.is_folder and step.pair.entry is not None)
+    folders = (entry for step in draft if step.is_folder and (entry := step.pair.entry) is not None and entry.mode)
     # The plan gives these directories their permissions before the batches begin.
     closed = {_folder(entry.key) for entry in folders if entry.mode & stat.S_IRWXU != stat.S_IRWXU}
     return [
@@ -139,8 +137,7 @@ def _may_continue_one_of(changes: Sequence[Step]) -> StepTest:
     Such a file is empty, has the name of a missing file (`execute.renamed_folder_copies`), or has the attributes that
     a replaced file had (`private_files`, `replaced_paths`).
     """
-    missing = [step for step in changes if step.pair.found is None and step.action is not SyncAction.RETRIEVE]
-    missing = [step for step in missing if not step.is_folder]
+    missing = [step for step in changes if step.action in (SyncAction.REMOVE, SyncAction.KEEP) and not step.is_folder]
     lacks_empty_file = any(step.action is SyncAction.REMOVE and not step.size for step in missing)
     names = {_name(step.pair.key) for step in missing}
     attributes = {(step.base.size, step.base.mtime_ns) for step in changes if step.base is not None}
