@@ -1,6 +1,8 @@
 """The rows in which this machine's node runs, and the cluster is in trouble."""
 
-from tests.emergencies.dashboard.screen import MENU
+from tests.emergencies.dashboard.follow_up_steps import finish_recovery
+from tests.emergencies.dashboard.machine_rows import start
+from tests.emergencies.dashboard.screen import ESC, MENU
 from tests.emergencies.dashboard.table import cluster, row
 
 
@@ -40,6 +42,50 @@ def a_machine_is_off_and_later_dead(site, dashboard):
     screen.enter(r"Remove attic\?")
     screen.type("attic", "Removed attic")
     return screen
+
+
+@row("Several machines failed within a minute", "`health` reports AT RISK")
+def most_machines_are_off_and_later_destroyed(site, dashboard):
+    desk, *others = cluster(site, "full", "full")
+    desk.stop()
+    desk.run("dfs-core service install")
+    screen = dashboard(desk)
+    for machine in others:
+        machine.crash()
+    screen.sees("AT RISK .* nothing can be stored")
+    start_them(screen, *others)
+    screen.sees_no_problem()
+
+    for machine in others:
+        machine.crash()
+    screen.sees("nothing can be stored")
+    screen.press("A", "Cannot add a machine yet")
+    screen.enter(MENU)
+    force_until_the_question(screen)
+    screen.close()
+
+    screen = dashboard(desk)
+    start(screen, "nothing can be stored")
+    screen.to_do("too few nodes can be reached")
+    force_until_the_question(screen)
+    screen.type("yes")
+    screen.comes_back("has begun generation")
+    for name in ("second", "third"):
+        screen.press("1", r"nodes (\d)/\1")
+        screen.press("A")
+        add_machine(screen, site.machine(name))
+        screen.sees(f"{name} has joined")
+        screen.press(ESC)
+    finish_recovery(screen)
+    return screen
+
+
+def force_until_the_question(screen):
+    screen.choose("Go on without them", "Which machines are destroyed")
+    screen.type("attic", "If cellar can still run")
+    screen.type(" cellar", "The dashboard stops desk")
+    screen.enter("Enter does not confirm")
+    screen.press("y", "every file can be read .* Type 'yes'")
 
 
 @row("A node exits because its disk is failing", "`health` reports LOST")

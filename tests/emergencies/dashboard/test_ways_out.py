@@ -1,15 +1,18 @@
 """The dashboard leads out of every emergency: each row ends with every file right, and no problem left."""
 
 import pkgutil
+import re
 from contextlib import ExitStack
 from importlib import import_module
 from pathlib import Path
 
 import pytest
 
+from dfs_core.directory_state import State
 from tests.emergencies.dashboard.screen import Screen
 from tests.emergencies.dashboard.table import ROWS
-from tests.support.waiting import eventually_sync
+from tests.support.emergencies import PAGES
+from tests.support.waiting import TEST_TIMEOUT_S, eventually_sync
 
 for module in pkgutil.iter_modules([str(Path(__file__).parent)]):
     if module.name.endswith("_rows"):
@@ -22,6 +25,15 @@ def autolock():
     return False
 
 
+@pytest.mark.smoke
+def test_each_state_and_each_row_of_the_page_has_a_row():
+    table = PAGES[0].read_text(encoding="utf-8").partition("## What happened?")[2].partition("\n## ")[0]
+    _, *titles = re.findall(r"^\| (.+?) \|", table, re.MULTILINE)
+    assert titles
+    assert {*titles, *State} - ROWS.keys() == set()
+
+
+@pytest.mark.timeout(TEST_TIMEOUT_S)
 @pytest.mark.parametrize("row", dict.fromkeys(ROWS.values()), ids=lambda row: row.__name__)
 def test_the_screen_leads_out(site, row):
     with ExitStack() as terminals:
