@@ -78,7 +78,7 @@ def new_addresses(app: DfsApp, problem: Problem) -> Choice | None:
             f" missing machine, as HOST or HOST:PORT. This node is at {own}.",
             "",
         ]
-        app.to_do.ask(AskDialog("New addresses", "addresses", parse, preview, app.glyphs, above=above), restart)
+        app.to_do.ask(AskDialog("New addresses", "hosts", parse, preview, app.glyphs, above=above), restart)
 
     return Choice("Enter new addresses", ask, "if the network has changed")
 

@@ -14,11 +14,12 @@ from dfs_tui.home.problem_list import all_problems, is_for_practice
 from dfs_tui.home.to_do_dialog import Item, ToDoDialog
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import Choice
-from dfs_tui.widgets.format import sentence
+from dfs_tui.widgets.format import clip, sentence
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
+_TITLE_WIDTH = 60  # a menu would omit the middle of a longer title, which names the nodes
 _PRACTICE = (
     "This cluster is for practice: all copies are on this machine. A real one keeps them on three or more machines."
     " Synced folders can come along; other files stay here."
@@ -78,7 +79,7 @@ class ToDoActions(Controller):
         if len(item.remedies) == 1:
             item.remedies[0].run()
         else:
-            self.choose_from(item.problem.summary, item.remedies)
+            self.choose_from(clip(item.problem.summary, _TITLE_WIDTH, self.glyphs.ellipsis), item.remedies)
 
     def do_doctor(self) -> None:
         text = ["This lists every check of the cluster and of this machine, also those that pass. It changes nothing."]

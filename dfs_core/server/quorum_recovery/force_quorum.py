@@ -9,7 +9,8 @@ Files in entries that a survivor has not applied are reported when it rejoins (`
     prepare the catalog in tmp/ → ask the user → write `log.next` → install the catalog → make `log.next` the log
 
 Installing the catalog is the commit point. If the command is interrupted before it, nothing has changed; if after it,
-running the command again finishes the work. The old log stays in the data directory under another name.
+running the command again or starting the node finishes the work. The old log stays in the data directory under another
+name.
 
 A surviving voter could form a majority of the old log with a lost voter that returns. It may therefore stay only if it
 is running, and the command makes it abandon the old log before it ends (`await_voters`).
