@@ -60,6 +60,7 @@ class Month:
         self._left: tuple[Computer, Tree] | None = None  # the files as the last action of this day has left them
         self._log = self._ledger.log
         self._answer = "remove"
+        self._has_used_commands = False  # on this day
         self._ledger.diary += [f"habits: {', '.join(sorted(self._habits))}", *map(str, self._computers)]
 
     @property
@@ -216,7 +217,7 @@ class Month:
                 ledger.actors.update(one.name for one in self._computers)
                 await asyncio.create_task(run(command))
 
-        before = set(ledger.discarded)
+        before, self._has_used_commands = set(ledger.discarded), True
         async with self._trouble(computer, "off"):
             await self._work(users, between)
         ledger.may_return |= ledger.discarded - before  # these commands copy a deleted file back
@@ -286,7 +287,9 @@ class Month:
         await self._settle()
         snapshot = await self._snapshot()
         laws.check_secrets(ledger, self._stored_tokens)
-        laws.check_downloads(self._changes)
+        if not self._has_used_commands:  # unlike the service, each of them stores a growing file at once
+            laws.check_downloads(self._changes)
+        self._has_used_commands = False
         laws.check_contents(snapshot, ledger)
         self._check_single_user()
         laws.check_stored_attributes(snapshot, ledger)

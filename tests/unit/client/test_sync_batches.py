@@ -169,6 +169,7 @@ async def test_a_quota_refuses_single_files_of_batches_until_removals_make_room(
     with pytest.raises(QuotaExceeded):
         await sync.run()
     assert (len(watcher.done), len(watcher.problems)) == (4, 8)
+    await world.client.set_quota(world.key("k"), 2 + 4 * len(NAMES) + 10)  # for two more files
     (folder / "old").unlink()
     await synchronise(world, folder, delete=True)
     assert await in_store(world) == on_disk(folder)
