@@ -744,7 +744,8 @@ def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector)
         everyone: list[NamedNode] = [*peers, *operators]
         matching = nodes_named(everyone, node)
         labels = [(one.node, label_of(one)) for one in everyone]
-        if stolen and not matching and not sharing_name(node, labels):  # only the node knows the removed members
+        # Only the node knows the removed members. It would take an empty name for a theft of the secrets.
+        if stolen and node and not matching and not sharing_name(node, labels):
             await with_wait_notice(client, client.report_theft(node))
             out(f"{node} was already removed")
             await _show_theft_steps(client, is_remembered=True)

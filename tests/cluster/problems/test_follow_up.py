@@ -68,6 +68,7 @@ async def test_a_plain_removal_has_no_steps_until_it_is_reported_and_the_owner_c
     await world.client.rename_node(str(other.node_id), "laptop")
     await succeed(world, "remove", "laptop", "--force")
     assert await steps_on(world.node) == []
+    assert (await world.run("remove", "", "--stolen"))[0] == 2
     code, output = await world.run("remove", "lapdog", "--stolen")
     assert code == 2 and "no node is called 'lapdog'" in output
     for _ in range(2):  # ending one theft does not hide the next
