@@ -113,7 +113,9 @@ def test_only_a_node_that_is_no_voter_is_left(site):
     shed.stop()
     command = "dfs-core recovery force-quorum --destroyed desk --destroyed attic --destroyed cellar"
     assert "add --last-voter" in shed.run(command, code=2)
-    assert "every file can be read" in shed.run(f"{command} --last-voter")
+    plan = shed.run(f"{command} --last-voter")
+    assert "stored files may be missing" in plan
+    assert "every file can be read" in plan
     shed.start()
     shed.store("newer")
     assert shed.reads()

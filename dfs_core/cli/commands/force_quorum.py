@@ -111,6 +111,8 @@ def _describe_plan(plan: Plan) -> list[str]:
         if files
         else "every file can be read from the nodes that stay and responded",
     ]
+    if plan.may_lack_entries:  # the dashboard gives --last-voter at once, so its user has seen no refusal
+        lines.insert(0, "warning: this node is no voter, or its log has lost entries, so stored files may be missing")
     valid = [f"access key {printable(name)}" for name in plan.access_keys]
     valid += [plan.named(f"operator {short_id(node)}") for node in plan.operators]
     revived = [f"valid afterwards, even if a lost change has revoked them: {', '.join(valid)}"] if valid else []

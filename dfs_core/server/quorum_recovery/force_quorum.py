@@ -96,6 +96,7 @@ class Plan:
     operators: tuple[NodeId, ...] = ()  # those that are valid afterwards
     named: Callable[[str], str] = str  # replaces node ids in a text with names
     missed: int = 0  # generations that came after the kept catalog and were lost in turn
+    may_lack_entries: bool = False  # only `last_voter` lets this node continue
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,6 +217,7 @@ async def make_plan(
         operators=tuple(each.node for each in layout.members if each.role == "operator" and each.listed),
         named=names.in_text,
         missed=generation - kept - 1,
+        may_lack_entries=not log.counts,
     )
 
 
