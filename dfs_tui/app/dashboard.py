@@ -86,6 +86,7 @@ from dfs_tui.nodes.upkeep_actions import UpkeepActions
 from dfs_tui.own_node.actions import OwnNodeActions
 from dfs_tui.own_node.give_up_actions import GiveUpActions
 from dfs_tui.own_node.page import MachinePage
+from dfs_tui.own_node.recovered_files import RecoveredFiles
 from dfs_tui.own_node.rejoin_actions import RejoinActions
 from dfs_tui.own_node.setup_actions import SetupActions
 from dfs_tui.peers.actions import PeerActions
@@ -205,6 +206,7 @@ class DfsApp(BaseApp):
         self.setup = SetupActions(self)
         self.giving_up = GiveUpActions(self)
         self.rejoining = RejoinActions(self)
+        self.recovered_files = RecoveredFiles(self)
         self.clusters = Clusters(self)
         self.commands = Commands(self)
         self.preferences = Preferences(self)

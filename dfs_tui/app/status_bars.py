@@ -101,8 +101,9 @@ class Status(Controller):
             self.notices.end_information()  # a message such as "press p to paste" would hide the progress for seconds
         self._had_progress = bool(progress)
         notice = self.notices.at(view_model.now)
-        page = self.app.machine_page
-        problem = banner(view_model) if page.machine is None else page.banner()
+        problem = self.app.machine_page.banner()
+        if problem is None:
+            problem = banner(view_model)
         if notice is not None and (not problem or notice.level is not Level.INFO):
             return notice_line(notice, self.glyphs)
         if problem:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import signal
 from asyncio.subprocess import PIPE
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -28,7 +27,6 @@ from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.format import printable
 from dfs_tui.widgets.lent_terminal import LentTerminal, lent_terminal
 
-INTERRUPTED = (128 + signal.SIGINT, -signal.SIGINT)  # sudo's own terminal keeps the signal from the dashboard
 NOT_STARTED = 127  # the exit code that shells use for it
 
 
@@ -173,7 +171,7 @@ class TerminalCommands(Controller):
             if is_done:
                 action.outcome = "Done"
             else:
-                is_interrupted = terminal.is_interrupted or outcome.code in INTERRUPTED
+                is_interrupted = terminal.is_interrupted or outcome.is_interrupted
                 action.outcome = "Interrupted" if is_interrupted else f"Failed with exit code {outcome.code}"
                 action.failed = True
                 action.level = Level.WARNING

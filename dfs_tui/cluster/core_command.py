@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -47,3 +48,7 @@ class Outcome(NamedTuple):
 
     code: int
     output: str = ""
+
+    @property
+    def is_interrupted(self) -> bool:
+        return self.code in (128 + signal.SIGINT, -signal.SIGINT)  # sudo's terminal keeps the signal from the dashboard

@@ -16,6 +16,7 @@ from dfs_tui.cluster.core_command import CoreCommand, Outcome
 from dfs_tui.cluster.local_fs import list_directory
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.nodes.state import RESPONDING, NodeRow, node_rows
+from dfs_tui.own_node.recovered_files import PUT_RECOVERED
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import MenuItem
@@ -30,7 +31,6 @@ class _Snapshot(msgspec.Struct, frozen=True):
     since_ms: int
     files: int
     cliff: bool
-    catalog: str = ""
     changed: int = 0
     removed: int = 0
 
@@ -41,7 +41,7 @@ class _Snapshot(msgspec.Struct, frozen=True):
     @property
     def text(self) -> str:
         change = f"{self.removed:,} removed, {self.changed:,} replaced" + " <- look here" * self.cliff
-        return f"{fmt.plural(self.files, 'file')}; {'/'.join(Path(self.catalog).parts[-2:]) or change}"
+        return f"{fmt.plural(self.files, 'file')}; {change}"
 
 
 class LostFiles(Controller):
@@ -51,7 +51,11 @@ class LostFiles(Controller):
         vaults = [row for row in node_rows(self.bridge.view) if row.role == "vault" and row.capacity_bytes]
         if running := [row.address for row in vaults if row.state in RESPONDING]:
             text = "Vaults keep purged and replaced files for 30 days. This only lists their snapshots."
-            self._begin(text, CoreCommand(_arguments(running), selects_node=False))
+            command = CoreCommand(_arguments(running), selects_node=False)
+            if self.app.terminal.can_hand_over:
+                self._begin(text, Answer("List them", lambda: self.run(self._list(command), "command"), harmless=True))
+            else:
+                self.app.terminal.offer(_TITLE, [text], command)
         elif vaults:
             self.show_message("No vault is running: start one, and try again.", Level.WARNING)
         else:
@@ -61,21 +65,20 @@ class LostFiles(Controller):
         """Get the files that only an earlier catalog of the node of `row` lists."""
         view = self.bridge.view
         running = [each.address for each in node_rows(view) if each.role == "full" and each.state in RESPONDING]
-        is_here = self.app.terminal.is_here(row)
-        folders = (each.report.data_dir for each in view.reports.values() if is_here and each.report.node == row.node)
-        command = CoreCommand(
-            _arguments([next(folders, "DATA_DIR"), *running]),
-            sudo=self.app.terminal.is_system_node,
-            machine="" if is_here else row.name,
-            selects_node=False,
-        )
-        self._begin(f"{row.name} has kept its earlier lists of files. This shows them, and changes nothing.", command)
+        text = f"{row.name} has kept its earlier lists of files. This saves the files that the cluster lacks."
 
-    def _begin(self, text: str, command: CoreCommand) -> None:
-        if command.machine or not self.app.terminal.can_hand_over:
-            self.app.terminal.offer(_TITLE, [text], command)
-            return
-        start = Answer("List them", lambda: self.run(self._list(command), "command"), harmless=True)
+        async def save(data_dir: Path) -> None:
+            await self.app.recovered_files.save(data_dir, running)
+            await self.app.recovered_files.offer_to_store(data_dir)  # even if some could not be saved
+
+        if self.app.own_node.can_control(row):
+            self._begin(text, Answer("Save them", partial(self.app.own_node.work_on, save), harmless=True))
+        else:
+            arguments = (*_arguments(["DATA_DIR", *running]), "--to=back")
+            command = CoreCommand(arguments, sudo=self.app.terminal.is_system_node, machine=row.name)
+            self.app.terminal.offer(_TITLE, [text, f"The dashboard on {row.name} can do it, too."], command)
+
+    def _begin(self, text: str, start: Answer) -> None:
         self.confirm(_TITLE, [text, "", "Have the recovery sheet ready: the command asks for its code."], start)
 
     async def _list(self, command: CoreCommand) -> None:
@@ -83,7 +86,6 @@ class LostFiles(Controller):
         if outcome.code:
             return
         found = msgspec.json.Decoder(_Snapshot).decode_lines(outcome.output)
-        found = [each for each in found if each.catalog] or found
         if not found:
             self.show_message("The vaults have no complete snapshot.", Level.WARNING)
             return
@@ -107,16 +109,16 @@ class LostFiles(Controller):
         target = Path(parent) / f"recovered-{snapshot.since_ms}"
 
         def written(outcome: Outcome) -> None:
-            if outcome.code == 0:
+            if not outcome.is_interrupted:  # one file that the vaults lack must not keep the others out
                 self.renew_origin()
-                self.run(self._offer_to_store(target), "store")
+                self.run(self._offer_to_store(target, is_complete=outcome.code == 0), "store")
 
         text = [
             "This writes the files to this machine, and changes nothing in the cluster. It asks for the sheet again."
         ]
         self.app.terminal.offer(_TITLE, text, _with(command, "--at", snapshot.at, "--to", str(target)), written)
 
-    async def _offer_to_store(self, target: Path) -> None:
+    async def _offer_to_store(self, target: Path, *, is_complete: bool) -> None:
         paths = [str(target / name) for name in sorted(await list_directory(str(target)))]
         if not paths:
             self.show_message("No file was written. Try another line of the list.", Level.WARNING)
@@ -125,7 +127,9 @@ class LostFiles(Controller):
             f"The files are in {fmt.printable(str(target))}. Check them, and delete any that you do not want back.",
             "Storing them replaces even newer versions, which stay in the history.",
         ]
-        command = CoreCommand(("put", "-r", "--links", "keep", "--include", "*", "--", *paths))
+        if not is_complete:
+            text.append("Some files were not written. Repeat these steps to try them again.")
+        command = CoreCommand((*PUT_RECOVERED, "--", *paths))
         self.app.terminal.offer("Store the files again?", text, command, harmless=False)
 
 
@@ -138,7 +142,6 @@ def _with(command: CoreCommand, *more: str) -> CoreCommand:
 
 
 def _likeliest(found: Sequence[_Snapshot]) -> int:
-    """Return the position of the last catalog that was set aside, or else of the snapshot before a mass change."""
-    set_aside = [at for at, each in enumerate(found) if "given-up" in each.catalog or "former-" in each.catalog]
+    """Return the position of the snapshot before the last mass change, or else of the newest."""
     before_change = [at - 1 for at, each in enumerate(found) if each.cliff and at]
-    return (set_aside or before_change or [len(found) - 1])[-1]
+    return before_change[-1] if before_change else len(found) - 1

@@ -22,7 +22,7 @@ from dfs_tui.widgets.confirm_dialogs import Choice
 if TYPE_CHECKING:
     from dfs_tui.app.dashboard import DfsApp
 
-Step = Callable[["DfsApp", Problem], Choice | None]
+Step = Callable[["DfsApp", Problem], Choice | None]  # None if it cannot be taken here
 
 _END_THEFT = (
     "Do this only if nobody else has had the machine or the sheet, or if you accept the risk.",

@@ -13,7 +13,6 @@ from dfs_core.local.run_modes import address_error
 from dfs_core.problems.problem import Problem
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.home.stopped_node import own_row, stop
 from dfs_tui.nodes.render import it_or_them, names_of
 from dfs_tui.nodes.state import RESPONDING, NodeRow, node_rows
 from dfs_tui.own_node.commands import service_command, service_of
@@ -51,7 +50,8 @@ def start_them(app: DfsApp, problem: Problem) -> Choice | None:
 def new_addresses(app: DfsApp, problem: Problem) -> Choice | None:
     """Return the step that restarts this machine's node with further addresses to try."""
     report = app.bridge.view.reference
-    if report is None or own_row(app) is None or not _absent(app, problem):
+    is_controlled = any(map(app.own_node.can_control, node_rows(app.bridge.view)))
+    if report is None or not is_controlled or not _absent(app, problem):
         return None
     own = ", ".join(report.advertise or [report.listen])
     port = report.listen.rpartition(":")[2]
@@ -89,7 +89,7 @@ async def _restart(app: DfsApp, addresses: Sequence[str], data_dir: Path) -> Non
     if managed := await asyncio.to_thread(service_of, data_dir):
         install = service_command(managed, "install", "--data-dir", str(data_dir))
         await app.terminal.hand_over(install._replace(arguments=(*install.arguments, "--", *options)), pause=False)
-    elif problem := await stop(app, data_dir):
+    elif problem := await app.own_node.stop(data_dir):
         bridge.note(Level.ERROR, f"Nothing was changed, because the node has not stopped: {problem}.")
     else:
         await start_in_background(data_dir, options)

@@ -12,6 +12,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.home.problem_list import all_problems, is_for_practice
 from dfs_tui.home.to_do_dialog import Item, ToDoDialog
+from dfs_tui.own_node.render import WAYS
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import Choice
 from dfs_tui.widgets.format import clip, sentence
@@ -24,11 +25,6 @@ _PRACTICE = (
     "This cluster is for practice: all copies are on this machine. A real one keeps them on three or more machines."
     " Synced folders can come along; other files stay here."
 )
-_WAYS_TO_A_REAL_CLUSTER = {
-    "create_cluster": "Create a cluster on this machine",
-    "join_cluster": "Join with an invitation",
-    "restore_cluster": "Restore from a vault",
-}
 
 
 class ToDoActions(Controller):
@@ -71,8 +67,8 @@ class ToDoActions(Controller):
         if not is_for_practice(self.bridge.view):
             return []
         return [
-            Item(Problem(action, "next", label, _PRACTICE), [Choice(label, partial(self.app.perform, action))])
-            for action, label in _WAYS_TO_A_REAL_CLUSTER.items()
+            Item(Problem(way.id, "next", way.label, _PRACTICE), [Choice(way.label, partial(self.app.perform, way.id))])
+            for way in WAYS
         ]
 
     def _start(self, item: Item) -> None:

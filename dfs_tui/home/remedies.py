@@ -26,7 +26,7 @@ from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.follow_up.remedies import FOLLOW_UP_STEPS
+from dfs_tui.follow_up.remedies import FOLLOW_UP_STEPS, Step
 from dfs_tui.home.absent_nodes import new_addresses, start_them
 from dfs_tui.home.lost_majority import go_on_without, restore_elsewhere
 from dfs_tui.home.stopped_node import offer_while_stopped
@@ -38,8 +38,6 @@ from dfs_tui.widgets.format import sentence
 if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_tui.app.dashboard import DfsApp
-
-Step = Callable[["DfsApp", Problem], Choice | None]  # None if it cannot be taken here
 
 
 def remedies_for(app: DfsApp, problem: Problem) -> list[Choice]:

@@ -11,25 +11,16 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.client import DfsError
-from dfs_core.local.background_node import stop_process
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.nodes.state import NodeRow, node_rows
-from dfs_tui.own_node.commands import service_command, service_of
+from dfs_tui.nodes.state import NodeRow
+from dfs_tui.own_node.commands import command_on
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.format import printable
 
 if TYPE_CHECKING:
     from dfs_tui.app.dashboard import DfsApp
-
-
-def own_row(app: DfsApp) -> NodeRow | None:
-    """Return the node of this machine if the dashboard can stop and start it."""
-    if not app.terminal.can_hand_over or not app.own_node.is_attached:
-        return None
-    return next(filter(app.terminal.is_here, node_rows(app.bridge.view)), None)
 
 
 def offer_while_stopped(
@@ -39,15 +30,14 @@ def offer_while_stopped(
 
     For a node that the dashboard cannot stop, only say where to run it.
     """
-    if (own := own_row(app)) is None or own.node != row.node:
+    if not app.own_node.can_control(row):
         command = CoreCommand(tuple(arguments), sudo=app.terminal.is_system_node, machine=row.name)
         elsewhere = f"The dashboard on {row.name} can do it. By hand, stop the node first, and start it afterwards."
         app.terminal.offer(title, [*lines, elsewhere], command)
         return
 
     async def ask(data_dir: Path) -> None:
-        place = ("--data-dir", str(data_dir))
-        command = CoreCommand((*arguments, *place), sudo=app.terminal.is_system_node, selects_node=False)
+        command = await asyncio.to_thread(command_on, data_dir, *arguments, "--data-dir", str(data_dir))
         steps = f"The dashboard stops {row.name}, runs this in the terminal, and starts {row.name} again:"
         shown = cell(printable(f"$ {app.terminal.line_of(command)}"), "accent")
         answer = Answer("Run it", lambda: app.to_do.run(_run(app, data_dir, command), "remedy"))
@@ -58,23 +48,10 @@ def offer_while_stopped(
 
 async def _run(app: DfsApp, data_dir: Path, command: CoreCommand) -> None:
     bridge = app.bridge
-    if problem := await stop(app, data_dir):
+    if problem := await app.own_node.stop(data_dir):
         bridge.note(Level.ERROR, f"Nothing was changed, because the node has not stopped: {problem}.")
         return
     await app.terminal.hand_over(command)
     if problem := await app.own_node.start(data_dir):  # also if the command was declined, or has failed
         bridge.note(Level.ERROR, f"The node is not ready: {problem}. S tries again, l shows its log.")
     bridge.source.refresh()
-
-
-async def stop(app: DfsApp, data_dir: Path) -> str:
-    """Stop the node in `data_dir`. Returns "", or the problem."""
-    try:
-        if managed := await asyncio.to_thread(service_of, data_dir):
-            command = service_command(managed, "stop")
-            if (await app.terminal.hand_over(command, pause=False)).code:
-                return f"'{app.terminal.line_of(command)}' has not finished"
-        await stop_process(data_dir)  # it may have been started by hand
-    except (DfsError, OSError) as error:
-        return str(error)
-    return ""

@@ -1,4 +1,4 @@
-"""Start the node of this machine to which the dashboard is attached, and show its log.
+"""Start and stop the node of this machine to which the dashboard is attached, and show its log.
 
 The node is found by the location that the user gave, never by what a node reports. Modules are imported late, because
 most sessions never need them.
@@ -22,7 +22,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import Connection
 from dfs_tui.nodes.actions import LOG_LINES
 from dfs_tui.nodes.render import log_line
-from dfs_tui.nodes.state import node_rows
+from dfs_tui.nodes.state import NodeRow, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell
@@ -55,6 +55,10 @@ class OwnNodeActions(Controller):
         selected = self.app.pane.selected_node()
         return any(row.id == selected and row.node == view.reference.node for row in node_rows(view))
 
+    def can_control(self, row: NodeRow) -> bool:
+        """Return whether `row` is the attached node of this machine, so that commands can run on its directory."""
+        return self.app.terminal.can_hand_over and self.is_attached and self.app.terminal.is_here(row)
+
     def ask_start(self) -> None:
         if self.app.machine_page.prevents_start:
             self.app.machine_page.show()
@@ -74,7 +78,7 @@ class OwnNodeActions(Controller):
         except (SourceError, DfsError, OSError) as error:
             self.show_message(str(error), Level.ERROR)
 
-    # -- starting
+    # -- starting and stopping
 
     async def offer_start(self, data_dir: Path) -> None:
         """Show what the node still needs, and do that if the user agrees."""
@@ -121,6 +125,21 @@ class OwnNodeActions(Controller):
             return str(error)
         finally:
             self.app.machine_page.look_again()
+        return ""
+
+    async def stop(self, data_dir: Path) -> str:
+        """Stop the node. Returns "", or the problem."""
+        from dfs_core.local.background_node import stop_process
+        from dfs_tui.own_node.commands import service_command, service_of
+
+        try:
+            if managed := await asyncio.to_thread(service_of, data_dir):
+                command = service_command(managed, "stop")
+                if (await self.app.terminal.hand_over(command, pause=False)).code:
+                    return f"'{self.app.terminal.line_of(command)}' has not finished"
+            await stop_process(data_dir)  # it may have been started by hand
+        except (DfsError, OSError) as error:
+            return str(error)
         return ""
 
     # -- the log

@@ -52,6 +52,7 @@ class MachinePage(Controller):
         self._due_at = 0.0
         self._is_polling = False
         self._answered: Bridge | None = None
+        self._polled: Bridge | None = None  # the last one for which a poll has ended, with or without a result
 
     @property
     def machine(self) -> Machine | None:
@@ -63,7 +64,20 @@ class MachinePage(Controller):
 
     @property
     def is_shown(self) -> bool:
-        return self.machine is not None and self.app.view_name in _COVERED_VIEWS
+        return (self.machine is not None or self._is_pending) and self.app.view_name in _COVERED_VIEWS
+
+    @property
+    def _is_pending(self) -> bool:
+        """Whether the node has never answered, and the first poll has yet to find out why."""
+        view = self.bridge.view
+        is_silent = view.connection not in (Connection.OPENING, Connection.LIVE) and not view.reports
+        return is_silent and self._polled is not self.bridge and self._is_node_here
+
+    @property
+    def _is_node_here(self) -> bool:
+        bridge, clusters = self.bridge, self.app.clusters
+        is_attached = bridge.view.attached and bridge.source.node_options is not None and is_path(clusters.location)
+        return bool(is_attached) or clusters.shown == OWN_NODE_LABEL
 
     @property
     def prevents_start(self) -> bool:
@@ -73,16 +87,15 @@ class MachinePage(Controller):
     # -- finding the state
 
     def poll_when_due(self) -> None:
-        bridge, clusters = self.bridge, self.app.clusters
-        is_attached = bridge.view.attached and bridge.source.node_options is not None and is_path(clusters.location)
-        if not (is_attached or clusters.shown == OWN_NODE_LABEL) or bridge.view.connection is Connection.OPENING:
+        bridge = self.bridge
+        if not self._is_node_here or bridge.view.connection is Connection.OPENING:
             return
         if bridge.view.connection is Connection.LIVE:
             self._found, self._seen_by_root, self._due_at = None, None, 0.0
             if self._answered is not bridge and not self.app.read_only:
                 self._answered = bridge
                 self.run(self._after_first_answer(), "machine", "machine")
-        elif not self._is_polling and bridge.now() >= self._due_at:
+        elif not self._is_polling and (self._is_pending or bridge.now() >= self._due_at):
             self._is_polling = True
             self.run(self._poll(), "machine", "machine")
 
@@ -97,7 +110,8 @@ class MachinePage(Controller):
             with suppress(SourceError, DfsError, OSError):  # the views then show why no node answers
                 await self._set(bridge, await self.examine(await asyncio.to_thread(self._data_dir)))
         finally:
-            self._is_polling = False
+            self._is_polling, self._polled = False, bridge
+            self.app.draw_soon()
 
     async def _after_first_answer(self) -> None:
         from dfs_core.local.begun_setup import finish_setup
@@ -105,7 +119,7 @@ class MachinePage(Controller):
         with suppress(SourceError, DfsError, OSError):
             data_dir = await asyncio.to_thread(self._data_dir)
             await asyncio.to_thread(finish_setup, data_dir)
-            await self.app.rejoining.offer_to_store(data_dir)
+            await self.app.recovered_files.offer_to_store(data_dir)
 
     def _data_dir(self) -> Path:
         location = self.app.clusters.location
@@ -176,20 +190,27 @@ class MachinePage(Controller):
             screen.lay_out()
             if not is_shown:
                 screen.set_focus(self.app.pane.main_table(), scroll_visible=False)
-        if is_shown and machine is not None:
+        if is_shown:
             page = self.app.main_widget(Lines, "#machine-page")
             page.set_title("This machine")
-            page.set_lines(render.page_lines(machine, self._steps, self._chosen, page.size, self.glyphs))
+            if machine is None:
+                page.set_lines([render.PENDING])
+            else:
+                page.set_lines(render.page_lines(machine, self._steps, self._chosen, page.size, self.glyphs))
         return is_shown
 
     def state_word(self) -> Cell:
         """Return the state for the headline, or nothing if the connection says it."""
-        return () if self.machine is None else render.state_word(self.machine, self.glyphs)
+        if self.machine is not None:
+            return render.state_word(self.machine, self.glyphs)
+        return render.pending_word(self.glyphs) if self._is_pending else ()
 
-    def banner(self) -> Cell:
-        """Return the message line of the views that the page does not cover."""
-        if self.machine is None or self.is_shown:
+    def banner(self) -> Cell | None:
+        """Return the message line of the views that the page does not cover, or None if the connection says it."""
+        if self.is_shown:
             return ()
+        if self.machine is None:
+            return None
         return (*render.matter_of(self.machine), ("  1", "accent"), (" shows what to do.", ""))
 
     # -- the steps

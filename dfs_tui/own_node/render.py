@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from dfs_core.local.machine_state import Machine
 
 WIDTH_MAX = 96  # longer lines are hard to read
+PENDING = cell("Checking this machine's node ...", "accent")
 
 
 class Step(NamedTuple):
@@ -79,6 +80,10 @@ def state_word(machine: Machine, glyphs: Glyphs) -> Cell:
     """Return the state for the headline."""
     word = "NO ACCESS" if machine.state is State.RUNNING else machine.state.upper()
     return cell(f"{glyphs.attention} {word}", _MATTERS[machine.state][1])
+
+
+def pending_word(glyphs: Glyphs) -> Cell:
+    return cell(f"{glyphs.starting} CHECKING", "accent")
 
 
 def steps_for(machine: Machine, begun_way: str = "") -> list[Step]:

@@ -12,7 +12,7 @@ from textual.binding import Binding, BindingType
 
 from dfs_core.client.connections.name_query import name_in_use
 from dfs_core.client.sync_service.config import SyncedFolder
-from dfs_core.client.texts.pasted_invitation import Invitation, is_recovery_sheet
+from dfs_core.client.texts.pasted_invitation import Invitation, has_secret, is_recovery_sheet
 from dfs_core.local.run_modes import RunMode
 from dfs_tui.cluster.connect import is_path
 from dfs_tui.cluster.local_fs import expand_home
@@ -40,6 +40,11 @@ _ROLES = {
 _FOLDERS_WIDTH = 30
 _VERBS = {Way.CREATE: "Create", Way.JOIN: "Join", Way.RESTORE: "Restore"}
 _IS_SHEET = "This is a recovery sheet, not an invitation. Enter goes on to Restore from a vault."
+_MISPLACED_SECRET = {
+    Way.CREATE: "A new cluster needs no invitation or sheet. To use one, cancel and choose Join or Restore.",
+    Way.JOIN: "Only the first field takes an invitation or a sheet. ctrl+u clears a field.",
+    Way.RESTORE: "No field takes a sheet or an invitation. The command asks for the sheet later.",
+}
 _RESTORES = (
     "Only if all full nodes are lost. The command asks for the recovery sheet, shows what it has found, and asks"
     " before it restores."
@@ -90,6 +95,7 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         self._directory = Field(id="directory", compact=True)
         self._capacity = Field(id="capacity", compact=True, placeholder="90% of the free space; or such as 500G")
         self._port = Field(id="port", compact=True, placeholder="7420; open it in the firewall")
+        self._plain_fields = (self._vaults, self._time, self._node_name, self._directory, self._capacity, self._port)
         self._node_rows = [
             self.field("directory", self._directory),
             self.field("space", self._capacity),
@@ -178,6 +184,9 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         if self._joins and invitation is None:
             self.error = problem or "Paste the invitation first."
             return None
+        if any(has_secret(field.value) for field in self._plain_fields):  # other users can read a command line
+            self.error = _MISPLACED_SECRET[self._way]
+            return None
         try:
             typed = self._directory.value.strip()
             directory = expand_home(typed).absolute() if typed else self._directories[self.choice]
@@ -213,8 +222,6 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         options = [f"--{name}={value}" for name, value in values.items() if value]
         if self._way is not Way.RESTORE:
             return options
-        if is_recovery_sheet(self._vaults.value):  # other users can read a command line
-            raise SourceError("This field takes the vault's address. The command asks for the sheet later.")
         vaults = [_vault(each.strip()) for each in self._vaults.value.split(",") if each.strip()]
         if not vaults:
             raise SourceError("Enter the address of a vault first, such as vault.example:7420.")

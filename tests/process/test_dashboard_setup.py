@@ -64,6 +64,7 @@ def test_a_cluster_is_created_on_another_disk_and_its_stopped_node_is_started(da
     node.terminate()
     terminal = dashboard("first", practice=False)
     terminal.sees("Start the node")
+    assert b"No node answers" not in terminal.raw
     terminal.press("l")
     terminal.sees("Log of this machine's node")
     terminal.sees('"ready"')
@@ -121,6 +122,11 @@ def test_a_pasted_command_joins_and_its_invitation_is_kept_nowhere(dashboard, ma
     terminal.paste(f"│ sudo dfs-core join {invitation[:50]} │\n│ {invitation[50:]} --system │")
     terminal.sees("This machine becomes")
     if role == "operator":
+        terminal.press("\t")
+        terminal.paste(invitation[:50])  # as the name, it would stand in the command line
+        terminal.press(ENTER)
+        terminal.sees("Only the first field takes")
+        terminal.press(CLEAR)
         terminal.press(ENTER)
         terminal.sees("Delete the practice cluster?")
         terminal.answer("y", "Delete the practice cluster?")

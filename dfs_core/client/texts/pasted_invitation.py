@@ -7,17 +7,23 @@ import re
 from dfs_core.crypto.invitation import PREFIX, Invitation
 from dfs_core.errors import InvalidInput
 
-__all__ = ["Invitation", "invitation_in", "is_recovery_sheet"]
+__all__ = ["Invitation", "has_secret", "invitation_in", "is_recovery_sheet"]
 
 _FRAME = re.compile("[│┃|]")  # a selection in a dialog includes its frame
 _WRAPPED = re.compile(rf"{PREFIX}[\w\s]*", re.IGNORECASE)
 _SHEET = re.compile(r"dfs recovery sheet|\bdfsr1-\w", re.IGNORECASE)
+_INVITATION = re.compile(rf"{PREFIX}\w{{32}}", re.IGNORECASE)  # a name or a path may contain the prefix alone
 _STARTING_OPTIONS = ("--system", "--start")
 
 
 def is_recovery_sheet(text: str) -> bool:
     """Return whether `text` is a recovery sheet, or its code, instead of an invitation."""
     return _SHEET.search(text) is not None and PREFIX not in text.lower()
+
+
+def has_secret(text: str) -> bool:
+    """Return whether `text` contains a recovery sheet or an invitation."""
+    return bool(_SHEET.search(text) or _INVITATION.search(text))
 
 
 def invitation_in(text: str) -> Invitation:

@@ -78,6 +78,12 @@ def files_that_a_forced_recovery_has_lost(site, dashboard):
     screen.to_do("attic knows 1 file")
     screen.sees("First finish 3 other steps")
     screen.choose("Get the files back", "Have the recovery sheet ready")
-    get_files_back(screen, "2 files")
+    screen.enter("paste the recovery sheet")
+    screen.paste((attic.home / "sheet.txt").read_text())
+    screen.enter("Write the files of")
+    screen.type("y")
+    screen.comes_back("1 file .* written")
+    screen.sees("Store the recovered files")
+    screen.press("y", "Stored the recovered files")
     finish_recovery(screen, skipped=("and had",))
     return screen
