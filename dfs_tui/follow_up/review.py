@@ -18,7 +18,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
-from dfs_tui.widgets.cells import cell
+from dfs_tui.widgets.cells import Cell, cell
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -57,7 +57,7 @@ class Review(Controller):
             proceed = Answer("All is checked", end, key="a")
         answers = [proceed, change] if page.is_complete else [change, proceed]
         rows = [cell(f"  {fmt.printable(row)}", "strong") for row in page.rows]
-        text = [page.advice, "", *rows] if rows else [page.advice]
+        text: list[str | Cell] = [page.advice, "", *rows] if rows else [page.advice]
         self.confirm(f"Check {at + 1} of {len(pages)}: {page.title}", text, *answers)
 
 

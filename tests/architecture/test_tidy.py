@@ -142,6 +142,8 @@ MAY_USE_PRIVATE_NAMES = {
     "tests/cluster/test_rejected_nodes.py": "it disables the screening of clones",
     "tests/simulation/alert_ablations.py": "it disables the rules of alerts",
     "tests/simulation/procedures.py": "it interrupts recovery commands between their steps",
+    "tests/emergencies/test_interrupted_force.py": "it cuts force-quorum off between two steps",
+    "tests/tui/transfers/test_drop_handler.py": "it delays the clock of a timer of Textual",
     "tests/simulation/recovery_ablations.py": "it disables the rules of recovery",
     "tests/sync_model/computer.py": "it gives each computer its own mount table",
     "tests/unit/catalog/test_damage.py": "it disables safeguards of the databases",

@@ -11,8 +11,8 @@ from dfs_core.problems import follow_up_kinds as kinds
 from dfs_core.problems.cluster_kinds import SHEET_UNCONFIRMED
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.follow_up.step_problems import recovery_problems, theft_problems
 from dfs_core.server.follow_up.steps import NEW_SECRETS, TOPIC, Facts, Step, after_theft, is_done
-from dfs_core.server.follow_up.wording import recovery_problems, theft_problems
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.records.record_store import RecordStore, Topic
 from dfs_core.util.last_known import LastKnown

@@ -15,7 +15,7 @@ from tests.support.emergencies import PAGES
 from tests.support.waiting import TEST_TIMEOUT_S, eventually_sync
 
 for module in pkgutil.iter_modules([str(Path(__file__).parent)]):
-    if module.name.endswith("_rows"):
+    if module.name.rpartition("_")[2] == "rows":
         import_module(f"tests.emergencies.dashboard.{module.name}")
 
 
