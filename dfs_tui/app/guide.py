@@ -14,7 +14,7 @@ from dfs_tui.widgets.cells import Cell
 STORE, KILL, RETRIEVE, START, CLOSING = range(1, 6)
 GUIDE_TEXTS = {
     STORE: "Drop a file here, or press s and enter twice for samples.",
-    KILL: "Press ctrl+k, then y, to kill the selected node.",
+    KILL: "Press ctrl+k, then x, to kill the selected node.",
     RETRIEVE: "The node is dead. Press r, then enter, to retrieve a file.",
     START: "The other nodes had it. Press S to start the dead node.",
     CLOSING: "Nothing was lost. C leads from practice to a real cluster.",

@@ -50,7 +50,9 @@ class DeviceActions(Controller):
         dialog = DeviceDialog(
             route_to, partial(doubts_about, bridge), add, bridge.wall, self.glyphs, partial(_listed_key, bridge)
         )
-        name = row.name if isinstance(row, AccessEntry) and not (row.public or is_issuer(row)) else ""
+        # A device's key is limited to folders. Enter must not hand a relative the key of a backup program.
+        is_of_device = isinstance(row, AccessEntry) and row.bucket and not (row.public or is_issuer(row))
+        name = row.name if row is not None and is_of_device else ""
         running = route_to(DriveAudience.NETWORK).running or RunningDrive()
         dialog.suggest(name, self._address or running.public_url)
         self.show_dialog(dialog)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client import DfsError
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
-from dfs_core.directory_state import State
+from dfs_core.directory_state import State, state_on_disk
 from dfs_core.paths import expand_path, local_root, operator_dir
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.known_clusters import Cluster, joined_cluster, own_cluster
@@ -81,13 +81,18 @@ class SetupActions(Controller):
         if machine is None:
             return
         is_on_page = page.machine is not None and page.machine.data_dir == machine.data_dir
-        open_form = partial(self._open_form, action, invitation, machine)
         if machine.state in VACANT:
-            await open_form()
+            await self._open_form(action, invitation, machine)
         elif is_on_page and machine.state in REPLACEABLE and self.app.terminal.can_hand_over:
-            self.app.giving_up.ask_to_replace(machine, open_form)
+            self.app.giving_up.ask_to_replace(machine, partial(self._begin_again, action, invitation, machine))
         else:
             self._offer_existing(self.app.label_of(action), machine)
+
+    async def _begin_again(self, action: str, invitation: str, given_up: Machine) -> None:
+        """Open the form, and note the setup at once: without a node, the next start would show the practice cluster."""
+        with suppress(DfsError, OSError):  # the form reports what stands in the way
+            await asyncio.to_thread(_note_setup, action, given_up)
+        await self._open_form(action, invitation, given_up)
 
     async def _open_form(self, action: str, invitation: str, machine: Machine) -> None:
         from dfs_tui.own_node.commands import Way, offered_directories, shown_setup_command
@@ -161,6 +166,7 @@ class SetupActions(Controller):
             return _FAILURES[setup.way]
         if before.state is State.UNFINISHED:  # it would hide the operator's cluster
             await asyncio.to_thread(give_up_setup, before.directory)
+        await _cancel_setup()
         return setup
 
     async def _create_node(self, setup: Setup) -> Setup | str:
@@ -287,6 +293,16 @@ class SetupActions(Controller):
             self.bridge.note(Level.ERROR, f"The practice cluster was not deleted: {error}")
         else:
             self.bridge.note(Level.INFO, "Deleted the practice cluster.")
+
+
+def _note_setup(way: str, given_up: Machine) -> None:
+    from dfs_core.local.begun_setup import BegunSetup, begin_setup
+    from dfs_core.local.run_modes import RunMode
+    from dfs_tui.own_node.commands import offered_directories
+
+    mode, data_dir = next(iter(offered_directories(given_up).items()))
+    if state_on_disk(data_dir, None) is State.NO_NODE:
+        begin_setup(BegunSetup(str(data_dir), mode is RunMode.SYSTEM, way))
 
 
 async def _cancel_setup() -> None:

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client import NotAllowed, Refused
+from dfs_core.client.local_files.safe_renames import numbered
 from dfs_core.disk.mounts import Mount, mount_table
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand, Outcome
 from dfs_tui.cluster.shared_value_types import Level, Sheet
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.nodes.secret_dialog import SecretDialog
+from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -91,7 +94,9 @@ class SheetActions(Controller):
         about = "A new file on the USB stick. A name that ends in .png gets a QR code."
         if stick is None:
             about = "No USB stick was found. Print this file, and then delete it."
-        self.app.terminal.ask_path("Save the recovery sheet", about, self._save, f"{stick or '~'}/recovery-sheet.txt")
+        paths = numbered((stick or Path.home()) / "recovery-sheet.txt")  # an earlier sheet is never overwritten
+        free = next(path for path in paths if not os.path.lexists(path))
+        self.app.terminal.ask_path("Save the recovery sheet", about, self._save, fmt.tilde(str(free)))
 
     def _save(self, path: str) -> None:
         text = ["Anyone who has this file can read every stored file. Print it, or keep it away from these machines."]

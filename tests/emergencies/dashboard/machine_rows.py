@@ -3,7 +3,7 @@
 import shutil
 
 from tests.emergencies.dashboard.follow_up_steps import finish_recovery
-from tests.emergencies.dashboard.screen import DOWN, ESC, RETURN
+from tests.emergencies.dashboard.screen import ESC, RETURN
 from tests.emergencies.dashboard.table import cluster, row
 from tests.support.autolock import encrypt_stopped_nodes, reboot
 from tests.support.emergencies import FILM
@@ -82,8 +82,9 @@ def a_fire(site, dashboard):
     screen.enter("Give up the old node")
     screen.enter("Enter does not confirm")
     screen.press("y", "To get an invitation")
-    screen.press(ESC, "NO NODE")
-    screen.press(DOWN, "▸ Join with an invitation")
+    screen.close()
+    screen = dashboard(desk)
+    screen.sees("UNFINISHED .* ▸ Join with an invitation")
     screen.enter("To get an invitation")
     screen.paste((desk.home / "sheet.txt").read_text(), "This is a recovery sheet")
     screen.enter()

@@ -203,7 +203,7 @@ async def test_the_first_minute_leads_new_users_through_a_lost_node(tmp_path):
         await drive.press("s", "enter")
         await drive.sees("practice/evening-01.ppm and 11 more")
         await drive.press("enter")
-        await drive.sees("First minute 2/4  Press ctrl+k, then y")
+        await drive.sees("First minute 2/4  Press ctrl+k, then x")
         await drive.press("4")
         await drive.sees("First minute 2/4  Press 1")
         await drive.press("1", "ctrl+k", "y")

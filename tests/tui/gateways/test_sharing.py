@@ -327,3 +327,13 @@ async def test_sharing_names_the_holder_and_hands_the_terminal_over_for_keepaliv
             await drive.press("tab", "y")
     install = f"sudo dfs-core shared-address install --data-dir {own_world.node.data_dir}"
     assert commands == [install, "sudo dfs-core shared-address uninstall"]
+
+
+async def test_the_form_does_not_propose_a_key_to_all_files(own_world):
+    await own_world.client.create_access("rclone")
+    async with on(own_world, (80, 24)) as (drive, _):
+        await drive.press("7")
+        await drive.sees("rclone")
+        await drive.press("L")
+        await drive.sees("(*) read, write, delete")
+        assert drive.app.focused.value == ""
