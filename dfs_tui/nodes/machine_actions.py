@@ -74,9 +74,10 @@ class MachineActions(Controller):
             command = command._replace(machine=full_node_besides(bridge.view, ""))
         # A full node gets the cluster's secrets, so its invitation goes to a browser no more than the sheet does.
         if self.app.read_only or command.machine or (role == "full" and not terminal.can_hand_over):
-            terminal.offer(
-                "Add a machine", ["The new machine needs an invitation, which this command prints."], command
-            )
+            text = ["The new machine needs an invitation, which this command prints."]
+            if command.machine and role == "full" and not command.sudo:
+                text.append("Put sudo before it if the node there is a system service.")
+            terminal.offer("Add a machine", text, command)
             return
         dialog = InvitationDialog(
             role, lambda: bridge.result_or_error(self._invite(bridge, role, command, replaced)), bridge, self.glyphs

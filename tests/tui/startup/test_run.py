@@ -66,7 +66,7 @@ def test_a_dashboard_goes_on_while_its_program_is_replaced(tmp_path, monkeypatch
     terminal = Terminal(["--data-dir", str(tmp_path / "nowhere")], environment)
     with closing(terminal.child):
         terminal.until(compiled.exists, "the last module")  # written when it is imported, as one of the last
-        terminal.sees("no node is running")
+        terminal.sees("This machine has no node")
         old.rename(tmp_path / "gone")
         terminal.press(":")
         terminal.sees("tab completes")
