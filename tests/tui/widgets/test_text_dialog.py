@@ -59,7 +59,7 @@ async def test_the_start_of_a_text_comes_back_even_if_its_end_is_not_text():
 
 
 async def test_help_lists_every_action_and_movement_key():
-    async with shown(lambda: HelpDialog(DEFAULT_KEY_TABLE, "cluster", UNICODE), (130, 160)) as dialog:
+    async with shown(lambda: HelpDialog(DEFAULT_KEY_TABLE, "cluster", UNICODE), (130, 200)) as dialog:
         await dialog.press("tab")
         seen = dialog.text
         for action in ACTIONS:

@@ -127,7 +127,7 @@ def test_help_does_not_import_the_client():
     assert loaded & {"asyncio", "msgspec", "blake3", "dfs_core.client", "dfs_core.transport"} == set()
 
 
-NEED_NO_HOME = (("help",), ("version",), ("shared-address", "uninstall"))
+NEED_NO_HOME = (("help",), ("version",), ("shared-address", "uninstall"), ("service", "examine"))
 
 
 @pytest.mark.parametrize(
