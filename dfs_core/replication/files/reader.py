@@ -75,9 +75,11 @@ class OpenVersion:
     stale: bool
 
 
-def not_caught_up(key: str) -> PeerError:
+def not_caught_up(key: str, *, lacks_secret: bool = False) -> PeerError:
     """Return the error for a file that seems damaged to a node that has not caught up with the others."""
     problem = f"cannot read {key!r} until it has caught up with the cluster"
+    if lacks_secret:
+        problem += ", because it lacks a cluster secret"
     return PeerError("this node", Explanation(problem, "try again in a moment, or use another node", "; "))
 
 
@@ -221,7 +223,7 @@ class FileReader:
         except SealBroken as error:
             if is_settled:
                 raise
-            raise not_caught_up(version.key) from error
+            raise not_caught_up(version.key, lacks_secret=True) from error
 
     def head_of(self, version: Version) -> Head:
         """Decrypt and decode the manifest head of `version`, bypassing the cache.
