@@ -220,7 +220,7 @@ def test_every_request_of_operators_needs_a_known_permission():
         "pause_links",
         *("store_file", "store_file_with", "describe_store", "store_files", "settle_store"),
         *("find_bases", "sign_versions", "store_delta", "store_files_delta"),
-        *("compose_file", "copy_key", "remove_keys", "mark_key_removed", "mend_file"),
+        *("compose_file", "copy_key", "copy_keys", "remove_keys", "mark_key_removed", "mend_file"),
     }, "each of these leaves the older versions"
     assert needs[tag_of(Invite)] == "manage"
 

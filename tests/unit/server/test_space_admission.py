@@ -2,7 +2,8 @@
 
 import os
 import re
-from unittest.mock import AsyncMock, patch
+from functools import partial
+from unittest.mock import patch
 
 import pytest
 
@@ -21,8 +22,12 @@ def store(own_world):
     return own_world.client
 
 
+async def find_no_room(space, capacity_bytes):
+    space.room = 0
+
+
 async def use_up_the_log_room(client, monkeypatch):
-    monkeypatch.setattr(LogSpace, "adjust", AsyncMock(return_value=0))
+    monkeypatch.setattr(LogSpace, "adjust", find_no_room)
     await advance_until(client.status, lambda status: "no files can be added" in str(status.alarms))
 
 
@@ -57,7 +62,8 @@ async def test_only_a_majority_of_the_voters_needs_room(own_world, monkeypatch):
     clients = [await own_world.client_of(node) for node in (first, second, third)]
 
     async def leave_without_room(node):
-        monkeypatch.setattr(node.full.replica.space, "adjust", AsyncMock(return_value=0))
+        space = node.full.replica.space
+        monkeypatch.setattr(space, "adjust", partial(find_no_room, space))
         others = [other for other in own_world.nodes.values() if other is not node]
         await advance_until(lambda: not any(other.context.reports[node.node_id].log_room for other in others))
 
