@@ -51,8 +51,7 @@ class DeviceActions(Controller):
             route_to, partial(doubts_about, bridge), add, bridge.wall, self.glyphs, partial(_listed_key, bridge)
         )
         # A device's key is limited to folders. Enter must not hand a relative the key of a backup program.
-        is_of_device = isinstance(row, AccessEntry) and row.bucket and not (row.public or is_issuer(row))
-        name = row.name if row is not None and is_of_device else ""
+        name = row.name if isinstance(row, AccessEntry) and row.bucket and not (row.public or is_issuer(row)) else ""
         running = route_to(DriveAudience.NETWORK).running or RunningDrive()
         dialog.suggest(name, self._address or running.public_url)
         self.show_dialog(dialog)

@@ -23,7 +23,7 @@ COMMANDS = (
     "put -r /etc/ssh",
     "get -r ssh -o /mnt/data/copy",
     "mv -r ssh moved",
-    "verify moved",
+    "verify moved/ssh_config",
     "rm -r --purge --yes moved",
     "free --yes",
     "status",
