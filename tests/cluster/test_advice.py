@@ -55,6 +55,7 @@ from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.server.startup import open_data_dir
 from dfs_core.server.status import status_source
 from dfs_core.store.base import Usage
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_tui.cluster import events
 from dfs_tui.cluster.empty_view_placeholders import lost
@@ -576,6 +577,16 @@ async def test_without_a_node_one_is_created_and_started(own_world):
     new = await own_world.start("new")
     await until_output(own_world, "HEALTHY", "status", node=new)
     assert join in (await own_world.run("status", folder="none"))[1]
+
+
+@covers(advice.FINISH_NODE)
+async def test_an_interrupted_creation_is_repeated(own_world):
+    DataDir.create(own_world.place / "new").close()
+    code, output = await own_world.run("status", folder="new")
+    assert code == 13 and advice.FINISH_NODE() in output, output
+    _seen.add(advice.FINISH_NODE)
+    await run_command(own_world, "dfs-core init", "--listen", "127.0.0.1:0", "--capacity", "1G", folder="new")
+    await until_output(own_world, "HEALTHY", "status", node=await own_world.start("new"))
 
 
 @covers(advice.ALLOW_OFFLINE)
