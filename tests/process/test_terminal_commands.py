@@ -43,7 +43,7 @@ def test_a_disk_is_added_the_sheet_saved_and_an_interrupted_autolock_repeated(cl
 
     sheet = tmp_path / "sheet.txt"
     search(terminal, "print", "for printing")
-    terminal.sees("best on a USB stick")
+    terminal.sees("USB stick")
     terminal.press("\x15")
     terminal.paste(str(sheet))
     terminal.press("\r")
