@@ -19,7 +19,7 @@ def test_uploads_of_directories_are_those_of_the_release(tmp_path):
     try:
         (node,) = asyncio.run(cluster.up(1, base_port=draw_base_port()))
         before, now = (
-            run("tests.released.upload_histories", source, str(tmp_path / name), str(node.control), *SEEDS)
+            run("tests.released.upload_histories", source, str(tmp_path / name), node.data_dir, node.control, *SEEDS)
             for name, source in (("@1", released(RELEASES["0.14.0"])), ("@2", ROOT))
         )
     finally:

@@ -1,6 +1,6 @@
 """Change a directory and upload it again and again, and print all that a user or a program can see of it.
 
-    python -m tests.released.upload_histories PLACE CONTROL_SOCKET SEED...
+    python -m tests.released.upload_histories PLACE DATA_DIR CONTROL_SOCKET SEED...
 
 It runs under any release since 0.14.0. The name of the directory PLACE is the key prefix, and is left out of the
 output. Each command runs in a forked process, so that it has its real output and exit code, and can be killed.
@@ -231,8 +231,8 @@ def _print_run(command: Callable[[], object]) -> None:
     print(*sorted(shown), f"exit code {code}", sep="\n")  # files are uploaded concurrently
 
 
-def _main(place: str, control: str, *seeds: str) -> None:
-    os.environ.update(DFS_HOME=f"{place}/home", DFS_DATA_DIR=str(Path(control).parent))
+def _main(place: str, data_dir: str, control: str, *seeds: str) -> None:
+    os.environ.update(DFS_HOME=f"{place}/home", DFS_DATA_DIR=data_dir)
     for module in pkgutil.walk_packages(folders.__path__, f"{folders.__name__}."):  # or each child would import them
         with contextlib.suppress(ImportError):  # one is for macOS
             import_module(module.name)
