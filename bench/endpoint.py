@@ -104,15 +104,20 @@ def table(mib: int) -> str:
 
 
 @contextmanager
-def gateway_of(nodes: Sequence[LocalNode]) -> Iterator[tuple[int, str, dict[str, str]]]:
+def gateway_of(
+    nodes: Sequence[LocalNode], variables: Mapping[str, str] | None = None
+) -> Iterator[tuple[int, str, dict[str, str]]]:
     """Run an S3 gateway in front of the first node, and yield its process id, its URL and a new access key."""
     control = ("--control", nodes[0].control)
     command = (*PROGRAM, "serve", "s3", "--listen", "127.0.0.1:0", *control)
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as serving:
+    environment = {**os.environ, **(variables or {})}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment) as serving:
         try:
             assert serving.stdout is not None
             url = json.loads(serving.stdout.readline())["url"]
-            created = subprocess.check_output((*PROGRAM, "access", "create", "bench", "--json", *control))
+            created = subprocess.check_output(
+                (*PROGRAM, "access", "create", "bench", "--json", *control), env=environment
+            )
             yield serving.pid, url, json.loads(created)
         finally:
             serving.terminate()

@@ -57,7 +57,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--queue", choices=("pfifo_fast", "pfifo"), default="pfifo_fast", help="of each machine's port")
     parser.add_argument("--tls", action="store_true", help="add a client over TLS to the table native")
     parser.add_argument("--autolock", action="store_true", help="add dfs with autolock, and CPU times, to native")
-    parser.add_argument("--releases", nargs="+", choices=RELEASES, default=[], help="add them to all tables but s3")
+    parser.add_argument("--releases", nargs="+", choices=RELEASES, default=[], help="add these earlier releases")
     parser.add_argument("--idle-seconds", type=float, default=60, help="the table idle waits, then measures, this long")
     parser.add_argument(IN_NAMESPACE, action="store_true", help=argparse.SUPPRESS)
     return parser.parse_args()
@@ -94,6 +94,8 @@ def measure(name: str, options: argparse.Namespace) -> str:
     if name == "native":
         own += [systems.dfs_remote] if options.tls else []
         own += releases
+    else:
+        own += [partial(systems.dfs_s3, release=release) for release in options.releases]
     peers = [start for program, start in comparison.peers.items() if program in options.peers]
     return loopback.compare(own, peers, options.sizes or comparison.sizes, *rounds, with_cpu=with_autolock)
 

@@ -207,10 +207,12 @@ def with_rclone(
 
 
 @contextmanager
-def dfs_s3(folder: Path) -> Iterator[System]:
-    with dfs_nodes(folder) as nodes, gateway_of(nodes) as (gateway, url, key):
+def dfs_s3(folder: Path, release: str = "") -> Iterator[System]:
+    """Run this checkout, or the earlier `release`, with an S3 gateway."""
+    environment = environment_of(release) if release else None
+    with dfs_nodes(folder, environment) as nodes, gateway_of(nodes, environment) as (gateway, url, key):
         store = Store(url, key["access_key_id"], key["secret_access_key"])
-        yield with_rclone("dfs", [gateway, *pids_of(nodes)], store)
+        yield with_rclone(f"dfs {release}".strip(), [gateway, *pids_of(nodes)], store)
 
 
 @contextmanager
