@@ -157,11 +157,9 @@ class LeaderState:
             if follower.beat_due or (follower.commit_sent < commit_index and not follower.needs_snapshot):
                 quiet = follower.agrees and not follower.beat_due
                 messages += self._message(follower, (), commit_index, quiet=quiet)
-        if any(isinstance(each.message, AppendEntries) and each.message.entries for each in messages):
-            messages = self._chain_messages(messages, slower())
-        return messages, fetches
+        return self._chain_messages(messages, slower), fetches
 
-    def _chain_messages(self, messages: list[Envelope], slower: float) -> list[Envelope]:
+    def _chain_messages(self, messages: list[Envelope], slower: Callable[[], float]) -> list[Envelope]:
         """Replace identical large messages by one for each chain of members, which forward it in `chain` order.
 
         Small messages take the same route while a large one is in flight, since they must not overtake it.
@@ -182,7 +180,7 @@ class LeaderState:
                 forwarded = {id(each) for each in same if each.to in chain}
                 messages = [each for each in messages if id(each) not in forwarded]
                 for start in range(0, len(chain), CHAIN_MAX):
-                    messages.append(self._start_chain(chain[start : start + CHAIN_MAX], same[0], slower))
+                    messages.append(self._start_chain(chain[start : start + CHAIN_MAX], same[0], slower()))
         return messages
 
     def _start_chain(self, chain: Sequence[bytes], envelope: Envelope, slower: float) -> Envelope:
