@@ -14,7 +14,7 @@ class Batcher(Generic[Request, Response]):
     """Collects the requests that arrive while `handler` is running, and passes them to its next call as one batch.
 
     This pays off where a batch costs little more than a single request: a message, a hand-off to a thread, a
-    confirmation by a majority. A request is never delayed to wait for others.
+    confirmation by a majority. A request is never delayed while no call is running.
 
     `handler` returns one response per request. A response that is an exception is raised for that request only. If
     `handler` itself raises, every request of the batch fails.
@@ -26,9 +26,16 @@ class Batcher(Generic[Request, Response]):
         *,
         concurrency: int = 1,
         batch_size_max: int = 1024,
+        holds_smaller: bool = False,
     ) -> None:
-        """Allow up to `concurrency` concurrent calls of `handler`, each with at most `batch_size_max` requests."""
+        """Allow up to `concurrency` concurrent calls of `handler`, each with at most `batch_size_max` requests.
+
+        With `holds_smaller`, a batch waits for as long as a larger one is running. A steady stream of requests then
+        needs fewer calls, and two alternating callers still do not wait for each other.
+        """
         self._handler, self._concurrency, self._batch_size_max = handler, concurrency, batch_size_max
+        self._holds_smaller = holds_smaller
+        self._running_sizes: list[int] = []
         self._waiting: list[tuple[Request, asyncio.Future[Response]]] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._task_starting = False  # a new task has not taken its batch yet
@@ -40,12 +47,16 @@ class Batcher(Generic[Request, Response]):
         """
         future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
         self._waiting.append((request, future))
-        if not self._task_starting and len(self._tasks) < self._concurrency:
+        if not self._task_starting and len(self._tasks) < self._concurrency and not self._is_held():
             self._task_starting = True
             task = asyncio.create_task(self._work(), name="questions")
             self._tasks.add(task)
             task.add_done_callback(self._on_task_done)
         return await future
+
+    def _is_held(self) -> bool:
+        """Return whether the waiting requests are left to the task of a running call, unless more of them arrive."""
+        return self._holds_smaller and len(self._waiting) < max(self._running_sizes, default=0)
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
@@ -58,12 +69,16 @@ class Batcher(Generic[Request, Response]):
     async def _work(self) -> None:
         while True:
             self._task_starting = False
-            waiting = [one for one in self._waiting if not one[1].done()]
-            batch, self._waiting = waiting[: self._batch_size_max], waiting[self._batch_size_max :]
-            if not batch:  # deregister now, since a caller may submit again before `_on_task_done` runs
-                self._tasks -= {asyncio.current_task()}
+            self._waiting = [one for one in self._waiting if not one[1].done()]
+            if not self._waiting or self._is_held():
+                self._tasks -= {asyncio.current_task()}  # now: a caller may submit again before `_on_task_done` runs
                 return
-            await self._run_batch(batch)
+            batch, self._waiting = self._waiting[: self._batch_size_max], self._waiting[self._batch_size_max :]
+            self._running_sizes.append(len(batch))
+            try:
+                await self._run_batch(batch)
+            finally:
+                self._running_sizes.remove(len(batch))
 
     async def _run_batch(self, batch: Sequence[tuple[Request, asyncio.Future[Response]]]) -> None:
         try:

@@ -91,7 +91,7 @@ class RequestBatchers:
             partial(find, small=True), concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
         )
         self._inline_uploads: Batcher[SmallFile, FileStored] = Batcher(
-            store, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
+            store, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX, holds_smaller=True
         )
         self._chunked_uploads: Batcher[SmallFile, FileStored] = Batcher(store, batch_size_max=LOOKUP_KEYS_MAX)
         self.removals: Batcher[str, bool] = Batcher(remove, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX)
@@ -99,9 +99,10 @@ class RequestBatchers:
     async def store(self, file: SmallFile) -> FileStored:
         """Upload one small file as part of a batch.
 
-        Tiny files are stored inline in the catalog, and several such batches may be in flight. Larger files have chunks
-        that must be replicated, and for them one large batch is faster than several small ones. They therefore use a
-        separate batcher that sends one request at a time.
+        Tiny files are stored inline in the catalog, and several such batches may be in flight. A smaller batch waits
+        for a larger one, because each costs every node a log entry and a flush. Larger files have chunks that must be
+        replicated, and for them one large batch is faster than several small ones. They therefore use a separate
+        batcher that sends one request at a time.
         """
         batcher = self._inline_uploads if len(file.content) <= INLINE_BYTES_MAX else self._chunked_uploads
         try:
