@@ -7,7 +7,7 @@ import os
 import random
 import struct
 import zipfile
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
 import pytest
 import pytest_asyncio
@@ -479,11 +479,14 @@ async def test_a_key_that_may_only_read_is_offered_no_changes(world, page, key):
     assert "Upload" not in await page.value("document.body.innerText")
 
 
-async def test_a_later_visit_asks_for_no_file_of_the_page(page, world, key):
+async def test_a_first_visit_fetches_all_files_of_the_page_at_once_and_a_later_one_none(page, world, key):
     await world.put("note.txt", data=b"tea")
     for _ in range(2):
         await page.load(login_link(page.url, key))
         await page.lists("note.txt")
     files = await page.value("performance.getEntriesByType('resource').filter(({name}) => name.includes('/.page/'))")
-    assert len(files) > 30
+    document = await page.value("document.documentElement.outerHTML")
+    paths = {urlsplit(file["name"]).path for file in files}
+    assert 1 < len(paths) <= 6, "a browser has six connections"
+    assert [path for path in paths if path not in document] == [], "they would need another round trip"
     assert [file["name"] for file in files if file["transferSize"] and not file["name"].endswith(".svg")] == []

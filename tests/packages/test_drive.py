@@ -73,7 +73,7 @@ def test_a_node_serves_the_page_and_takes_an_upload(install, tmp_path):
         run("mkdir", "family")
         secret = json.loads(run("access", "create", "anna", "--bucket", "family", "--json"))["secret_access_key"]
         eventually_sync(lambda: json.loads(run("peers", "--json"))["drives"])
-        assert b"/main.js" in fetch("/")
+        assert b"/joined.js" in fetch("/")
         for file in {*PAGE.iterdir()} - {PAGE / "index.html"}:
             assert fetch(f"/.page/{file.name}") == file.read_bytes()
         login = {"Authorization": f"Basic {base64.b64encode(f'anna:{secret}'.encode()).decode()}"}

@@ -1,7 +1,7 @@
 """Serve the files of the page, which need no login.
 
 Their URLs contain a hash of them all, so a browser keeps them indefinitely, and asks only for "/" again. That names the
-current hash, and every module, so that a first visit does not discover the imports one level at a time.
+current hash, and one script with all modules, so that a first visit fetches the whole page in one further round trip.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from importlib import resources
 
 from aiohttp import web
 
+from dfs_core.gateway.drive.page_script import join_modules
 from dfs_core.gateway.drive.responses import CSP, PROTECTION, compressed
 from dfs_core.gateway.metadata import matches
 
@@ -26,7 +27,7 @@ _STATIC_TYPES = {
     "js": "text/javascript; charset=utf-8",
     "svg": "image/svg+xml",
 }
-_INDEX = "index.html"
+_INDEX, _MAIN, _JOINED = "index.html", "main.js", "joined.js"
 _URL = re.compile(r"/\.page/(?:(?P<hash>[0-9a-f]{16})/)?(?P<name>[^/]+)")
 _IMMUTABLE = {"cache-control": "max-age=31536000, immutable"}
 
@@ -38,15 +39,12 @@ class StaticFiles:
         folder = resources.files(__package__) / "page"
         found = sorted(folder.iterdir(), key=lambda file: file.name) if folder.is_dir() else ()
         self._files = {file.name: file.read_bytes() for file in found if _extension(file.name) in _STATIC_TYPES}
+        modules = {name: content.decode() for name, content in self._files.items() if _extension(name) == "js"}
+        if modules:
+            self._files[_JOINED] = join_modules(modules, _MAIN).encode()
         self._hash = hashlib.sha256(repr(self._files).encode()).hexdigest()[:16]
         index = self._files.pop(_INDEX, None)
-        self._index = index and self._with_current_urls(index.decode()).encode()
-
-    def _with_current_urls(self, index: str) -> str:
-        modules = (name for name in self._files if _extension(name) == "js")
-        links = "".join(f'  <link rel="modulepreload" href="/.page/{name}">\n' for name in modules)
-        index = index.replace("</head>", f"{links}</head>")
-        return index.replace('"/.page/', f'"/.page/{self._hash}/')
+        self._index = index and index.replace(b'"/.page/', f'"/.page/{self._hash}/'.encode())
 
     def response(self, request: web.BaseRequest, url: str) -> web.Response | None:
         """Return the response if the request reads `url` and that is one of the files, or else None."""

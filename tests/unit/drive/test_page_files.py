@@ -1,4 +1,4 @@
-"""A browser gets the page in few round trips, may keep its files, and still sees an upgrade at once."""
+"""A browser that keeps the page's files still sees an upgrade at once, and gets listings compressed."""
 
 import re
 import shutil
@@ -8,6 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from dfs_core.gateway.drive import page_files, responses
+from dfs_core.gateway.drive.page_script import join_modules
 from tests.support.drive import Visitor, new_link, serving
 
 PAGE = resources.files("dfs_core.gateway.drive") / "page"
@@ -20,27 +21,25 @@ async def named_files(browser):
     return {path.rpartition("/")[2]: path for path in re.findall(r'"/(\.page/[^"]+)"', document.body.decode())}
 
 
-async def test_the_document_names_every_file_and_a_browser_may_keep_them(visitor):
-    browser = visitor()
-    files = await named_files(browser)
-    assert files.keys() == {file.name for file in PAGE.iterdir()} - {"index.html"}
-    for name, path in files.items():
-        answer = await browser("GET", path)
-        assert answer.body == (PAGE / name).read_bytes()
-        assert "immutable" in answer.headers["cache-control"]
+@pytest.mark.parametrize("name", ["missing", "changing"])
+def test_an_import_that_the_joined_script_would_get_wrong_is_refused(name):
+    sources = {"main.js": f'import {{ {name} }} from "./other.js";', "other.js": "export let changing = 1;"}
+    with pytest.raises(ValueError, match=name):
+        join_modules(sources, "main.js")
 
 
 async def test_an_upgrade_changes_the_urls_and_its_files_are_not_kept_under_the_old_ones(world, visitor, tmp_path):
     before = await named_files(visitor())
     shutil.copytree(PAGE, tmp_path / "page")
-    (tmp_path / "page/zoom.js").write_text("// newer")
+    with (tmp_path / "page/zoom.js").open("a") as module:
+        module.write("// newer")
     with patch.object(page_files.resources, "files", return_value=tmp_path):
         async with serving(world.client) as url:
             browser = Visitor(visitor().http, url)
-            assert (await named_files(browser))["main.js"] != before["main.js"]
-            for path in (before["zoom.js"], ".page/zoom.js"):
+            assert (await named_files(browser))["joined.js"] != before["joined.js"]
+            for path in (before["joined.js"], ".page/zoom.js"):
                 answer = await browser("GET", path)
-                assert answer.body == b"// newer"
+                assert b"// newer" in answer.body
                 assert "no-cache" in answer.headers["cache-control"]
 
 

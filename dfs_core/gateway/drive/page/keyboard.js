@@ -3,7 +3,8 @@
 import { commandsFor, placeCommands } from "./commands.js";
 import { buttonRow, openDialog } from "./dialogs.js";
 import { button, byId, make } from "./elements.js";
-import { clearFilter, goTo, grid, view } from "./listing.js";
+import * as listing from "./listing.js";
+import { clearFilter, goTo, grid } from "./listing.js";
 import { visit } from "./visit.js";
 
 const KEYS = [
@@ -48,7 +49,7 @@ function actionInListing(event) {
   const key = event.key.length === 1 ? event.key.toLowerCase() : event.key;
   const { selection, current } = grid;
   const targets = selection.length ? selection : grid.hasFocus ? [current] : [];
-  const commands = [...(targets.length ? commandsFor(targets, view) : []), ...placeCommands(view, goTo)];
+  const commands = [...(targets.length ? commandsFor(targets, listing.view) : []), ...placeCommands(listing.view, goTo)];
   const runOf = (name) => !event.repeat && commands.find((command) => command.key === name)?.run;
   if (event.ctrlKey || event.metaKey) {
     const undo = [...byId("notice").querySelectorAll("button")].find((one) => one.textContent === "Undo");
