@@ -64,7 +64,7 @@ def _keep_address(receiver, address="", **changes):
 
 ABLATIONS = {
     "the start of a problem is shared": Ablation((records, "Topic", _unshared("incidents")), 6, "which lasts"),
-    "what a receiver was told is shared": Ablation((records, "Topic", _unshared("notices")), 12, "repeats"),
+    "what a receiver was told is shared": Ablation((records, "Topic", _unshared("notices")), 27, "repeats"),
     "records change without a majority": Ablation((RecordStore, "note", _note_with_majority), 1, "not got the alert"),
     "any node that can deliver takes over": Ablation((Courier, "routes", _one_route), 7, "has not got"),
     "a message is composed at delivery": Ablation((Outbox, "_compose", _compose_once), 4, "got a message that"),

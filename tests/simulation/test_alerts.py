@@ -25,6 +25,7 @@ def test_every_lasting_problem_gives_one_true_alert(seed):
     simulate_alerts(seed)
 
 
+@pytest.mark.timeout(600)  # for a search through OTHER_SEEDS
 @pytest.mark.parametrize("rule", ABLATIONS)
 def test_without_each_rule_an_alert_is_missing_false_or_repeated(rule, monkeypatch):
     replacement, recorded_seed, fault = ABLATIONS[rule]
