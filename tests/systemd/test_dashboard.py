@@ -77,7 +77,7 @@ class Dashboard:
     def leave_practice(self, *, joins: bool) -> None:
         """Choose one of the last rows of To do."""
         self.at("HEALTHY  nodes 3/3")
-        self.at("for practice", "C")
+        self.at("(practice)", "C")
         self.at("Join with an invitation", "Gk" if joins else "Gkk")
         self.at("enter: Join" if joins else "enter: Create", ENTER)
 
@@ -212,6 +212,7 @@ def test_a_cluster_is_created_joined_used_and_shrunk_in_the_dashboard(network: N
     desk.soon("dfs-core health")
     attic.shut_down()
     first.at("nodes 2/3", f"2g{PALETTE}remove node{ENTER}")
+    first.at("it is destroyed, or in my hands", ENTER)
     first.at("attic leaves the cluster", f"attic{ENTER}")
     first.at("Removed attic")
     second.at("nodes 2/2")
@@ -263,26 +264,26 @@ def restore_in_two_sessions(machine: Machine, vault: Machine, sheet: str) -> Das
 
 
 def test_a_lost_system_node_is_restored_and_a_removed_one_joins_again(network: Network) -> None:
-    desk, shed = machines = [network.boot("desk", DEBIAN_13), network.boot("shed", DEBIAN_12)]
+    study, shed = machines = [network.boot("study", DEBIAN_13), network.boot("shed", DEBIAN_12)]
     on_each(machines, install)
-    desk.run("dfs-core init >/dev/null && dfs-core settings copies 1")
-    shed.run(f"dfs-core join {desk.run('dfs-core invite --role vault 2>/dev/null')}")
+    study.run("dfs-core init >/dev/null && dfs-core settings copies 1")
+    shed.run(f"dfs-core join {study.run('dfs-core invite --role vault 2>/dev/null')}")
     on_each(machines, lambda machine: machine.run(f"usermod -aG dfs {ADMIN}"))
-    desk.run("echo 'a letter' >/tmp/letter.txt && dfs-core put /tmp/letter.txt && dfs-core recovery snapshot")
-    desk.run("dfs-core recovery export /tmp/sheet.txt")
-    desk.soon("dfs-core recovery drill /tmp/sheet.txt | grep '^OK.* 1 file'")
-    desk.run("systemctl stop dfs && find /var/lib/dfs -mindepth 1 -delete; systemctl start dfs || true")
-    restore_in_two_sessions(desk, shed, desk.run("cat /tmp/sheet.txt") + ENTER).quit()
-    assert desk.run("dfs-core cat letter.txt", ADMIN) == "a letter"
+    study.run("echo 'a letter' >/tmp/letter.txt && dfs-core put /tmp/letter.txt && dfs-core recovery snapshot")
+    study.run("dfs-core recovery export /tmp/sheet.txt")
+    study.soon("dfs-core recovery drill /tmp/sheet.txt | grep '^OK.* 1 file'")
+    study.run("systemctl stop dfs && find /var/lib/dfs -mindepth 1 -delete; systemctl start dfs || true")
+    restore_in_two_sessions(study, shed, study.run("cat /tmp/sheet.txt") + ENTER).quit()
+    assert study.run("dfs-core cat letter.txt", ADMIN) == "a letter"
 
-    desk.soon("dfs-core remove shed --yes --force")
+    study.soon("dfs-core remove shed --yes --force")
     shed.soon("systemctl is-failed dfs")
     chunks = shed.run("find /var/lib/dfs/chunks /var/lib/dfs/packs -type f -size +0 | sort || true")
     dashboard = Dashboard(shed)
     dashboard.at("was removed from the cluster", ENTER)
     dashboard.sudo()  # to look into the directory
     dashboard.at("a vault or a witness")
-    dashboard.terminal.paste(desk.run("dfs-core invite --role vault 2>/dev/null"))
+    dashboard.terminal.paste(study.run("dfs-core invite --role vault 2>/dev/null"))
     dashboard.terminal.press(ENTER)
     dashboard.sudo()
     dashboard.sudo(CTRL_C)  # at the start of the service, which still reports the removal
