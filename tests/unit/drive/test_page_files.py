@@ -21,6 +21,16 @@ async def named_files(browser):
     return {path.rpartition("/")[2]: path for path in re.findall(r'"/(\.page/[^"]+)"', document.body.decode())}
 
 
+async def test_a_browser_may_keep_the_files_that_the_document_names(visitor):
+    browser = visitor()
+    files = await named_files(browser)
+    assert files.keys() == {file.name for file in PAGE.iterdir() if file.suffix in (".css", ".svg")} | {"joined.js"}
+    for name, path in files.items():
+        answer = await browser("GET", path)
+        assert name == "joined.js" or answer.body == (PAGE / name).read_bytes()
+        assert "immutable" in answer.headers["cache-control"]
+
+
 @pytest.mark.parametrize("name", ["missing", "changing"])
 def test_an_import_that_the_joined_script_would_get_wrong_is_refused(name):
     sources = {"main.js": f'import {{ {name} }} from "./other.js";', "other.js": "export let changing = 1;"}
