@@ -63,6 +63,11 @@ def denied_resources(document: str) -> list[list[str]]:
     return [[resource.removeprefix(ARN) for resource in as_list(each["Resource"])] for each in denials]
 
 
+def resources_of(document: str) -> list[str]:
+    """Return the patterns of "BUCKET/KEY" in all statements of the JSON `document`."""
+    return [resource.removeprefix(ARN) for each in _statements(document) for resource in as_list(each["Resource"])]
+
+
 @lru_cache(maxsize=1024)
 def _pattern(text: str) -> re.Pattern[str]:
     parts = (".*" if sign == "*" else "." if sign == "?" else re.escape(sign) for sign in normalize("NFC", text))

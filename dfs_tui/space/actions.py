@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import Freeable, FreeableFound
+from dfs_core.client.operations.purged_name_settings import notes_after_free, paths_at_stake
 from dfs_core.client.texts.change_preview_text import HARMLESS
 from dfs_core.client.texts.space_text import (
     available,
@@ -26,6 +27,7 @@ from dfs_tui.widgets.confirm_dialogs import Choice, ask_text, ask_word
 from dfs_tui.widgets.format import printable, sentence
 
 if TYPE_CHECKING:
+    from dfs_core.client import Client
     from dfs_tui.app.event_bridge import Bridge
 
 # A measurement reads all chunk references and walks all data directories. It is therefore repeated only after a
@@ -186,11 +188,19 @@ async def free(bridge: Bridge, chosen: Sequence[Freeable], as_of: int = -1, fold
     """
     kinds = [each.kind for each in chosen]
     with bridge.track_action(free_command(kinds, folder), "no space was freed", ":free") as action:
+        at_stake = await _if_available(bridge, partial(paths_at_stake, kinds=kinds, folder=folder))
         freed = await bridge.source.call(
             lambda client: client.free(kinds, folder=folder or None, as_of=as_of, report=False), wait_s=WAIT_S
         )
         result = "; ".join(freed_lines(chosen, freed))
         action.error_prefix = f"{result}, but the vaults were not checked"
         warnings = await bridge.source.call(lambda client: freed_warnings(client, chosen, freed))
-        action.message = "; ".join([result, *(each.problem for each in warnings)])
-        action.level = Level.WARNING if warnings else Level.INFO
+        notes = await _if_available(bridge, partial(notes_after_free, at_stake=at_stake))
+        action.message = "; ".join([result, *(each.problem for each in warnings), *notes])
+        action.level = Level.WARNING if warnings or notes else Level.INFO
+
+
+async def _if_available(bridge: Bridge, read: Callable[[Client], Awaitable[list[str]]]) -> list[str]:
+    """Return the result of `read`, or [] if it fails, because freeing space must not depend on it."""
+    found = await bridge.result_or_error(bridge.source.call(read, wait_s=WAIT_S))
+    return [] if isinstance(found, str) else found

@@ -12,6 +12,7 @@ from dfs_core.cli.options import json_option, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirm_with_yes, out, say
+from dfs_core.client.operations.purged_name_settings import notes_after_free, paths_at_stake
 from dfs_core.client.texts.change_preview_text import FREEABLE, HARMLESS
 from dfs_core.client.texts.space_text import (
     available,
@@ -84,9 +85,9 @@ async def free(client: Client, kinds: tuple[str, ...], folder: str | None, yes: 
         described += f", {scope_text(found)}"
     if not confirm_with_yes([described], yes=yes, otherwise="nothing was deleted"):
         return 1
-    freed = await client.free(
-        [each.kind for each in to_free], folder=folder, as_of=found.as_of, report=False, progress=say
-    )
+    freed_kinds = [each.kind for each in to_free]
+    at_stake = await paths_at_stake(client, freed_kinds, found.folder)
+    freed = await client.free(freed_kinds, folder=folder, as_of=found.as_of, report=False, progress=say)
     if as_json:
         out_json(replace(found, unerased=freed.unerased))
     else:
@@ -94,6 +95,8 @@ async def free(client: Client, kinds: tuple[str, ...], folder: str | None, yes: 
             out(line)
         for warning in await freed_warnings(client, to_free, freed):
             say(str(warning))
+    for note in await notes_after_free(client, at_stake):
+        say(note)
     return 0
 
 

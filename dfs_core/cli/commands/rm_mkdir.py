@@ -25,7 +25,7 @@ from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal
-from dfs_core.client.operations.warning_types import SettingsEnd, VersionsKept, of_type
+from dfs_core.client.operations.warning_types import EarlierNames, SettingsEnd, VersionsKept, of_type
 from dfs_core.client.tree import FOLDER_MODE
 from dfs_core.errors import InvalidInput, KeyNotFound, NotFound
 from dfs_core.model.ids import check_key
@@ -164,6 +164,7 @@ async def _preview(client: Client, plan: RemovalPlan, options: RemoveOptions) ->
     for warning in plan.warnings:
         if isinstance(warning, VersionsKept | SettingsEnd):
             say(warning.text)
+    await _name_settings(client, plan)
     code = await _report_missing(client, plan.missing, options)
     say(f"{counted(len(files), 'key')} would be {verb}d; nothing was changed")
     return code
@@ -205,7 +206,19 @@ async def _remove(client: Client, plan: RemovalPlan, selection: Selection, optio
 
         async for note in purge_notes(client, outcome.warnings):
             say(note)
+    await _name_settings(client, plan)
     return code
+
+
+async def _name_settings(client: Client, plan: RemovalPlan) -> None:
+    """Print the settings in which the names of a purge stay."""
+    if not plan.purge:
+        return
+    from dfs_core.client.operations.purged_name_settings import notes_on_settings  # most removals do not need it
+
+    earlier = [key for names in of_type(plan.warnings, EarlierNames) for key in names.keys]
+    for note in await notes_on_settings(client, [*plan.folders, *plan.entries, *earlier]):
+        say(note)
 
 
 async def _report_missing(client: Client, keys: Sequence[str], options: RemoveOptions) -> int:

@@ -25,7 +25,7 @@ _LABELS = {STATUS: "versioning", DOCUMENT + OBJECT_LOCK: "object lock", DOCUMENT
 
 async def ending_settings(client: Client, folder: str, *, is_renamed: bool = False) -> list[SettingsEnd]:
     """Return the warning about the settings that end when `folder` ends or is renamed, or [] if there are none."""
-    if not (settings := await _settings_of(client, folder)):
+    if not (settings := await settings_of_bucket(client, folder)):
         return []
     ending = [label for name, label in _LABELS.items() if name in settings and not is_renamed]
     policy = policy_of(folder, settings.get(DOCUMENT + POLICY_RULES, ""))
@@ -42,7 +42,7 @@ async def denials_left(client: Client, moved: Mapping[str, str]) -> list[DenialL
     files = {old: new for old, new in moved.items() if "/" in old and not is_folder_key(old)}
     warnings = []
     for bucket in sorted({old.partition("/")[0] for old in files}):
-        settings = await _settings_of(client, bucket)
+        settings = await settings_of_bucket(client, bucket)
         policy = policy_of(bucket, settings.get(DOCUMENT + POLICY_RULES, ""))
         exposed = {
             new
@@ -61,7 +61,7 @@ def _covers(bucket: str, patterns: Sequence[str], key: str) -> bool:
 
 async def was_renamed(client: Client, source: str, target: str) -> bool:
     """Return whether `target` is the bucket that was last called `source`."""
-    return [each.name for each in former_names(await _settings_of(client, target))[-1:]] == [source]
+    return [each.name for each in former_names(await settings_of_bucket(client, target))[-1:]] == [source]
 
 
 def _ending_access(bucket: str, settings: Mapping[str, str], keys: Sequence[AccessEntry]) -> list[str]:
@@ -73,7 +73,8 @@ def _ending_access(bucket: str, settings: Mapping[str, str], keys: Sequence[Acce
     return [label for label, ends in found.items() if ends]
 
 
-async def _settings_of(client: Client, folder: str) -> dict[str, str]:
+async def settings_of_bucket(client: Client, folder: str) -> dict[str, str]:
+    """Return the settings of the bucket `folder`, or {} if it is none."""
     before = 0
     while "/" not in folder:
         try:

@@ -8,10 +8,13 @@ from tests.tui.real_node import dashboard_of, dialog_text
 from tests.tui.worlds import notes
 
 
-async def test_purging_warns_of_an_unreachable_node_and_then_of_the_snapshot(own_world):
+async def test_purging_warns_of_an_unreachable_node_and_then_of_the_snapshot_and_settings(own_world):
     vault = await own_world.join()
     await own_world.client.store("a", b"old")
     await own_world.client.store("a", b"new")
+    await own_world.client.store("b", b"gone")
+    await own_world.client.set_copies("b", 2)
+    await own_world.client.remove("b")
     await own_world.run("recovery", "snapshot")
     async with dashboard_of(own_world) as drive:
         await drive.until(lambda: drive.app.bridge.view.reference.vaults.until_ms)
@@ -22,6 +25,7 @@ async def test_purging_warns_of_an_unreachable_node_and_then_of_the_snapshot(own
         await drive.press("tab", "y")
         await drive.enter("purge", instead=True)
         await drive.until(lambda: any(OUTDATED_SNAPSHOT.problem in note for note in notes(drive.app.bridge)))
+        assert any("'dfs-core copies --default b' removes it" in note for note in notes(drive.app.bridge))
 
 
 async def test_free_up_says_why_deleting_is_paused(own_world):
