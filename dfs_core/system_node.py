@@ -82,4 +82,4 @@ def refusal(record: RecordedNode, user: str) -> str:
         grp.getgrnam(record.group)
     except KeyError:
         command = f"sudo groupadd --system {record.group} && {command}"
-    return f"only root and members of the group {record.group} may use this machine's node; to become one: {command}"
+    return f"only root and users in the group {record.group} may use this machine's node; to be added: {command}"

@@ -270,7 +270,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("view_keys", "4", "Files", "browse the stored files"),
         ReadAction("view_transfers", "5", "Transfers", "list the uploads and downloads"),
         ReadAction("view_logs", "6", "Log", "show the events of all nodes, incidents and your actions"),
-        ReadAction("view_gateways", "7 9", "Sharing", "list the gateways, logins and links"),
+        ReadAction("view_gateways", "7 9", "Sharing", "list the gateways, access keys and links"),
         ReadAction("view_peers", "", "Peers", "list the connections between the nodes"),
         ReadAction("view_repair", "", "Repair", "show missing copies and the background workers"),
         ReadAction("view_space", "u", "Space", "show disk usage: files, old versions, deleted files, copies"),

@@ -374,4 +374,4 @@ def how_to_admit() -> str:
     """Return the hint on how users get access to the system node."""
     user = os.environ.get("SUDO_USER", "root")
     name = "NAME" if user == "root" else shell_word(user)
-    return f"root and members of the group {SYSTEM_USER} can use the node; to add a user: sudo usermod -aG dfs {name}"
+    return f"root and users in the group {SYSTEM_USER} can use the node; to add a user: sudo usermod -aG dfs {name}"

@@ -272,7 +272,7 @@ class PublicAccess:
         acl = acl_of(map(_grant_of, grants))
         if not acl:
             raise not_implemented(
-                "A grant other than FULL_CONTROL for the owner and READ, or READ and WRITE, for everyone"
+                "A grant other than FULL_CONTROL for the bucket's S3 owner and READ, or READ and WRITE, for everyone"
             )
         return acl
 

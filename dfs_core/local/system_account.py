@@ -115,8 +115,8 @@ def check_can_write(account: pwd.struct_passwd, directory: Path) -> None:
     with acting_as(account):
         if not os.access(directory, os.W_OK | os.X_OK, effective_ids=True):
             raise ConfigError(
-                f"the user {account.pw_name} cannot write to {directory}: check its owner and the permissions of the"
-                " directories above it, or choose another directory"
+                f"the user {account.pw_name} cannot write to {directory}: check which user owns it, and the"
+                " permissions of the directories above it, or choose another directory"
             )
 
 

@@ -53,7 +53,7 @@ def accounts_of(export: Export, root_user: str, now: datetime) -> Iterator[Accou
     for name in sorted((export.stsuser_mappings.keys() | export.user_mappings.keys()) - export.users.keys()):
         yield Account(name, unsupported=_EXTERNAL)
     for name in sorted(export.group_mappings.keys() - export.groups.keys()):
-        yield Account(name, unsupported=f"MinIO does not know the members of this group, and {_EXTERNAL}")
+        yield Account(name, unsupported=f"MinIO does not know the users in this group, and {_EXTERNAL}")
 
 
 def _user(export: Export, name: str) -> Account:

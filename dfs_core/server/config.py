@@ -114,7 +114,7 @@ class NodeConfig:
     drive_names: tuple[str, ...] = setting((), "like s3_names, for the drive")
     drive_thumbnails: Switch = setting("on", "'off' keeps the drive from decoding uploaded pictures for its gallery")
     drive_url: str = setting(
-        "", "the drive's public address, like 'https://files.example.org'; members can share links only if it is set"
+        "", "the drive's public address, like 'https://files.example.org'; people can share links only if it is set"
     )
     key_file: str = setting("", "file with which a node with autolock unlocks itself; set by --key-file")
     s3_http: str = setting(

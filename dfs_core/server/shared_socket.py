@@ -37,7 +37,7 @@ async def listen_for_members(
     try:
         await listener.listen(shared_socket(record), shared=True)
     except StoreError as error:
-        _log.warning("members of the group %s cannot use this node: %s", record.group, error)
+        _log.warning("users in the group %s cannot use this node: %s", record.group, error)
         return None
     return listener
 

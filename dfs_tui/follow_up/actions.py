@@ -118,7 +118,7 @@ class FollowUpActions(Controller):
         effect = f"This locks out the programs and devices that use {names}, and ends their links."
         if len(problems) == 1:
             effect = fmt.sentence(problems[0].statement)
-        text = [effect, "", "It cannot be undone. In Sharing (7), A makes a new key, and L a new login for a device."]
+        text = [effect, "", "It cannot be undone. In Sharing (7), A makes a new access key, and L one for a device."]
         revoke = Answer("Revoke", lambda: self.run(_revoke_all(bridge, keys), "revoke"))
         self.confirm(f"Revoke {fmt.plural(len(keys), 'access key')}?", text, revoke, danger=True)
 

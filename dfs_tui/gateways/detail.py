@@ -130,7 +130,7 @@ def shared_address_section(shared: SharedAddress, peers: Sequence[PeerStatus], w
 def links_section(width: int) -> Section:
     """Return an explanation of links."""
     text = (
-        "A link lets people without a login download a file or a folder, for up to 30 days. "
+        "A link lets people without an access key download a file or a folder, for up to 30 days. "
         "L in Files (4) makes one, and Delete here ends it."
     )
     return Section("Links", paragraph(text, width))

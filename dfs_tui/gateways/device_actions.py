@@ -60,7 +60,7 @@ class DeviceActions(Controller):
         """Stop the drive that a node runs, after a confirmation."""
         if link := link_to_node(self.bridge.view, row.node):
             stop = Answer("Stop it", lambda: self.run(set_drive(self.bridge, link, ""), "stop drive"))
-            effect = "Logins and links stop working at this address, but stay valid for the drive's next start."
+            effect = "Access keys and links stop working at this address, but stay valid for the drive's next start."
             self.confirm(*stop_question("the drive", row, effect, shared_address(self.bridge.view)), stop)
         else:
             self.show_message(f"Only a dashboard that is connected to {row.name} can stop its drive.", Level.WARNING)

@@ -253,7 +253,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
             cell("its SHA-256 must be", "dim"),
             *unbroken(fmt.printable(login.drive.fingerprint).replace(":", " "), _FINGERPRINT_WIDTH),
             (),
-            self.buttons([("tab", "Login"), ("esc", "Close")]),
+            self.buttons([("tab", "Access key"), ("esc", "Close")]),
         ]
 
 

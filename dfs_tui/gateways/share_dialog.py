@@ -213,7 +213,7 @@ def _effect(route: Route) -> list[str | Cell]:
         return []
     effect = [] if route.drive.running else drive_start(route.drive)
     if saves_address(route.drive) and route.drive.address:
-        effect.append("The drive restarts and keeps this URL. Logins can then make links too.")
+        effect.append("The drive restarts and keeps this URL. People who sign in can then make links too.")
     elif saves_address(route.drive):
-        effect.append("The drive restarts without its URL. Logins can then make no links.")
+        effect.append("The drive restarts without its URL. People who sign in can then make no links.")
     return effect

@@ -35,7 +35,7 @@ GATEWAY_COLUMNS = (
 )
 ACCESS_COLUMNS = (
     Column("name", "NAME", 14, flex=1),
-    Column("kind", "KIND", 8),
+    Column("kind", "KIND", 10),
     Column("rights", "MAY", 18),
     Column("bucket", "FOLDER OR FILE", 14, flex=2),
     Column("ends", "ENDS", 10),
@@ -87,7 +87,7 @@ def _key_cells(key: AccessEntry) -> Row:
     rights, scope = describe_access(key)
     return {
         "name": cell(fmt.printable(key.name), "strong"),
-        "kind": cell("public" if key.public else "built-in" if is_issuer(key) else "login"),
+        "kind": cell("public" if key.public else "built-in" if is_issuer(key) else "access key"),
         "id": cell(fmt.printable(key.access_key_id)),
         "rights": cell(rights, "dim" if key.ended else "bad" if key.public else "" if key.read_only else "accent"),
         "bucket": cell(fmt.printable(scope), "" if key.bucket else "dim"),

@@ -119,7 +119,7 @@ def missing_steps(data_dir: Path) -> list[Start]:
 
 def _admission(group: str) -> Start:
     admit = CoreCommand(("service", "admit", user_name()), sudo=True, selects_node=False)
-    return Start(f"You become a member of the group {group}, which may use the whole cluster.", admit)
+    return Start(f"You are added to the group {group}, which may use the whole cluster.", admit)
 
 
 def _start(data_dir: Path) -> Start:

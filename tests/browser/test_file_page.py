@@ -122,7 +122,7 @@ async def test_the_link_of_a_qr_code_signs_in_and_revoking_the_key_signs_out(wor
     await page.shows("This folder is empty")
     assert await page.value("location.hash") == f"#/{world.key()}"
     await world.client.revoke_access(key.name)
-    await page.expect("dispatchEvent(new Event('online')) && front().innerText.includes('Your login has ended.')")
+    await page.expect("dispatchEvent(new Event('online')) && front().innerText.includes('Your session has ended.')")
 
 
 async def test_the_address_of_a_folder_leads_through_the_sign_in_form(world, page, key):

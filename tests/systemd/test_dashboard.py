@@ -167,7 +167,7 @@ def join_in_two_sessions(first: Dashboard, machine: Machine) -> Dashboard:
     third.quit()
     third = Dashboard(machine)
     third.at("You may not use this machine's node yet", ENTER)
-    third.at("member of the group dfs", ENTER)
+    third.at("added to the group dfs", ENTER)
     third.sudo()
     third.at("nodes 3/3")
     first.close_dialog("You can close this dialog")

@@ -79,12 +79,12 @@ An operator needs `manage` to delete anything permanently. It also needs `manage
 [settings of an S3 bucket](s3-compatibility.md#settings-of-a-bucket), and to rename, remove or restore a bucket that
 has settings.
 
-On the [system node](../services.md#who-may-use-the-system-node), root and the members of the group `dfs` count as
-`local` too. A member of that group can therefore read, change and purge every file of the cluster, manage the nodes and
+On the [system node](../services.md#who-may-use-the-system-node), root and the users in the group `dfs` count as
+`local` too. Such a user can therefore read, change and purge every file of the cluster, manage the nodes and
 settings, and create and read access keys.
 
-A member of the group `dfs` cannot get the cluster's secrets. To protect the secrets, the node does not let a group
-member invite a full node (`invite`). A group member cannot add a mail receiver for alerts (`add_alert`) either, because
+A user in the group `dfs` cannot get the cluster's secrets. To protect the secrets, the node does not let such a
+user invite a full node (`invite`). That user cannot add a mail receiver for alerts (`add_alert`) either, because
 a mail receiver could run a command.
 
 | sender | messages |

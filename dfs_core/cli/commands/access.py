@@ -146,7 +146,7 @@ def create(
     expiry rules, and delete versions permanently. If a bucket policy already names NAME, the command says so.
 
     To migrate from another S3 service, import its access key with --key-id and --secret-file. Clients then keep their
-    credentials and only need the new address.
+    access keys and only need the new address.
     """
     if prefix and not buckets:
         raise click.UsageError("--prefix needs --bucket")

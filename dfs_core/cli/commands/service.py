@@ -70,7 +70,9 @@ def service_command() -> None:
 @click.argument("node_options", metavar="[-- OPTION...]", nargs=-1, type=click.UNPROCESSED)
 @data_dir_option
 @click.option(
-    "--user", default="", help="User that runs a system service. Default: the owner of an existing node, else dfs."
+    "--user",
+    default="",
+    help="User that runs a system service. Default: the user that owns an existing node's directory, else dfs.",
 )
 @click.option(
     "--environment", metavar="FILE", type=PATH, help="File with environment variables, such as bucket credentials."
@@ -107,7 +109,7 @@ def install(
     the data directory and the options that you do not give again. If a running node fails with the new options, it
     gets the earlier ones back.
 
-    A user service needs a node ('dfs-core init' or 'dfs-core join'). It keeps running without a login only if systemd
+    A user service needs a node ('dfs-core init' or 'dfs-core join'). It keeps running after a logout only if systemd
     lingering is enabled, which this command requests.
 
     A system service can write only to the node's data directory, by default /var/lib/dfs. If there is no node yet, this
@@ -401,8 +403,8 @@ def examine(data_dir: Path | None) -> None:
 def admit(user: str) -> int:
     """Let USER use the system node, and with it the whole cluster; needs sudo.
 
-    USER becomes a member of the group dfs, without having to log in again. Lingering is enabled too, so that USER's
-    folders keep syncing after a logout.
+    USER is added to the group dfs, and need not log in again. Lingering is enabled too, so that USER's folders
+    keep syncing after a logout.
     """
     record = system_node()
     if record is None or sys.platform != "linux":
@@ -444,7 +446,7 @@ def remove(system: bool, unit: str, unit_dir: Path | None) -> int:
     if forgotten:
         out(f"dfs has forgotten the node that is missing from {forgotten}; this machine can now get a new node")
     if isinstance(managed, SystemdUnit) and not unit_dir and (command := managed.end_lingering()):
-        say(f"your services still run without a login; if you no longer need that: {command}")
+        say(f"your services still run while you are logged out; if you no longer need that: {command}")
     return 0
 
 

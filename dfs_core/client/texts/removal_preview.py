@@ -52,7 +52,7 @@ class RemovalPreview:
         if layout.lost_chunks or layout.at_risk_chunks or layout.lost_files or layout.lost_unknown:
             text += ": some of its chunks have too few copies on other nodes"
         if self.peer.drives or self.peer.gateways:
-            text += ". Its drive or S3 gateway ends too: logins and links then need one on another node"
+            text += ". Its drive or S3 gateway ends too: access keys and links then need one on another node"
         return text
 
     @property

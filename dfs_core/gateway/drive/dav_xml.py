@@ -75,7 +75,7 @@ def read_lockinfo(data: bytes) -> tuple[bool, str]:
     root = _parse(data, "lockinfo")
     owner = "" if (node := root.find(f"{DAV}owner")) is None else serialized(node)
     if len(owner) > _OWNER_BYTES_MAX:
-        raise DriveError(413, "The description of the lock's owner is too long.")
+        raise DriveError(413, "The lock's element DAV:owner is too long.")
     return root.find(f"{DAV}lockscope/{DAV}shared") is not None, owner
 
 

@@ -33,7 +33,7 @@ def check_connection(request: web.BaseRequest) -> None:
             raise DriveError(403, "The proxy in front of the drive must use HTTPS, and send X-Forwarded-Proto: https.")
         is_safe = request.secure or _is_local(request)
     if not is_safe:
-        raise DriveError(403, "The drive accepts no login over plain HTTP from another machine. Use https://.")
+        raise DriveError(403, "You cannot sign in over plain HTTP from another machine. Use https://.")
 
 
 def check_site(request: web.BaseRequest) -> None:

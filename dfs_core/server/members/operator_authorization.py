@@ -60,7 +60,7 @@ class Operators:
         node = exchange.link.peer
         member = self._members.member(node) if node is not None else None
         if node is None or member is None or not member.listed:
-            raise NotAllowed("this operator is not a member of the cluster any more")
+            raise NotAllowed("this operator does not belong to the cluster any more")
         needed, action = needed_permission(exchange.request), "this"
         if needed == member.can == "store" and await self._changes_rules(exchange.request):
             needed, action = "manage", "changing an S3 bucket's configuration"

@@ -69,7 +69,7 @@ async function signIn(event) {
   try {
     showFiles(await server.session());
   } catch (error) {
-    showLogin(error.status === 401 ? "The browser did not keep the login. Allow cookies for this page." : error.message);
+    showLogin(error.status === 401 ? "The browser did not keep the session. Allow cookies for this page." : error.message);
   }
 }
 
@@ -140,7 +140,7 @@ for (const input of ["choose-files", "choose-folder"].map(byId)) {
 server.events.addEventListener("signedout", () => {
   if (byId("files").hidden) return;
   form.user.value = user;
-  showLogin("Your login has ended. Please sign in again.");
+  showLogin("Your session has ended. Please sign in again.");
 });
 addEventListener("hashchange", () => (location.hash.startsWith("#login=") ? start() : byId("files").hidden || listing.followAddress()));
 changes.events.addEventListener("change", showSpace);

@@ -10,7 +10,7 @@ const CHANGED = "Somebody has changed this file meanwhile. Look at it again firs
 const TAKEN = "Something here already has this name.";
 const REASONS = {
   0: "The drive does not answer. Check your connection.",
-  401: "Your login has ended. Please sign in again.",
+  401: "Your session has ended. Please sign in again.",
   404: "This is no longer here. Somebody may have moved or deleted it.",
   409: "The folder is no longer here. Somebody may have moved or deleted it.",
   412: CHANGED,
