@@ -1,4 +1,4 @@
-# The image of a dfs node. Run 'make packages FORMATS=archive' first; docs/installing.md describes its use.
+# The image of a dfs node. Run 'make packages FORMATS=archive' first; see docs/other-installations.md.
 # The base needs a shell, glibc 2.28 or newer, and libstdc++. No step runs a program, so any machine can build for arm64.
 ARG BASE=debian:stable-slim
 FROM ${BASE}

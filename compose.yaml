@@ -1,4 +1,4 @@
-# A dfs node in a container; see docs/installing.md. Only the first start needs DFS_START:
+# A dfs node in a container; see docs/other-installations.md. Only the first start needs DFS_START:
 #   DFS_START=init docker compose up -d --wait              creates a new cluster
 #   DFS_START='join dfs1-…' docker compose up -d --wait     joins a cluster
 # Do not write it into a file: without it, an empty volume is an error instead of the start of a second cluster.

@@ -9,7 +9,7 @@ UNREACHABLE = Kind(
     "links",
     "A node does not respond. Run `dfs-core doctor` on its machine, and check that the firewall allows TCP port"
     " 7420. Nodes behind different routers need [an open port or a relay](../multi-site.md). If the machine is dead,"
-    " [replace it](../operating.md#replacing-a-machine).",
+    " [replace it](../machines.md#replacing-a-machine).",
 )
 REJECTED = Kind(
     "rejected",
@@ -141,7 +141,7 @@ QUOTA_NEARLY_FULL = Kind(
     "quota_nearly_full",
     WARNING,
     "room",
-    "A folder uses at least 90 % of its [quota](../quotas.md). Delete files there, or raise the quota.",
+    "A folder uses at least 90 % of its [quota](../space.md#quotas). Delete files there, or raise the quota.",
     alert=Delay.USUAL,
     names_files=True,
 )
@@ -149,7 +149,7 @@ UPLOADS_REFUSED = Kind(
     "uploads_refused",
     WARNING,
     "room",
-    "In the last day, a quota or a full cluster has [refused uploads](../quotas.md#refused-uploads), which a mounted"
+    "In the last day, a quota or a full cluster has [refused uploads](quotas.md#refused-uploads), which a mounted"
     " drive may not have told its user. Make room, and save the files again. The problem names those that are now empty"
     " or missing, with the command that restores each.",
     alert=Delay.USUAL,
@@ -159,9 +159,9 @@ QUOTA_HISTORY_LARGE = Kind(
     "quota_history_large",
     WARNING,
     "room",
-    "Less than a fifth of the cluster is free, and the [history of a folder](../quotas.md#history) exceeds its quota,"
-    " so the folder takes no files above 1 MiB. Delete that history with `dfs-core free --folder`, raise the quota, or"
-    " add space.",
+    "Less than a fifth of the cluster is free, and the"
+    " [history of a folder](quotas.md#history-in-a-nearly-full-cluster) exceeds its quota, so the folder takes no files"
+    " above 1 MiB. Delete that history with `dfs-core free --folder`, raise the quota, or add space.",
     alert=Delay.USUAL,
     names_files=True,
 )

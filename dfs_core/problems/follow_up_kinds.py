@@ -36,7 +36,7 @@ THEFT_AUTHORITY = Kind(
     "theft_authority",
     ERROR,
     THEFT,
-    "A thief can pose as the shared address. [Replace its authority](../certificates.md#after-a-theft), which locks out"
+    "A thief can pose as the shared address. [Replace its authority](authorities.md#after-a-theft), which locks out"
     " each device until it has the new one.",
     command="shared-address replace-authority",
     alert=Delay.DAY,

@@ -43,7 +43,7 @@ STORAGE_FAILED = Kind(
     " treats the node as offline, and rebuilds its copies after ten minutes. Nothing is deleted from it, and it"
     " serves what it can read. Remove the cause, and the node returns within a minute; one that has only lost its"
     " chunks fetches them again. If the disk is lost permanently, [replace the"
-    " node](../operating.md#replacing-a-machine).",
+    " node](../machines.md#replacing-a-machine).",
     alert=Delay.SHORT,
 )
 DISK_LOST = Kind(
@@ -59,9 +59,9 @@ LOCKED = Kind(
     "locked",
     ERROR,
     "autolock",
-    "A node with [autolock](../autolock.md) runs, but the others refuse to give it its key. Unlock it if its machine"
-    " is in your hands; if it was stolen, [remove it](../operating.md#if-the-machine-is-dead). A locked node that"
-    " reaches no other is only shown as unreachable; `dfs-core doctor` on its machine says why.",
+    "A node with [autolock](../security.md#autolock) runs, but the others refuse to give it its key. Unlock it if its"
+    " machine is in your hands; if it was stolen, [remove it](../emergencies.md#if-a-machine-is-stolen-or-taken-over)."
+    " A locked node that reaches no other is only shown as unreachable; `dfs-core doctor` on its machine says why.",
     command="unlock {}",
 )
 FEW_NODES = Kind(

@@ -129,7 +129,7 @@ KEY_FILE_UNUSABLE = Kind(
     "key_file_unusable",
     WARNING,
     "autolock",
-    "The node's [key file](../autolock.md#key-files-and-scripts) could not be read, or had the wrong key, at two checks"
+    "The node's [key file](../security.md#key-files-and-scripts) could not be read, or had the wrong key, at two checks"
     " a minute apart. Bring it back or set another. To do without it, remove the setting `key_file` and restart the"
     " node.",
     names_files=True,

@@ -48,7 +48,7 @@ NO_AUTOLOCK = Kind(
     "no_autolock",
     SUGGESTION,
     "autolock",
-    "Whoever takes the disk of a full node without [autolock](../autolock.md) can read all files.",
+    "Whoever takes the disk of a full node without [autolock](../security.md#autolock) can read all files.",
     command="autolock on",
 )
 NO_KEEPER = Kind(

@@ -77,7 +77,8 @@ def test_commands_of_the_manual_exist():
 
 
 def test_metrics_in_the_alerting_rules_exist():
-    named = set(re.findall(r"\bdfs_\w+", (ROOT / "docs/operating.md").read_text(encoding="utf-8")))
+    page = (ROOT / "docs/reference/metrics.md").read_text(encoding="utf-8")
+    named = set(re.findall(r"\bdfs_\w+", page.partition("```yaml")[2].partition("```")[0]))
     assert named
     assert named <= {f"{name}_total" if figure.is_counter else name for name, figure in METRICS.items()}
 

@@ -84,10 +84,22 @@ def test_each_invariant_of_the_design_names_its_owner_and_an_existing_test():
         assert f"def {name}(" in text_of(file), row
 
 
-def test_the_index_of_the_manual_lists_every_page():
-    listed = {f"docs/{page}" for page in re.findall(r"^\| \[.*?\]\((.*?\.md)\)", text_of("docs/README.md"), re.M)}
-    pages = {name for name in DOCUMENTS if name.startswith("docs/") and "/decisions/" not in name}
-    assert listed - {"docs/internals/decisions/README.md"} == pages - {"docs/README.md"}
+def listed_in(index: str) -> set[str]:
+    pages = re.findall(r"^\| \[.*?\]\((.*?\.md)\)", text_of(index), re.MULTILINE)
+    return {(Path(index).parent / page).as_posix() for page in pages}
+
+
+def test_each_page_is_in_the_index_for_owners_or_in_that_of_the_internals():
+    pages = {name for name in DOCUMENTS if re.fullmatch(r"docs/((reference|internals)/)?[a-z][^/]+", name)}
+    internals = {name for name in pages if "/internals/" in name}
+    assert listed_in("docs/README.md") == pages - internals - {"docs/reference/older-upgrades.md"}
+    assert listed_in("docs/internals/README.md") == internals | {"docs/internals/decisions/README.md"}
+
+
+def test_the_guides_speak_of_no_older_release():
+    guides = {name for name in DOCUMENTS if name.count("/") == 1 and name.startswith("docs/")}
+    guides -= {"docs/upgrading.md", "docs/performance.md", "docs/comparison.md"}  # the last two name other programs
+    assert [name for name in guides if re.search(r"(?<![\d.])0\.\d+\.0(?!\.?\d)", text_of(name))] == []
 
 
 def test_pages_and_headings_that_the_source_names_exist():

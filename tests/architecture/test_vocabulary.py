@@ -42,7 +42,7 @@ SECOND_MEANINGS = {
     r"members? of (the|that|this) (node's )?group|(group|family) members?": "a user in the group, or a person",
     r"(?<![-#?=/])(?<!\bat )(?<!each )(?<!next )(?<!desktop )\blogins?\b": "access key, or session",
 }
-CHECKED_PAGES = tuple(f"docs/reference/{name}.md" for name in ("cli", "json", "permissions", "problems", "settings"))
+CHECKED_PAGES = re.compile(r"README\.md|docs/(?!internals/|glossary).*")
 SEARCH_WORDS = "dfs_tui/app/action_search.py"  # users may search for any word
 
 
@@ -92,7 +92,7 @@ def shown_texts() -> Iterator[tuple[str, str]]:
         if source.path != SEARCH_WORDS:
             yield from ((source.path, text) for text in shown_strings(source))
     for name in tracked_files():
-        if name.startswith(CHECKED_PAGES):
+        if CHECKED_PAGES.fullmatch(name):
             yield name, text_of(name) or ""
         elif name.startswith("dfs_core/gateway/drive/page/") and name.endswith(".js"):
             yield from ((name, text) for text in re.findall(r'"[^"\n]*"|`[^`\n]*`', text_of(name) or "") if " " in text)

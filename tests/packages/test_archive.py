@@ -26,7 +26,7 @@ from tests.support.cli import draw_base_port
 from tools.packages.project import LOCK, ROOT, SITE_PACKAGES, native_architecture, requirements
 
 ARCHIVE = ROOT / f"dist/dfs-{__version__}-linux-{native_architecture().debian}.tar.gz"
-INSTALLING = (ROOT / "docs/installing.md").read_text(encoding="utf-8")
+INSTALLING = (ROOT / "docs/other-installations.md").read_text(encoding="utf-8")
 
 
 @pytest.fixture(scope="module")

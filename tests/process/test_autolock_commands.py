@@ -1,4 +1,4 @@
-"""`autolock on` and `off` on real nodes, running and stopped, and the commands of docs/autolock.md."""
+"""`autolock on` and `off` on real nodes, running and stopped, and the commands of docs/security.md."""
 
 import asyncio
 import json
@@ -218,7 +218,7 @@ def test_the_commands_of_the_guide(machine, tmp_path):
 
 def follow_the_guide(machine: Machine, shell: dict[str, str]) -> None:
     def typed(block: str) -> Terminal:
-        script = f"set -e\n{manual.documented('autolock.md', f'autolock {block}')}\necho FINISHED; read _"
+        script = f"set -e\n{manual.documented('security.md', f'autolock {block}')}\necho FINISHED; read _"
         return Terminal(["-c", script], shell, program="sh")
 
     def finish(terminal: Terminal) -> None:

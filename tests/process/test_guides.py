@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.emergencies import Machine, await_connected, invitation_in
-from tests.support.manual import blocks_under, choose_free_ports, commands, connect, run, shell_environment
+from tests.support.emergencies import ADMIT, Machine, await_connected, invitation_in
+from tests.support.manual import blocks, blocks_under, choose_free_ports, commands, run, shell_environment
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
 from tests.support.waiting import eventually_sync
@@ -16,23 +16,14 @@ linux = place_of("linux")  # on macOS, the documented commands would install rea
 
 ROOT = Path(__file__).parents[2]
 
-GUIDES = ("multi-site.md", "folders.md", "operating.md", "upgrading.md")
+GUIDES = ("folders.md", "operating.md", "other-installations.md")
 OPERATING = "".join((ROOT / "docs" / name).read_text(encoding="utf-8") for name in GUIDES)
-
-
-HOMES = re.findall(r"<!-- run (?:on the rented machine|in each home) -->\n```console\n(.*?)```", OPERATING, re.DOTALL)
 
 
 @pytest.fixture
 def shell(tmp_path: Path) -> Iterator[dict[str, str]]:
     with shell_environment(tmp_path) as environment:
         yield environment
-
-
-def test_the_code_blocks_for_several_homes_connect_the_nodes(shell, tmp_path):
-    done = run(connect(HOMES), shell, tmp_path / "work")
-    assert done.returncode == 0, done.stderr
-    assert "Traceback" not in done.stderr
 
 
 # Three nodes with a file, and a vault that joins them and runs as a service.
@@ -57,8 +48,10 @@ def test_the_commands_of_the_operations_manual_work_in_order(linux, shell, tmp_p
     script = CLUSTER
     for block in re.findall(r"<!-- run -->\n```console\n(.*?)```", OPERATING, re.DOTALL):
         for command in commands(block):
-            waits = command.startswith(("dfs-core health", "dfs-core recovery drill"))  # until copies are made
-            script += f"until {command}; do sleep 0.5; done\n" if waits else f"{command}\n"
+            script += f"until {command}; do sleep 0.5; done\n" if command == "dfs-core health" else f"{command}\n"
+    script += "dfs-core recovery show > sheet.txt\n"
+    for command in commands(blocks("recovery-sheet.md", "run with the sheet")):
+        script += f"until {command} < sheet.txt; do sleep 0.5; done\n"  # until the vault has its copies
     done = run(script, shell, tmp_path / "work")
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
@@ -68,8 +61,8 @@ def test_the_commands_of_the_operations_manual_work_in_order(linux, shell, tmp_p
 def follow(machine: Machine, block: list[str], invitation: str = "", **variables: str) -> str:
     """Run a block on `machine` and return its output.
 
-    `join --system` and `usermod` would change this computer, so `make systemd` runs them. Here, the node belongs to the
-    user who runs the tests.
+    `--system` would change this computer, so `make systemd` runs it. Here, the node belongs to the user who runs the
+    tests.
     """
     output = ""
     for printed in block:
@@ -79,9 +72,15 @@ def follow(machine: Machine, block: list[str], invitation: str = "", **variables
         elif command.endswith(" --system"):
             output += machine.run(command.removesuffix(" --system"))
             machine.start()
-        elif not command.startswith("sudo usermod"):
+        elif command != ADMIT:
             output += machine.run(command, **variables)
     return output
+
+
+def add_machine(new: Machine, inviter: Machine, invite: list[str] | None = None) -> None:
+    """Let `new` join with the invitation that `invite` prints, by default that of a full node."""
+    invite_full_node, join = blocks_under("machines.md", "Adding a machine")
+    follow(new, join, invitation_in(follow(inviter, invite or invite_full_node)))
 
 
 def stop_sync_service(machine: Machine) -> None:
@@ -89,10 +88,23 @@ def stop_sync_service(machine: Machine) -> None:
         machine.run(f"systemctl --user stop {unit.name}")
 
 
+def test_a_machine_joins_at_the_address_that_a_rented_one_advertises(linux, site):
+    rented, home = map(site.machine, ("rented", "home"))
+    public = rented.address.replace("127.0.0.1", "localhost")
+    rented.run("dfs-core init > /dev/null")
+    settings = blocks("multi-site.md", "node.toml of the rented machine")
+    (rented.data_dir / "node.toml").write_text(settings.replace("203.0.113.7:7420", public))
+    rented.start()
+    add_machine(home, rented)
+    await_connected(rented, home)
+    assert public in home.run("dfs-core peers --json")
+
+
 def test_a_dead_machine_and_a_working_one_are_replaced(linux, site):
     """Takes long, because five nodes start and the cluster must notice that one is gone."""
-    invite, join, peers, remove, health, folders = blocks_under("operating.md", "If the machine is dead")
-    drain, remove_drained = blocks_under("operating.md", "If the machine still works")
+    (remove_dead,) = blocks_under("machines.md", "Replacing a machine")
+    (drain_and_remove,) = blocks_under("machines.md", "Removing a machine")
+    add_folder = blocks_under("command-line.md", "Commands on three machines")[-1]
     desk, attic, cellar, shed, porch = map(site.machine, ("desk", "attic", "cellar", "shed", "porch"))
     desk.run("dfs-core init --name desk > /dev/null")
     desk.start()
@@ -103,21 +115,21 @@ def test_a_dead_machine_and_a_working_one_are_replaced(linux, site):
     desk.await_health()
 
     attic.crash()
-    follow(shed, join, invitation_in(follow(desk, invite)))
+    add_machine(shed, desk)
     await_connected(desk, cellar, shed)
-    assert "attic" in follow(desk, peers)
-    follow(desk, remove + health, OLD="attic")
+    assert "attic" in desk.run("dfs-core peers")
+    follow(desk, remove_dead, OLD="attic")
     try:
-        follow(shed, folders, USER="me")
+        follow(shed, add_folder)
         eventually_sync((shed.home / "Pictures/one.jpg").exists)
     finally:
         stop_sync_service(shed)
     assert shed.has("Pictures/one.jpg", "Pictures/one.jpg")
 
-    follow(porch, join, invitation_in(follow(desk, invite)))
+    add_machine(porch, desk)
     await_connected(desk, cellar, shed, porch)
-    follow(desk, drain + remove_drained, OLD="cellar")
-    assert not re.search("attic|cellar", follow(desk, peers))
+    follow(desk, drain_and_remove, OLD="cellar")
+    assert not re.search("attic|cellar", desk.run("dfs-core peers"))
     desk.stop()
     shed.stop()
     assert porch.reads("Pictures/one.jpg"), "the newest machine has its own copy"
@@ -125,33 +137,29 @@ def test_a_dead_machine_and_a_working_one_are_replaced(linux, site):
 
 def test_one_machine_grows_to_three_and_shrinks_to_one(linux, site):
     nas, *others = map(site.machine, ("nas", "desk", "attic"))
-    (init, service, _, one_copy), _ = blocks_under("setting-up.md", "One laptop and one NAS")
-    follow(nas, [init, service, one_copy])
+    follow(nas, blocks_under("setting-up.md", "One laptop and one NAS")[0])
     files = [f"Pictures/{number}.jpg" for number in range(6)]
     for key in files:
         nas.store(key)
 
-    three_copies, invite, join, health = blocks_under("resizing.md", "From one machine to three")
-    follow(nas, three_copies)
+    follow(nas, *blocks_under("machines.md", "From one machine to three"))
     for machine in others:
-        follow(machine, join, invitation_in(follow(nas, invite)))
+        add_machine(machine, nas)
     await_connected(nas, *others)
-    follow(nas, health)
+    nas.await_health()
     assert nas.status()["copies"] == 3
 
-    one_copy, remove, health = blocks_under("resizing.md", "From three machines to one")
-    follow(nas, one_copy)
+    follow(nas, *blocks_under("machines.md", "From three machines to one"))
     for machine in others:
-        follow(nas, remove, OLD=machine.status()["name"])
-    follow(nas, health)
+        follow(nas, *blocks_under("machines.md", "Removing a machine"), OLD=machine.status()["name"])
     assert all(map(nas.reads, files))
 
 
 def test_a_laptop_and_a_nas_get_a_vault_and_a_witness(linux, site):
     """Takes long, because it runs the blocks of four guides on three nodes."""
     nas, laptop, vault, witness = map(site.machine, ("nas", "laptop", "vault", "witness"))
-    (init, service, *on_nas), on_laptop = blocks_under("setting-up.md", "One laptop and one NAS")
-    follow(nas, [init, service])
+    (init, *on_nas), on_laptop = blocks_under("setting-up.md", "One laptop and one NAS")
+    follow(nas, [init])
     invitation = invitation_in(follow(nas, on_nas))
     (laptop.home / "Documents").mkdir()
     (laptop.home / "Documents/letter.txt").write_text("a letter")
@@ -161,30 +169,29 @@ def test_a_laptop_and_a_nas_get_a_vault_and_a_witness(linux, site):
     finally:
         stop_sync_service(laptop)
 
-    invite, join = blocks_under("vaults.md", "Adding a vault")
-    follow(vault, join, invitation_in(follow(nas, invite)))
+    add_machine(vault, nas, *blocks_under("vaults.md", "Adding a vault"))
     await_connected(nas, vault)
     follow(nas, *blocks_under("vaults.md", "Keeping three copies at home"))
-    two_copies, invite, join = blocks_under("setting-up.md", "Two machines and a witness")
-    follow(witness, join, invitation_in(follow(nas, two_copies + invite)))
+    two_copies, invite = blocks_under("setting-up.md", "Two machines and a witness")
+    add_machine(witness, nas, two_copies + invite)
     await_connected(nas, vault, witness)
 
     node = nas.status()["node"]
     for machine, page, heading in (
         (nas, "setting-up.md", "Operators"),
         (nas, "setting-up.md", "Zones"),
-        (nas, "setting-up.md", "Quiet hours"),
-        (nas, "vaults.md", "Keeping the recovery sheet"),
+        (nas, "operating.md", "Quiet hours"),
+        (nas, "recovery-sheet.md", "Keeping it"),
         (vault, "vaults.md", "Deleting held chunks early"),
         (nas, "space.md", "Freeing space"),
-        (nas, "space.md", "Compression"),
         (nas, "space.md", "Copies for each folder"),
+        (nas, "space.md", "Quotas"),
     ):
         for block in blocks_under(page, heading):
             follow(machine, block, NODE=node)
     assert "cellar" in nas.run("dfs-core layout")
 
-    ((doctor, health),) = blocks_under("troubleshooting.md", "Start with `doctor` and `health`")
+    ((doctor,),) = blocks_under("troubleshooting.md", "Start with To do")
     _, findings = nas.attempt(doctor)  # it fails if the temporary directory is in memory
     assert "the sheet is in a safe place" in findings
-    follow(nas, [health])
+    nas.await_health()

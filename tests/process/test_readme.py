@@ -29,7 +29,9 @@ ROOT = Path(__file__).parents[2]
 
 PYTHON_GUIDE = (ROOT / "docs/python.md").read_text(encoding="utf-8")
 README = (ROOT / "README.md").read_text(encoding="utf-8")
-QUICK_START = (ROOT / "docs/quickstart.md").read_text(encoding="utf-8")
+QUICK_START = "".join(
+    (ROOT / "docs" / name).read_text(encoding="utf-8") for name in ("quickstart.md", "command-line.md")
+)
 
 PROGRAM = re.compile(r"```python\n(.*?)```", re.DOTALL)
 LOCAL_CLUSTER, ASYNC_LOCAL_CLUSTER, *CLIENT_EXAMPLES, OWN_NODES = PROGRAM.findall(PYTHON_GUIDE)
@@ -42,7 +44,7 @@ HEADLESS = blocks("../README.md", "run headless")
 
 # The blocks with sudo change the system, so they are run on separate machines with a real systemd, and not here.
 PHOTOGRAPHS = ON_MACHINES.findall(QUICK_START)[-1]
-FIRST, OTHER, INSTALL = ON_MACHINES.findall((ROOT / "docs/installing.md").read_text(encoding="utf-8"))
+FIRST, OTHER, INSTALL = ON_MACHINES.findall((ROOT / "docs/other-installations.md").read_text(encoding="utf-8"))
 
 
 @pytest.fixture
@@ -53,7 +55,7 @@ def shell(tmp_path: Path) -> Iterator[dict[str, str]]:
 
 def comparable(output: str) -> list[str]:
     """Return the words of `output`, without the time and the number of copies that had been written by then."""
-    varying = r"\d{4}-\d\d-\d\d \d\d:\d\d|2 of 3 copies so far|3 copies|[23](?=  16 B  \S+ \S+  letters/)"
+    varying = r"\d{4}-\d\d-\d\d \d\d:\d\d|2 of 3 copies so far|3 copies"
     return re.sub(varying, "", output).split()
 
 

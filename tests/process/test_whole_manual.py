@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.emergencies import PROCEDURES, Machine, await_connected, invitation_in
+from tests.support.emergencies import PROCEDURES, Machine, await_connected
 from tests.support.manual import DOCS, blocks, blocks_under, documented
 from tests.support.programs import found
 from tests.support.waiting import TEST_TIMEOUT_S, eventually_sync
 from tests.systemd.manual import section, settings
 
-from .test_guides import follow, stop_sync_service
+from .test_guides import add_machine, follow, stop_sync_service
 
 SYNCED = ("Pictures/holiday.jpg", "Documents/letter.txt")
 FROM_PHONE = ("home/one/camera.jpg", "family/plan.txt")
@@ -50,7 +50,7 @@ def restart_with(machine: Machine, lines: str) -> None:
 
 
 def follow_quick_start(nas: Machine, desk: Machine, laptop: Machine) -> None:
-    create, join, _, add_folder = blocks_under("quickstart.md", "Commands on three machines")
+    create, join, _, add_folder = blocks_under("command-line.md", "Commands on three machines")
     invitations = re.findall(r"dfs1-\w\S+", follow(nas, create))
     nas.run("dfs-core recovery show > sheet.txt && dfs-core recovery confirm")
     for machine, invitation in zip((desk, laptop), invitations, strict=True):
@@ -80,7 +80,7 @@ def sync_documents(laptop: Machine, desk: Machine) -> None:
 def start_drive(machine: Machine) -> str:
     """Return the address of the drive."""
     address = machine.site.free_address()
-    lines = [settings(section(DOCS / "drive.md", title)) for title in ("Adding a phone or another computer", "Links")]
+    lines = [settings(section(DOCS / "drive.md", title)) for title in ("With commands", "Links")]
     restart_with(machine, "".join(lines).replace("0.0.0.0:7443", address))
     machine.await_output(f"{CURL} --write-out '%{{http_code}}' --output /dev/null {address}", "^200")
     return address
@@ -88,7 +88,7 @@ def start_drive(machine: Machine) -> str:
 
 def use_drive(desk: Machine) -> str:
     """Upload a private and a shared file as a phone does, and return a link to the shared folder."""
-    ((*create_family, _serve),) = blocks_under("drive.md", "Trying it")
+    ((*create_family, _serve),) = blocks_under("drive.md", "With commands")
     follow(desk, create_family)
     key = credentials_in(follow(desk, *blocks_under("drive.md", "Private and shared folders")))
     drive = start_drive(desk)
@@ -111,7 +111,7 @@ def use_s3(nas: Machine) -> None:
 
     def start_gateway(protocol: str) -> None:
         restart_with(nas, with_own_addresses(blocks("gateways.md", f"node.toml for {protocol}")))
-        nas.await_output(script("run to share"), f"{protocol.lower()}://.*Signature")
+        nas.await_output(documented("reference/s3-gateway.md", "run to share"), f"{protocol.lower()}://.*Signature")
 
     write(nas.home, PHOTO)
     nas.run("dfs-core put -r photos")
@@ -125,19 +125,14 @@ def use_s3(nas: Machine) -> None:
     nas.run(f"{use_key}\n{script('run with restic over HTTPS')}", **key)
 
 
-def add_vault(nas: Machine, vault: Machine) -> None:
-    invite, join = blocks_under("vaults.md", "Adding a vault")
-    follow(vault, join, invitation_in(follow(nas, invite)))
-
-
 def turn_on_autolock(nas: Machine, *others: Machine) -> None:
     """Take the guide's way for scripts, rotate the secret, and replace the sheet."""
-    turn_on = documented("autolock.md", "autolock key file").splitlines()
+    turn_on = documented("security.md", "autolock key file").splitlines()
     for machine in (nas, *others):
         follow(machine, turn_on, SHARE=str(machine.home), SHEET=str(nas.home / "sheet.txt"))
         await_connected(nas, *others)
     nas.await_leader()
-    rotate, show, status = documented("autolock.md", "autolock check").splitlines()
+    rotate, show, status = documented("security.md", "autolock check").splitlines()
     follow(nas, [rotate, f"{show} > sheet.txt", "dfs-core recovery confirm < sheet.txt", status])
 
 
@@ -182,7 +177,7 @@ def test_every_file_of_every_guide_survives_the_others_and_a_disaster(site):
         sync_documents(laptop, desk)
         link = use_drive(desk)
         use_s3(nas)
-        add_vault(nas, vault)
+        add_machine(vault, nas, *blocks_under("vaults.md", "Adding a vault"))
         turn_on_autolock(nas, desk, laptop)
         laptop.run("cd ~/notes && rm deleted && echo more >> edited && head -c 100000 /dev/urandom > new")
         pass_night(laptop)

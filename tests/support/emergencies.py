@@ -28,6 +28,7 @@ from dfs_core.store.data_dir import marker_of
 from tests.support.autolock import assert_encrypted, encrypt_stopped_nodes, reboot
 from tests.support.cli import BLOCK, Cli, draw_base_port
 from tests.support.keyboard import answering_yes
+from tests.support.manual import install_sudo
 from tests.support.real_disks import add_two_disks
 from tests.support.shim import shim
 from tests.support.systemd import install_systemd
@@ -36,6 +37,7 @@ from tests.support.waiting import DEADLINE_S, eventually_sync
 PAGES = [Path(__file__).parents[2] / "docs" / name for name in ("emergencies.md", "reference/recovery-cases.md")]
 _ROLLBACKS = "## Older copies of a node's files"  # from here on, the page explains what tests/cluster checks
 FILM = "photos/film"  # the key of the file that every cluster has
+ADMIT = "sudo dfs-core service admit $USER"  # it would change this computer, so `make systemd` runs it
 _CREATES_NODE = re.compile(r"dfs-core (init|join|recovery restore) ")
 _NEEDS_KEY = re.compile(r"systemctl start|dfs-core (node|service install|recovery (rejoin|force-quorum))")
 
@@ -76,7 +78,7 @@ def follows(title: str, *, blocks: int = 0) -> Callable[[Any], Any]:
             site.titles.append(title)
             test(site, **arguments)
             procedure = PROCEDURES[title]
-            printed = {*procedure.inline, *(line for block in procedure.blocks for line in block)}
+            printed = {*procedure.inline, *(line for block in procedure.blocks for line in block)} - {ADMIT}
             assert printed <= site.executed, f"not run from {title!r}: {printed - site.executed}"
 
         return checked
@@ -284,8 +286,7 @@ class Site:
 def site(tmp_path: Path, autolock: bool) -> Iterator[Site]:
     (tmp_path / "bin").mkdir()
     install_systemd(tmp_path / "bin")
-    (tmp_path / "bin/sudo").write_text('#!/bin/sh\nexec "$@"\n')  # tests/systemd has the real one
-    (tmp_path / "bin/sudo").chmod(0o755)
+    install_sudo(tmp_path / "bin")
     with shim(tmp_path / "bin/dfs-core"):
         made = Site(tmp_path, autolock=autolock)
         try:

@@ -42,7 +42,7 @@ class Home:
         return {path: path.lstat().st_ctime_ns for path in paths if not path.is_relative_to(self.path / DFS_HOME)}
 
     def contents(self) -> dict[str, tuple[object, ...]]:
-        """Describe a copy by `rsync -a`, apart from the differences that docs/home-backup.md lists."""
+        """Describe a copy by `rsync -a`, apart from the differences that docs/reference/sync.md lists."""
         copy = self.path.with_name("rsync")
         self.run(f"rsync -a --no-specials --exclude-from .dfsignore ./ {copy}")
         databases = set(filter(_is_database, copy.rglob("*")))

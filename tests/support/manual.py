@@ -39,6 +39,12 @@ def blocks_under(page: str, heading: str) -> list[list[str]]:
     return [commands(textwrap.dedent(block)) for block in re.findall(r"```console\n(.*?)```", section, re.DOTALL)]
 
 
+def install_sudo(programs: Path) -> None:
+    """Let the manual's `sudo` run its command as the same user. tests/systemd has the real one."""
+    (programs / "sudo").write_text('#!/bin/sh\nexec "$@"\n')
+    (programs / "sudo").chmod(0o755)
+
+
 @contextlib.contextmanager
 def shell_environment(tmp_path: Path) -> Iterator[dict[str, str]]:
     """Provide an environment in which `dfs-core` runs this source tree with a separate DFS_HOME."""
@@ -47,6 +53,7 @@ def shell_environment(tmp_path: Path) -> Iterator[dict[str, str]]:
     environment = dict(Cli(tmp_path / "home").environment)
     environment["PATH"] = f"{programs}{os.pathsep}{environment['PATH']}"
     environment["XDG_CONFIG_HOME"] = str(tmp_path)
+    install_sudo(programs)
     with shim(programs / "dfs-core"):
         yield environment
 
@@ -90,7 +97,7 @@ def connect(blocks: list[str]) -> str:
     script = f"trap 'kill $(cat machine-*/pid*); wait' EXIT\n{machine(0)}export DFS_LISTEN={address}\n"
     for number, block in enumerate(blocks):
         script += machine(number) if number else ""
-        for command in commands(block.replace("203.0.113.7:7420", address)):
+        for command in commands(block):
             command = command.replace("dfs1-…", f"$(sed -n {number}p lines)")
             if command.endswith("&"):
                 script += f"{command[:-1]}> said.{number} &\necho $! > machine-{number}/pid\n"

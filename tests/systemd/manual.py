@@ -39,36 +39,34 @@ def settings(text: str) -> str:
     return block
 
 
-_QUICK_START = ROOT / "docs/quickstart.md"
-(INSTALL,) = scripts(section(_QUICK_START, "Three machines"))
-FIRST_MACHINE, OTHER_MACHINE, ADMIT_USER, ADD_FOLDER = scripts(section(_QUICK_START, "Commands on three machines"))
+(INSTALL,) = scripts(section(ROOT / "docs/quickstart.md", "Three machines"))
+_COMMANDS = section(ROOT / "docs/command-line.md", "Commands on three machines")
+FIRST_MACHINE, OTHER_MACHINE, ADMIT_USER, ADD_FOLDER = scripts(_COMMANDS)
+UPGRADE = command_after("2. Run", section(ROOT / "docs/upgrading.md", "Upgrading a cluster"))
 
-_INSTALLING = ROOT / "docs/installing.md"
-_PACKAGE = section(_INSTALLING, "The Debian package")
-UPGRADE = command_after("| upgrade |", _PACKAGE)
+_PACKAGE = section(ROOT / "docs/installing.md", "Installing it")
 REMOVE = command_after("| remove |", _PACKAGE)
 PURGE = command_after("| remove, and disable the node's service |", _PACKAGE)
 START_AFTER_PURGE = command_after("after a new installation,", _PACKAGE)
 
-_ENVIRONMENT = section(_INSTALLING, "A virtual environment")
-ACTIVATE = scripts(_ENVIRONMENT)[0].splitlines()[1]
-UPGRADE_ENVIRONMENT = command_after("To upgrade, run", _ENVIRONMENT)
-RESTART = command_after("in a copy of the new release, and then", _ENVIRONMENT)
+_INSTALLING = ROOT / "docs/other-installations.md"
+_CREATE_ENVIRONMENT, UPGRADE_ENVIRONMENT = scripts(section(_INSTALLING, "A virtual environment"))
+ACTIVATE = _CREATE_ENVIRONMENT.splitlines()[1]
 (RENEW_ENVIRONMENT,) = scripts(section(_INSTALLING, "After an upgrade of Debian"))
 (MOVE_TO_PACKAGE,) = scripts(section(_INSTALLING, "Moving to the Debian package"))
 RENEW_UNIT = command_after("installed the service, run", section(ROOT / "docs/reference/older-upgrades.md", "0.10.0"))
 
 _SERVICES = ROOT / "docs/services.md"
-(ADD_TO_GROUP,) = scripts(section(_SERVICES, "Who may use the system node"))
+(ADD_TO_GROUP,) = scripts(section(_SERVICES, "Who may use the node"))
+(RESTART_SYSTEM_NODE,) = scripts(section(_SERVICES, "Changing the node's settings"))
 (MOVE_TO_DISK,) = scripts(section(_SERVICES, "Keeping the data on another disk"))
 
 _GATEWAYS = ROOT / "docs/gateways.md"
 _HTTP, _HTTPS = section(_GATEWAYS, "Starting the gateway"), section(_GATEWAYS, "HTTPS for other machines")
 HTTP_SETTINGS, HTTPS_SETTINGS = settings(_HTTP), settings(_HTTPS)
-(RESTART_SYSTEM_NODE,) = scripts(_HTTP)
 
 _DISKS = section(ROOT / "docs/space.md", "Adding and removing disks")
-STOP_FOR_DISK = command_after("keeps it mounted, however: run", _DISKS)
+STOP_FOR_DISK = command_after("To check its file system, run", _DISKS)
 START_WITH_DISK = command_after("first, and", _DISKS)
 _, TAKE_OVER_DISK, RESTORE_FROM_DISKS = scripts(section(ROOT / "docs/emergencies.md", "The system disk has died"))
 
@@ -78,7 +76,7 @@ TIMER_FILES = {name: blocks(_BACKUP, name) for name in ("dfs-backup.timer", "dfs
 START_TIMER = documented(_BACKUP, "run to start the timer")
 LAST_BACKUP = documented(_BACKUP, "run to see the last backup")
 INVITE_OPERATOR = scripts(section(ROOT / "docs/setting-up.md", "Operators"))[0]
-JOIN_AS_OPERATOR = command_after("On the operator's machine, run", section(ROOT / "docs/setting-up.md", "Operators"))
+JOIN_AS_OPERATOR = command_after("and as yourself run", section(ROOT / "docs/setting-up.md", "Operators"))
 
 _MEDIA_SERVER = section(ROOT / "docs/mount.md", "For a media server or Samba")
 (MOUNT_FOR_MINIDLNA,) = scripts(_MEDIA_SERVER)

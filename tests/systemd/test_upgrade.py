@@ -93,7 +93,7 @@ def assert_survives_a_reboot(machine: Machine, other: Machine) -> None:
 
 def test_an_upgrade_with_pip_keeps_the_files_and_restarts_both_services(machines):
     first, second = machines
-    commands = (manual.ACTIVATE, manual.UPGRADE_ENVIRONMENT, manual.RESTART, "dfs-core status")
+    commands = (manual.ACTIVATE, manual.UPGRADE_ENVIRONMENT, "dfs-core status")
     upgrade(first, second, "\n".join((f"cp -r {SHARE}/new dfs; cd dfs", *commands)))
     first.login(f"{manual.ACTIVATE}\n{manual.RENEW_UNIT}")
     assert first.login("systemctl --user show dfs --property=Type") == "Type=notify"

@@ -41,7 +41,7 @@ A command sends its requests to one node. The command chooses the first node in 
 4. The node that the environment variable `DFS_CONNECT` (like `--connect`) or else `DFS_DATA_DIR` selects.
 5. Your own node. This is the node that `dfs-core service install` has recorded in `$DFS_HOME/node.json`, or else the
    node in `$DFS_HOME/node`. On Linux, `DFS_HOME` defaults to `~/.local/share/dfs`, the directory for user data.
-6. The [system node](../services.md#who-may-use-the-system-node), which is recorded in `/etc/dfs/node.json`. The command
+6. The [system node](../services.md#who-may-use-the-node), which is recorded in `/etc/dfs/node.json`. The command
    skips the system node if you have changed `DFS_HOME`. The command also skips it if you lack permission to use it and
    you have a local cluster or are an operator.
 7. The first node of the [local cluster](#local-clusters) that responds. If this machine is also an
@@ -229,6 +229,9 @@ The cluster's directory contains `cluster.json` (the list of nodes) and `recover
 `node.log` and `ready.json`. If a node's data is lost, remove the node with `dfs-core remove`; the next `local up`
 creates a new one. To delete a local cluster, run `dfs-core local down` and then delete its directory. `rotate` does not
 update `recovery-sheet.txt`; `dfs-core recovery show` prints the current sheet.
+
+`autolock on`, `autolock off` and `unlock` act on all nodes of a local cluster, unless you name one with `--data-dir`.
+After `autolock on`, move `recovery-sheet.txt` off the machine.
 
 If root runs `local up` or `local add` on another user's cluster, as with `sudo`, the command continues as that user.
 The nodes and their files then still belong to the user, who runs all other commands without `sudo`.

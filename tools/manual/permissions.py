@@ -79,7 +79,7 @@ An operator needs `manage` to delete anything permanently. It also needs `manage
 [settings of an S3 bucket](s3-compatibility.md#settings-of-a-bucket), and to rename, remove or restore a bucket that
 has settings.
 
-On the [system node](../services.md#who-may-use-the-system-node), root and the users in the group `dfs` count as
+On the [system node](../services.md#who-may-use-the-node), root and the users in the group `dfs` count as
 `local` too. Such a user can therefore read, change and purge every file of the cluster, manage the nodes and
 settings, and create and read access keys.
 

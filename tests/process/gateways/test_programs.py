@@ -139,6 +139,14 @@ def test_the_documented_commands_for_rclone_work(endpoint, rclone, here):
     assert "0 differences" in shell(endpoint, here, documented("rclone", endpoint), rclone)
 
 
+def test_rclone_uploads_into_a_folder_with_a_write_only_key_and_the_documented_options(endpoint, rclone, cli, here):
+    (options,) = re.findall(r"With a write-only key, rclone needs\s+`([^`]+)`", DOCUMENT)
+    limited = Endpoint(endpoint.url, *create_access(cli, "drop", "--bucket", "photos", "--write-only"))
+    configure = documented("rclone", limited).splitlines()[0]
+    shell(limited, here, f"{configure}\nrclone copy {options} photos dfs:photos/dropped", rclone)
+    assert cli.ok("cat", "photos/dropped/a.jpg") == (here / "photos" / "a.jpg").read_bytes()
+
+
 def test_the_documented_commands_for_a_mount_work(endpoint, rclone, fusermount3, here):
     try:
         output = shell(endpoint, here, documented("rclone", endpoint) + documented("rclone mount", endpoint), rclone)

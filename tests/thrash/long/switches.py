@@ -14,7 +14,7 @@ async def turn_on_autolock(machine: Machine, cluster: Cluster) -> None:
 
 
 async def rotate(cluster: Cluster) -> None:
-    """Switch to a new secret, as docs/autolock.md advises. The restore then has only the new sheet."""
+    """Switch to a new secret, as docs/security.md advises. The restore then has only the new sheet."""
     desk = cluster.desk
     await repeated(lambda: desk.type("dfs-core rotate"))
     cluster.sheet.write_text(await repeated(lambda: desk.dfs("recovery", "show")))
