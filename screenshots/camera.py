@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import socket
 import tempfile
 import time
@@ -28,6 +29,8 @@ from .rendering import Screen
 NODES = 3
 TIMEOUT_S = 180.0
 BASE_PORT = int(os.environ.get("BASE_PORT", "3000"))
+FINDINGS_OF_THIS_MACHINE = ("no systemd", "tmpfs", "overlay")
+OVERLOAD = re.compile(r"▲ .*: (CPU|memory|disk busy) \d+ %")
 
 
 class Camera:
@@ -79,10 +82,16 @@ class Camera:
         """Return the screen, once the dashboard has had time to draw it. Fail if it reveals this machine."""
         await asyncio.sleep(0.5)
         text = self._text()
-        for private in (f"{tempfile.gettempdir()}/", str(Path(__file__).parents[1]), f"({socket.gethostname()})"):
+        names = (f"{tempfile.gettempdir()}/", str(Path(__file__).parents[1]), f"({socket.gethostname()})")
+        for private in (*names, *FINDINGS_OF_THIS_MACHINE):
             if private in text:
                 raise ValueError(f"the screen shows {private}:\n{text}")
         return self._screen()
+
+    async def capture_at_rest(self) -> Screen:
+        """Return the screen, once it no longer warns of the load that earlier steps have caused."""
+        await self.until(lambda: not OVERLOAD.search(self._text()))
+        return await self.capture()
 
     def _screen(self) -> Screen:
         visible_screen_stack.set(self.app._background_screens)  # needed to render the screens behind a dialog

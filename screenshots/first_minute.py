@@ -56,7 +56,7 @@ async def record(path: Path) -> None:
         await camera.until_shown("●●●")
         await film.show(2.5)
         await film.show(2.5, "ctrl+k")
-        await film.show(0.5, "y")
+        await film.show(0.5, "x")
         await camera.until_shown("DEGRADED")
         await camera.until_shown("●●○")
         await film.show(3.5)

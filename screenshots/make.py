@@ -26,6 +26,7 @@ def new_home() -> Iterator[None]:
         del os.environ[name]
     with tempfile.TemporaryDirectory(prefix="dfs-") as home:
         os.environ.update(HOME=home, DFS_HOME=f"{home}/dfs", DFS_MDNS="off", COLORTERM="truecolor")
+        os.environ["DFS_SYSTEM_ROOT"] = f"{home}/system"
         yield
 
 

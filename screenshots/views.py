@@ -98,7 +98,7 @@ async def _upload(camera: Camera, screens: Screens) -> None:
     await camera.until(lambda: not camera.transferring)
     await camera.press("2")
     await camera.until_no_message()
-    screens["nodes"] = await camera.capture()
+    screens["nodes"] = await camera.capture_at_rest()
 
 
 async def _files(camera: Camera, screens: Screens) -> None:
@@ -108,7 +108,7 @@ async def _files(camera: Camera, screens: Screens) -> None:
     await camera.until_shown("alps-008.jpg")
     await camera.press("j", "j")
     await camera.until_shown("▀▀▀▀")  # the preview
-    screens["files"] = await camera.capture()
+    screens["files"] = await camera.capture_at_rest()
 
 
 async def _sync(camera: Camera, screens: Screens) -> None:
@@ -120,18 +120,18 @@ async def _sync(camera: Camera, screens: Screens) -> None:
         await camera.until(lambda: "Notes/recipes.odt" in camera.app.bridge.keys.entries)
         await camera.until_shown("3 on both sides")
         await asyncio.sleep(3)  # for the state of the second folder
-        screens["sync"] = await camera.capture()
+        screens["sync"] = await camera.capture_at_rest()
 
 
 async def _sharing(camera: Camera, screens: Screens) -> None:
-    await run_command("access", "create", "restic", "--bucket", "backups", "--no-delete")
+    await run_command("access", "create", "backup", "--bucket", "restic", "--objects-only")
     await run_command("access", "create", "photo-frame", "--bucket", "photos", "--read-only")
     await run_command("share", "music", "--endpoint", "https://files.example.org")
     async with running_command("serve", "s3", "--listen", f"127.0.0.1:{BASE_PORT + 60}"):
         await camera.press("7")
         await camera.until_shown("photo-frame")
         await camera.until_shown("http://127.0.0.1")
-        screens["sharing"] = await camera.capture()
+        screens["sharing"] = await camera.capture_at_rest()
 
 
 async def _space(camera: Camera, screens: Screens) -> None:
@@ -140,14 +140,14 @@ async def _space(camera: Camera, screens: Screens) -> None:
     await asyncio.sleep(3)  # otherwise the view says that its figures are out of date
     await camera.press("u")
     await camera.until_shown("measured at")
-    screens["space"] = await camera.capture()
+    screens["space"] = await camera.capture_at_rest()
 
 
 async def _failure(camera: Camera, screens: Screens) -> None:
     await camera.press("2", "G", "ctrl+k")
     await camera.until(lambda: len(camera.app.screen_stack) > 1)
     await asyncio.sleep(1)  # a dialog ignores keys at first
-    await camera.press("y", "1")
+    await camera.press("x", "1")
     await camera.until(lambda: 2 in camera.app.bridge.keys.by_copies)
     await camera.until_no_message()
-    screens["node-down"] = await camera.capture()
+    screens["node-down"] = await camera.capture_at_rest()
