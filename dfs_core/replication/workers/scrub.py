@@ -85,6 +85,7 @@ class ScrubPass(msgspec.Struct):
     skipped: int = 0  # chunks that could not be read
     last_skipped: int = 0
     version: int = 0
+    damaged_copies: int = 0  # found by anybody since the last pass that found none
 
 
 class _AddressSet:
@@ -189,6 +190,7 @@ class Scrub:
         """Count a damaged copy on this node, whoever has found it. It is a problem until a whole pass finds none."""
         self._damaged_copies += 1
         self._is_pass_clean = False
+        self._wake.set()  # to save the count
 
     def _record_vanished_copies(self, count: int) -> None:
         """Count copies that are gone from this node, whoever has noticed. The next result of a pass includes them."""
@@ -218,7 +220,7 @@ class Scrub:
         self._wake.clear()
         scrub_pass = await self._loaded()
         if self._begins_in_s(scrub_pass):
-            if not scrub_pass.saved_at:
+            if not scrub_pass.saved_at or scrub_pass.damaged_copies != self._damaged_copies:
                 await self._save()
             self._update_stats(scrub_pass)
             return False
@@ -420,6 +422,7 @@ class Scrub:
             if self._pass is None:
                 self._pass = ScrubPass() if kept is None else self._resumed(kept)
                 self._begin(self._pass)
+                self._damaged_copies += self._pass.damaged_copies
                 if self._pass.saved_at:  # nothing is saved between passes
                     unsaved_s = max(0.0, self._clock.wall() - self._pass.saved_at)
                     self._pass.elapsed_s += min(unsaved_s, self._begins_in_s(self._pass))
@@ -453,6 +456,7 @@ class Scrub:
         now = self._clock.now()
         self._pass.elapsed_s, self._since, self._saved_at = self._elapsed_s(self._pass), now, now
         self._pass.saved_at = self._clock.wall()
+        self._pass.damaged_copies = self._damaged_copies
         self._total = (await self._store.usage()).chunks
         await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(self._pass))
 

@@ -201,6 +201,23 @@ async def test_one_scrub_quarantines_every_damaged_copy_and_reports_files_delete
     ]
 
 
+async def test_damage_stays_a_problem_across_restarts_until_a_pass_finds_none(bench):
+    async def problems_after_restart():
+        await bench.work()
+        bench.restart()
+        await bench.scrub.load()
+        return [each.statement for each in bench.scrub.problems()]
+
+    await bench.work()
+    bench.scrub.record_damaged_copy()  # a read has found it between two passes
+    assert await problems_after_restart() == ["1 damaged copy found and quarantined"]
+    await bench.scrub.start_now()
+    bench.scrub.record_damaged_copy()
+    assert await problems_after_restart() == ["2 damaged copies found and quarantined"]
+    await bench.scrub.start_now()
+    assert await problems_after_restart() == []
+
+
 async def test_a_scrub_that_is_far_too_late_raises_an_alarm_unless_the_node_was_off(bench):
     await bench.work()
     bench.clock.set_wall(bench.clock.wall() + 60 * 86_400)
