@@ -6,8 +6,10 @@ from pathlib import Path
 
 from tests.released.program import LAST_COMMIT, program
 from tests.support.cli import draw_base_port
+from tests.thrash.long.diary import Diary
 from tests.thrash.long.machine import Machine
 from tests.thrash.long.report import PATIENCE_S, say, until
+from tests.thrash.long.webhook import Webhook
 
 FULL_NODES = range(6, 15)  # enough for two with several disks, and few enough for one block of ports
 
@@ -17,9 +19,11 @@ class Cluster:
 
     def __init__(self, root: Path, nodes: int) -> None:
         port = _base_port(root)
-        self.full = [Machine(root, f"n{number}", port + number) for number in range(1, nodes + 1)]
-        self.vault = Machine(root, "vault", port)
-        self.spare = [Machine(root, f"new{number}", port + nodes + number) for number in (1, 2, 3)]
+        self.diary = Diary(root / "diary.json")
+        self.webhook = Webhook(root / "alerts.jsonl")
+        self.full = [Machine(root, f"n{number}", port + number, self.diary) for number in range(1, nodes + 1)]
+        self.vault = Machine(root, "vault", port, self.diary)
+        self.spare = [Machine(root, f"new{number}", port + nodes + number, self.diary) for number in (1, 2, 3)]
         self.members = [*self.full, self.vault]
         self.machines = [*self.members, *self.spare]
 
@@ -53,7 +57,11 @@ class Cluster:
         await self.desk.dfs("recovery", "export", self.sheet)
         await self.desk.dfs("recovery", "confirm")
         self._access_key.write_text(await self.desk.dfs("access", "create", "programs", "--json"))
+        await self.add_webhook(self.desk)
         await until_healthy(self.desk)
+
+    async def add_webhook(self, machine: Machine) -> None:
+        await machine.type(f"dfs-core alerts add webhook {self.webhook.url}")
 
     async def start_existing(self) -> None:
         await asyncio.gather(*(machine.start() for machine in self.machines if machine.data_dir.exists()))

@@ -13,6 +13,7 @@ from dfs_core.client import Client
 from dfs_core.limits import INLINE_BYTES_MAX
 from dfs_core.store.disk_list import store_directories
 from tests.support.chunks_on_disk import PackedChunk, chunks_on_disk
+from tests.thrash.long.diary import DAMAGE, Trouble
 from tests.thrash.long.ledger import Ledger
 from tests.thrash.long.machine import Machine
 from tests.thrash.long.report import repeated, say, until
@@ -39,8 +40,11 @@ class Damage:
         self.addresses: set[str] = set()  # of all nodes, so that no chunk loses a second copy
 
     async def inflict_and_scrub(self, machine: Machine) -> None:
+        damage = Trouble(DAMAGE, machine.name)
+        machine.diary.begin(damage)
         victims = await self._inflict(machine)
         result = await scrub(machine)
+        machine.diary.make_evident(damage)
         missed = victims - _quarantined(machine)
         assert not missed, f"not found: {missed}; {result}"
         say(f"{machine.name} has found all; its scrub found {result['last_damaged']} in {result['last_checked']:,}")

@@ -3,10 +3,12 @@
 from tests.support.emergencies import PROCEDURES
 from tests.thrash.long.backups import Backups
 from tests.thrash.long.cluster import Cluster, join, until_healthy
+from tests.thrash.long.diary import REBUILDING, Trouble
 from tests.thrash.long.machine import Machine
 from tests.thrash.long.report import PATIENCE_S, say, until
 
 _PROCEDURE = PROCEDURES["Every full node is lost"]
+_AFTERWARDS = PROCEDURES["After a recovery"]
 
 
 async def until_receipt_is_current(machine: Machine) -> None:
@@ -24,6 +26,7 @@ async def until_receipt_is_current(machine: Machine) -> None:
 
 async def restore(cluster: Cluster) -> None:
     new = cluster.spare[0]
+    cluster.diary.begin(Trouble(REBUILDING))
     (block,) = _PROCEDURE.blocks
     for command in block:
         await new.type(command, cluster.sheet.read_text(), VAULT=cluster.vault.address)
@@ -41,6 +44,7 @@ async def rebuild(cluster: Cluster, backups: Backups) -> None:
     for machine in others:
         await join(machine, new)
     await backups.store_papers(new)
-    await new.type(next(command for command in _PROCEDURE.inline if "lift" in command))
+    await new.type(next(command for command in _AFTERWARDS.inline if "lift" in command))
     await until_healthy(new, 3 * PATIENCE_S)
+    cluster.diary.end(Trouble(REBUILDING))
     say(await new.dfs("health"))

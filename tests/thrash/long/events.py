@@ -8,15 +8,19 @@ import signal
 
 import dfs_core
 from tests.released.program import LAST_RELEASE, ROOT
+from tests.thrash.long.alert_texts import read
 from tests.thrash.long.cluster import add_disk, until_healthy
+from tests.thrash.long.diary import LOST_DISK, UPGRADE, Trouble
 from tests.thrash.long.machine import Machine
 from tests.thrash.long.report import repeated, say, until
+from tests.thrash.long.webhook import Webhook
 
 
 async def upgrade(machine: Machine) -> None:
     before = (await machine.status()).version
-    machine.install(ROOT)
-    await machine.restart(signal.SIGTERM)
+    with machine.diary.during(Trouble(UPGRADE, machine.name)):
+        machine.install(ROOT)
+        await machine.restart(signal.SIGTERM)
     after = (await machine.status()).version
     assert (before, after) == (LAST_RELEASE, dfs_core.__version__)
     say(f"{machine.name} is upgraded from {before} to {after}")
@@ -40,9 +44,13 @@ async def reboot(machine: Machine, down_s: float) -> None:
     say(f"{machine.name} is back" + "".join(f", unlocked by {keeper}" for keeper in keepers))
 
 
-async def lose_a_disk(machine: Machine) -> None:
-    """Take a disk away from the running node, which leaves an empty mount point. Replace it as docs/space.md says."""
+async def lose_a_disk(machine: Machine, webhook: Webhook) -> None:
+    """Take a disk away from the running node, which leaves an empty mount point.
+
+    The owner learns of it from the alert, replaces the disk as docs/space.md says, and hears that this has helped.
+    """
     disk = machine.disks / "a"
+    loss = Trouble(LOST_DISK, machine.name)
 
     async def listed() -> dict[str, object]:
         done = await machine.attempt("dfs-core", "disk", "list", "--json")
@@ -51,15 +59,27 @@ async def lose_a_disk(machine: Machine) -> None:
     async def is_lost() -> bool:
         return (await listed())["state"] in ("missing", "failed")
 
+    async def is_reported() -> bool:
+        return any(loss in read(each.text).wrong for each in webhook.messages)
+
+    async def is_end_reported() -> bool:
+        return any(loss in read(each.text).ended for each in webhook.messages)
+
     before = await listed()
     assert before["chunks"] > 0, before
     say(f"pulling a disk of {machine.name} with {before['chunks']:,} chunks and {before['bytes']:,} bytes")
+    machine.diary.begin(loss)
     pulled = disk.rename(machine.disks / "pulled")
     disk.mkdir()
     await asyncio.to_thread(shutil.rmtree, pulled)
     await until("the node misses its disk", is_lost)
+    machine.diary.make_evident(loss)
+    await until("the webhook hears of the disk", is_reported)
+    machine.diary.begin_to_mend(loss)
     await repeated(lambda: machine.dfs("disk", "remove", disk))
+    machine.diary.end(loss)
     await add_disk(machine, "c")
     await until_healthy(machine)
     assert not list(disk.iterdir()), "the node has written into the empty mount point"
     say("the disk is replaced, and the cluster is HEALTHY")
+    await until("the webhook hears that the disks work again", is_end_reported)

@@ -1,8 +1,8 @@
 """The working life of the cluster: all workloads run at once, while things happen to the machines.
 
-The first half has the fill, the upgrade, the new features and a power cut, and lasts longer if they need it. In the
-second half most processes keep running, so that a leak can show. Pauses are in minutes of a run of one hour, and shrink
-with a shorter one.
+The first half has the fill, the upgrade, the new features, a power cut and a lost disk, and lasts longer if they need
+it. In the second half most processes keep running, so that a leak can show. Pauses are in minutes of a run of one hour,
+and shrink with a shorter one.
 """
 
 import asyncio
@@ -18,6 +18,7 @@ from tests.thrash.long.backups import REAL_FILES, Backups
 from tests.thrash.long.cluster import Cluster, until_healthy
 from tests.thrash.long.damage import Damage, scrub
 from tests.thrash.long.dashboard import Dashboard
+from tests.thrash.long.diary import WRITING, Trouble
 from tests.thrash.long.erasure import Erasure
 from tests.thrash.long.ledger import Ledger
 from tests.thrash.long.links import Links
@@ -60,7 +61,7 @@ class Life:
         folder = SyncedFolder(self._ledger, self._cluster.syncing, self._drive, self._rng)
         for workload in (self._drive, folder, self.restic, self.links):
             await workload.set_up()
-        with contextlib.closing(self._dashboard):
+        with contextlib.closing(self._dashboard), self._cluster.diary.during(Trouble(WRITING)):
             await asyncio.gather(
                 self._repeat("WebDAV", self._drive.round, pause=1),
                 self._repeat("the synced folder", folder.round, pause=1.5),
@@ -122,6 +123,7 @@ class Life:
         await self._turn_everything_on()
         await self._use_links()
         await self._reboot_one_and_all()
+        await asyncio.gather(self._lose_a_disk(), self._pause(5))  # new processes fill their caches meanwhile
 
     async def _upgrade_between_crashes(self) -> None:
         cluster = self._cluster
@@ -165,7 +167,10 @@ class Life:
         await asyncio.gather(*map(self._reboot, cluster.members))
         with self._recorded("health after the power cut"):
             await until_healthy(cluster.desk, 2 * PATIENCE_S)
-        await self._pause(5)  # new processes first fill their caches and open their connections
+
+    async def _lose_a_disk(self) -> None:
+        with self._recorded("the loss of a disk"):
+            await events.lose_a_disk(self._cluster.with_disks[1], self._cluster.webhook)
 
     async def _reboot(self, machine: Machine) -> None:
         with self._recorded(f"the reboot of {machine.name}"):
@@ -179,10 +184,8 @@ class Life:
 
     async def _wear_out(self) -> None:
         cluster = self._cluster
-        with self._recorded("health before the loss of a disk"):
+        with self._recorded("health before the damage"):
             await until_healthy(cluster.desk)
-        with self._recorded("the loss of a disk"):
-            await events.lose_a_disk(cluster.with_disks[1])
         async with asyncio.TaskGroup() as group:
             group.create_task(self._damage_and_crash(cluster.unreliable))
             for machine in reversed(cluster.members):  # the vault's scrub takes longest

@@ -17,6 +17,7 @@ from dfs_core.client import Client, NodeStatus
 from tests.released.program import ROOT
 from tests.support.keyboard import answering_yes
 from tests.support.memory_folder import MEMORY
+from tests.thrash.long.diary import ABSENCE, Diary, Trouble
 from tests.thrash.long.report import PATIENCE_S, Refused, repeated, say
 from tests.thrash.nodes import ThrashNode
 
@@ -28,8 +29,10 @@ _COMMAND_S_MAX = 3600.0  # one command may store gigabytes
 class Machine(ThrashNode):
     """Its programs see only its own home directory and key memory, and no service manager."""
 
-    def __init__(self, root: Path, name: str, port: int) -> None:
+    def __init__(self, root: Path, name: str, port: int, diary: Diary) -> None:
         super().__init__(name, root / name, port)
+        self.diary = diary
+        self.absence = Trouble(ABSENCE, name)
         self.address = f"127.0.0.1:{port}"
         self.disks = self.directory / "disks"
         self.programs = self.directory / "bin"
@@ -164,11 +167,15 @@ class Machine(ThrashNode):
 
     async def restart(self, how: signal.Signals, down_s: float = 0.0) -> None:
         was_syncing = self.sync_service is not None
+        self.diary.begin(self.absence)
         try:
             await self.stop(how)
+            self.diary.make_evident(self.absence)
             await asyncio.sleep(down_s)
         finally:
+            self.diary.begin_to_mend(self.absence)
             await self.start()
+            self.diary.end(self.absence)
             if was_syncing:
                 self.start_sync_service()
 

@@ -6,28 +6,47 @@ by itself, because a remedy could hide a fault.
 
 import asyncio
 
+from dfs_core.problems.follow_up_kinds import LOST_CHANGES, LOST_MACHINES, NEWER_FILES, NODES_NOT_REPLACED
 from dfs_core.problems.node_kinds import DAMAGED_COPIES
 from dfs_core.problems.problem import Problem
-from dfs_core.problems.suggestion_kinds import NO_ALERTS, NO_AUTOLOCK
+from dfs_core.problems.suggestion_kinds import NO_AUTOLOCK
 from tests.thrash.long.cluster import Cluster
+from tests.thrash.long.diary import DAMAGE, Trouble
 from tests.thrash.long.machine import Machine
 from tests.thrash.long.report import say, until
 from tests.thrash.long.switches import turn_on_autolock
+from tests.thrash.long.webhook import Webhook
 
 
 async def attend_to_old_cluster(cluster: Cluster) -> None:
-    """Decide against alerts, and scrub the nodes that have found damage once more."""
-    await cluster.desk.type(f"dfs-core dismiss {NO_ALERTS.name}")
+    """Scrub the nodes that have found damage once more."""
     damaged = await _named_by(DAMAGED_COPIES.name, cluster.members)
-    await asyncio.gather(*(machine.dfs("scrub", "--now") for machine in damaged))
+    await asyncio.gather(*map(_scrub_again, damaged))
     say(f"a second scrub has found no damage on {len(damaged)} nodes")
 
 
+async def _scrub_again(machine: Machine) -> None:
+    damage = Trouble(DAMAGE, machine.name)
+    machine.diary.begin_to_mend(damage)
+    await machine.dfs("scrub", "--now")
+    machine.diary.end(damage)
+
+
 async def attend_to_restored_cluster(cluster: Cluster) -> None:
-    """Decide against alerts again, because vaults keep no dismissals, and turn autolock on."""
-    await cluster.spare[0].type(f"dfs-core dismiss {NO_ALERTS.name}")
+    """Confirm the steps after a recovery that need the owner's word, turn autolock on, and add the webhook again."""
+    new = cluster.spare[0]
+    for step in (LOST_MACHINES, LOST_CHANGES, NODES_NOT_REPLACED, NEWER_FILES):
+        await new.type(f"dfs-core dismiss {step.name}")
     for machine in await _named_by(NO_AUTOLOCK.name, cluster.spare):
         await turn_on_autolock(machine, cluster)
+    await cluster.add_webhook(new)
+
+
+async def until_all_clear(webhook: Webhook) -> None:
+    async def is_clear() -> bool:
+        return all(each.is_good for each in webhook.messages[-1:])
+
+    await until("the webhook has got an all-clear", is_clear)
 
 
 async def until_no_problems(machines: list[Machine]) -> str:

@@ -3,7 +3,7 @@
 import signal
 from pathlib import Path
 
-from tests.thrash.long import disaster, owner
+from tests.thrash.long import alert_check, disaster, owner
 from tests.thrash.long.cluster import Cluster, until_healthy
 from tests.thrash.long.ledger import Ledger
 from tests.thrash.long.life import Life, Plan
@@ -26,8 +26,9 @@ class LongRun:
         """Return the failed checks."""
         try:
             with self._recorded("the run has ended early"):
-                await self._cluster.start_existing()
-                await self._take_steps()
+                async with self._cluster.webhook.listening():
+                    await self._cluster.start_existing()
+                    await self._take_steps()
         finally:
             for machine in self._cluster.machines:
                 with self._recorded(f"stopping {machine.name}"):
@@ -45,12 +46,14 @@ class LongRun:
             "live": self._life.run,
             "check": self._check_old_cluster,
             "problems": self._clear_old_problems,
+            "alerts": self._check_alerts,
             "destroy": self._destroy_full_nodes,
             "restore": lambda: disaster.restore(cluster),
             "check-again": lambda: self._check_files(cluster.spare[0]),
             "rebuild": lambda: disaster.rebuild(cluster, self._life.backups),
             "search-again": lambda: self._search_purged_names(cluster.spare),
             "problems-again": self._clear_new_problems,
+            "alerts-again": self._check_alerts,
         }
         for name, step in steps.items():
             mark = self._root / f"{name}.done"
@@ -87,6 +90,13 @@ class LongRun:
         with self._recorded("the problems at the end"):
             await owner.attend_to_restored_cluster(self._cluster)
             say(f"right: {await owner.until_no_problems(self._cluster.spare)}")
+
+    async def _check_alerts(self) -> None:
+        webhook = self._cluster.webhook
+        with self._recorded("the all-clear"):
+            await owner.until_all_clear(webhook)
+        with self._recorded("the alerts"):
+            say(f"right: {alert_check.check(webhook.messages, self._cluster.diary.episodes)}")
 
     async def _destroy_full_nodes(self) -> None:
         await disaster.until_receipt_is_current(self._cluster.desk)

@@ -9,7 +9,8 @@ from tests.thrash.long.report import repeated, until
 
 
 async def turn_on_autolock(machine: Machine, cluster: Cluster) -> None:
-    await repeated(lambda: machine.type("dfs-core autolock on --sheet $SHEET", SHEET=str(cluster.sheet)))
+    with cluster.diary.during(machine.absence):  # the node restarts
+        await repeated(lambda: machine.type("dfs-core autolock on --sheet $SHEET", SHEET=str(cluster.sheet)))
     assert machine.disk_key()
 
 
