@@ -83,6 +83,11 @@ def add_machine(new: Machine, inviter: Machine, invite: list[str] | None = None)
     follow(new, join, invitation_in(follow(inviter, invite or invite_full_node)))
 
 
+def add_vault(vault: Machine, inviter: Machine) -> None:
+    invite, join = blocks_under("vaults.md", "Adding a vault")
+    follow(vault, join, invitation_in(follow(inviter, invite)))
+
+
 def stop_sync_service(machine: Machine) -> None:
     for unit in (machine.home / "systemd/user").glob("dfs-folders*.service"):
         machine.run(f"systemctl --user stop {unit.name}")
@@ -169,7 +174,7 @@ def test_a_laptop_and_a_nas_get_a_vault_and_a_witness(linux, site):
     finally:
         stop_sync_service(laptop)
 
-    add_machine(vault, nas, *blocks_under("vaults.md", "Adding a vault"))
+    add_vault(vault, nas)
     await_connected(nas, vault)
     follow(nas, *blocks_under("vaults.md", "Keeping three copies at home"))
     two_copies, invite = blocks_under("setting-up.md", "Two machines and a witness")

@@ -15,7 +15,7 @@ from tests.support.programs import found
 from tests.support.waiting import TEST_TIMEOUT_S, eventually_sync
 from tests.systemd.manual import section, settings
 
-from .test_guides import add_machine, follow, stop_sync_service
+from .test_guides import add_vault, follow, stop_sync_service
 
 SYNCED = ("Pictures/holiday.jpg", "Documents/letter.txt")
 FROM_PHONE = ("home/one/camera.jpg", "family/plan.txt")
@@ -177,7 +177,7 @@ def test_every_file_of_every_guide_survives_the_others_and_a_disaster(site):
         sync_documents(laptop, desk)
         link = use_drive(desk)
         use_s3(nas)
-        add_machine(vault, nas, *blocks_under("vaults.md", "Adding a vault"))
+        add_vault(vault, nas)
         turn_on_autolock(nas, desk, laptop)
         laptop.run("cd ~/notes && rm deleted && echo more >> edited && head -c 100000 /dev/urandom > new")
         pass_night(laptop)
