@@ -33,6 +33,9 @@ WORKLOADS = {
     "100KB": Workload("2,000 files of 100 KB", [100_000] * 2000),
     "1MB": Workload("1,000 files of 1 MB", [1_000_000] * 1000),
     "1GiB": Workload("a file of 1 GiB", [GIB]),
+    # S3 is several times slower, and four systems take turns.
+    "few": Workload("2,000 files of 4 KiB", [4 * KIB] * 2000),
+    "256MiB": Workload("a file of 256 MiB", [GIB // 4]),
 }
 LISTINGS = 5  # one takes only a second, so each round counts the median of several
 
@@ -47,12 +50,12 @@ class Comparison(NamedTuple):
 
 
 COMPARISONS = {
-    "native": Comparison(systems.dfs_local, {"weed": systems.seaweed}, "curl", list(WORKLOADS)),
+    "native": Comparison(systems.dfs_local, {"weed": systems.seaweed}, "curl", ("4KiB", "100KB", "1MB", "1GiB")),
     "s3": Comparison(
         systems.dfs_s3,
         {"minio": systems.minio, "garage": systems.garage, "weed": systems.seaweed_s3},
         "rclone",
-        ("4KiB", "1GiB"),
+        ("few", "256MiB"),
     ),
 }
 
