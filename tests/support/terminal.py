@@ -78,19 +78,10 @@ class Terminal:
         time.sleep(KEYS_IGNORED_S)
 
     def answer(self, key: str, question: str) -> None:
-        """Press `key` until `question` disappears from the screen.
-
-        A dialog that opens by itself ignores keys at first, and on a busy machine that period can end late.
-        """
+        """Press `key` in a dialog that is on screen, and wait until its text `question` has disappeared."""
         self.wait_for_dialog()
-        for _ in range(9):
-            self.press(key)
-            end = time.monotonic() + DEADLINE_S / 9
-            while question in self.text and time.monotonic() < end:
-                self.read()
-            if question not in self.text:
-                return
-        raise AssertionError(f"{question!r} did not disappear; screen:\n{self.text}")
+        self.press(key)
+        self.until(lambda: question not in self.text, f"a screen without {question!r}")
 
     def paste(self, text: str) -> None:
         self.child.send(f"{PASTE_BEGIN}{text}{PASTE_END}")
