@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -25,6 +26,11 @@ async def full_screenshot(browser: Browser) -> bytes:
         while len(picture := await browser.picture()) <= 20_000:
             await asyncio.sleep(0.3)
     return picture
+
+
+def is_complete_download(path: Path) -> bool:
+    """Chromium writes to a hidden file and then to a `.crdownload`, and may reserve the name with an empty file."""
+    return not path.name.startswith(".") and path.suffix != ".crdownload" and path.stat().st_size > 0
 
 
 async def check_foreign_page(browser: Browser, own_url: str) -> None:
@@ -62,9 +68,8 @@ async def test_the_link_opens_the_dashboard_for_its_own_page_and_a_retrieved_fil
             while not any(saved.iterdir()):  # each further download would delay the first one
                 await browser.type("r")  # the first time, the keys may not be listed yet
                 await asyncio.sleep(1.0)
-            while not (found := [path for path in saved.iterdir() if path.suffix != ".crdownload"]):
+            while not any(map(is_complete_download, saved.iterdir())):
                 await asyncio.sleep(0.1)
-        assert found[0].read_bytes()
 
         async with asyncio.timeout(DEADLINE_S):
             while not await browser.value("document.body.classList.contains('-closed')"):

@@ -219,6 +219,7 @@ async def test_awkward_names_stay_text_and_name_their_own_files(world, page, key
         await page.expect("location.hash.endsWith('/')")
 
     await page.click(AWKWARD_NAMES[2])
+    await page.shows(f"in {AWKWARD_NAMES[2]}")
     await page.load(await page.value("location.href"))
     await page.shows(f"in {AWKWARD_NAMES[2]}")
     assert await page.value("document.title") == f"{folder} – dfs"

@@ -12,6 +12,7 @@ from dfs_core.client.sync_service.config import SyncedFolder, daemon_pid, edit_f
 from dfs_core.local import LocalCluster
 from tests.support.cli import Cli, draw_base_port
 from tests.support.terminal import Terminal
+from tests.support.waiting import eventually_sync
 
 PALETTE, ENTER, CLEAR = "\x10", "\r", "\x15"
 
@@ -62,6 +63,7 @@ def test_a_cluster_is_created_on_another_disk_and_its_stopped_node_is_started(da
 
     (node,) = nodes_below(tmp_path / "disk")
     node.terminate()
+    eventually_sync(lambda: not nodes_below(tmp_path / "disk"))
     terminal = dashboard("first", practice=False)
     terminal.sees("Start the node")
     assert b"No node answers" not in terminal.raw

@@ -55,8 +55,8 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
     terminal.sees("Stored my holiday kill.raw")
 
     terminal.press("4")
-    terminal.sees("my holiday kill.raw")
-    terminal.sees("●●●")
+    row = re.compile(r"^│▸ +my holiday kill.raw .*●●●", re.MULTILINE)  # Home has such a row too, but on the right
+    terminal.until(lambda: bool(row.search(terminal.text)), "the file's row")
 
     terminal.press("r")
     terminal.sees("Retrieve my holiday kill.raw")
