@@ -36,6 +36,10 @@ AWKWARD_NAMES = (
 )
 FOCUS = "document.activeElement.ariaLabel"
 PICTURE_WIDTH = "document.querySelector('.stage img')?.naturalWidth"
+GO_BACK_SLOWLY_ONCE = """history.back = () => {
+    delete history.back;
+    setTimeout(() => { window.leftAddress = location.hash; history.back(); }, 1200);
+}"""
 
 
 def picture(width: int, kind: str = "PNG") -> bytes:
@@ -197,7 +201,9 @@ async def test_closing_a_preview_does_not_undo_the_next_step(world, page, key):
     await page.click("a.txt")
     await page.shows("arrived")
     deleted = "[...document.querySelectorAll('button')].find(button => button.textContent.includes('Deleted files'))"
+    await page.browser.value(GO_BACK_SLOWLY_ONCE)
     await page.value(f"front().close(), {deleted}.click()")
+    await page.expect("window.leftAddress?.endsWith('a.txt')")
     await page.shows("Back to the files")
     await page.value("history.back()")
     await page.lists("a.txt")

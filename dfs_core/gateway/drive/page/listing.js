@@ -17,6 +17,7 @@ import { visit } from "./visit.js";
 import { counted, printable, quoted, sizeText, timeText, titleOf } from "./wording.js";
 
 const TYPING_MS = 250;
+const BACK_PATIENCE_MS = 10_000; // only for a browser that does not go back at all; a busy one must not run into it
 const [filter, further, tools, placeholder] = ["filter", "further", "tools", "placeholder"].map(byId);
 const positions = new Map(); // by link, so that going back returns to the same row
 let ownFolders = [];
@@ -257,7 +258,7 @@ function showFile(entry, firstPath = entry.path) {
     if (!history.state?.fromListing) return history.replaceState(null, "", linkTo(place.folder, place.deleted));
     goingBack = new Promise((resolve) => {
       addEventListener("popstate", () => setTimeout(resolve), { once: true });
-      setTimeout(resolve, 1000);
+      setTimeout(resolve, BACK_PATIENCE_MS);
     });
     history.back();
   });
