@@ -39,14 +39,16 @@ async def capture_views(screens: Screens, others: Screens | None) -> None:
             await _store(camera, home / name)
         await _upload(camera, screens)
         await _files(camera, screens)
-        await _sync(camera, screens)
-        await _sharing(camera, screens)
-        await _space(camera, screens)
-        await _failure(camera, screens)
-        if others is not None:
-            for name, keys in OTHER_VIEWS.items():
-                await camera.press(*keys.split())
-                others[name] = await camera.capture()
+        await _add_synced_folders()
+        async with running_command("folder", "run"):  # to the end, or the later pictures would report them
+            await _sync(camera, screens)
+            await _sharing(camera, screens)
+            await _space(camera, screens)
+            await _failure(camera, screens)
+            if others is not None:
+                for name, keys in OTHER_VIEWS.items():
+                    await camera.press(*keys.split())
+                    others[name] = await camera.capture()
 
 
 async def _start(*arguments: str) -> asyncio.subprocess.Process:
@@ -111,16 +113,18 @@ async def _files(camera: Camera, screens: Screens) -> None:
     screens["files"] = await camera.capture_at_rest()
 
 
-async def _sync(camera: Camera, screens: Screens) -> None:
+async def _add_synced_folders() -> None:
     async with Client.connect() as client:  # not with `dfs-core folder add`, which would install a service
         for name in ("Documents", "Notes"):
             add_to_list((await examine(client, new_synced_folder(Path.home() / name, name))).folder)
-    async with running_command("folder", "run"):
-        await camera.press("3")
-        await camera.until(lambda: "Notes/recipes.odt" in camera.app.bridge.keys.entries)
-        await camera.until_shown("3 on both sides")
-        await asyncio.sleep(3)  # for the state of the second folder
-        screens["sync"] = await camera.capture_at_rest()
+
+
+async def _sync(camera: Camera, screens: Screens) -> None:
+    await camera.press("3")
+    await camera.until(lambda: "Notes/recipes.odt" in camera.app.bridge.keys.entries)
+    await camera.until_shown("3 on both sides")
+    await asyncio.sleep(3)  # for the state of the second folder
+    screens["sync"] = await camera.capture_at_rest()
 
 
 async def _sharing(camera: Camera, screens: Screens) -> None:
