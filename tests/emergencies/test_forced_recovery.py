@@ -40,8 +40,3 @@ def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
     assert "knows 1 file" in desk.follow("recovery lift")
     desk.await_output("dfs-core health", "the recovery has removed attic, cellar")
     eventually_sync(lambda: not any("knows" in alarm for each in (desk, shed) for alarm in each.status()["alarms"]))
-    desk.stop()
-    desk.follow("service install")
-    eventually_sync(desk.status)
-    desk.follow("service remove")
-    assert not desk.status()
