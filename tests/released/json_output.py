@@ -57,7 +57,6 @@ settings copies
 access create somebody
 access list
 alerts add mail cat
-alerts list
 alerts test
 expect file 3d
 expect
@@ -65,6 +64,10 @@ dismiss no_vault
 dismiss
 quota tree 1G
 quota
+shared-address set 192.0.2.100 --name files.example.org
+shared-address
+shared-address replace-authority --yes
+shared-address unset
 check . tree
 diff tree --from 1d
 doctor
@@ -80,6 +83,10 @@ gc --dry-run
 scrub
 repair
 workers
+workers pause scrub
+alerts mute worker_paused
+alerts list
+workers resume scrub
 disk add ../disk --capacity 100M
 disk
 disk list
