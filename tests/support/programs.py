@@ -32,6 +32,7 @@ PROGRAMS = {  # what a test may need: how to get it
     "zsh": "apt install zsh",
     "fish": "apt install fish",
     "rclone": "apt install rclone",
+    "rclone-new": "micromamba create -c conda-forge rclone, and link it as rclone-new; it must be 1.66 or newer",
     "litmus": "apt install litmus",
     "cadaver": "apt install cadaver",
     "mount.davfs": "apt install davfs2, and a /dev/fuse",

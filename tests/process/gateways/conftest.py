@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import subprocess
 import threading
 import urllib.error
@@ -95,7 +96,7 @@ def s3(endpoint: Endpoint) -> Any:
 @pytest.fixture
 def bucket(s3: Any, request: pytest.FixtureRequest) -> str:
     """A new bucket, named after the test."""
-    name: str = request.node.name.replace("_", "-")[-60:].strip("-")
+    name: str = re.sub(r"[_\[\]]", "-", request.node.name)[-60:].strip("-")
     s3.create_bucket(Bucket=name)
     return name
 
