@@ -473,7 +473,11 @@ class Objects:
         attributes = bucket.defaults | inherited_acl(entry.attributes) | attributes | {metadata.COPIED: "1"}
         if tags and headers.get("x-amz-tagging-directive", "COPY").upper() == "COPY":
             attributes[TAGGING] = tags
-        expects, lock = await self.expected_version(request, bucket), permitted_lock(request, bucket)
+        expects = await self.expected_version(request, bucket)
+        replaces_source = entry.key == target and request.source is not None and not request.source.version_id
+        if replaces_source and "x-amz-copy-source-if-match" in headers:
+            expects = entry.version  # or the copy would undo a write that arrives after the source was checked
+        lock = permitted_lock(request, bucket)
 
         async def copied() -> S3Response:
             with conditions():
