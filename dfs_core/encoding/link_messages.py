@@ -109,6 +109,22 @@ class ListLinks(ClientRequest, frozen=True, tag="list_links"):
     protocol = 16
 
 
+class PausedLinksListed(Message, frozen=True, tag="paused_links_listed"):
+    """The response to ListPausedLinks, with the newest link first."""
+
+    links: list[LinkEntry]
+    protocol = 19
+
+
+class ListPausedLinks(ClientRequest, frozen=True, tag="list_paused_links"):
+    """A request for the paused links in the node's own catalog, which has every change that the node has confirmed."""
+
+    reply = PausedLinksListed
+    idempotent = True
+    right = "store"
+    protocol = 19
+
+
 class EndLink(ClientRequest, frozen=True, tag="end_link"):
     """A request to end a link before it expires."""
 

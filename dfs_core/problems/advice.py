@@ -70,6 +70,10 @@ SEE_TWO_HISTORIES = Advice("keep all data directories, and follow 'Two histories
 RESTORE = Advice("if no full node is left, run 'dfs-core recovery restore' on a new machine to restore from the vaults")
 ALLOW_OFFLINE = Advice("let the node be offline for days: 'dfs-core layout set {node} --away 3d'")
 
+# a link of the drive is paused
+RESUME_LINK = Advice("to share what is there now, run 'dfs-core access resume {link}'")
+END_LINK = Advice("to end the link, run 'dfs-core access revoke {link}'")
+
 # a node is locked, or autolock leaves a gap
 UNLOCK = Advice(
     "if the machine is in your hands, run 'dfs-core unlock {node}'; if it was stolen, 'dfs-core remove {node}'"

@@ -1,8 +1,17 @@
-"""The kinds of suggestion. They change no exit code and send no alert, and the practice cluster has none."""
+"""The kinds of suggestion. They change no exit code and send no alert. The practice cluster has only the first."""
 
 from dfs_core.problems.kind import Kind
 from dfs_core.problems.problem import SUGGESTION
 
+SHARED_LINK_PAUSED = Kind(
+    "shared_link_paused",
+    SUGGESTION,
+    "shared links",
+    "A link of the drive is [paused](drive.md#paused-links), and another file or folder has its name. Resume the link"
+    " to share that, or end it.",
+    command="access resume {}",
+    names_files=True,
+)
 SINGLE_NODE = Kind(
     "single_node",
     SUGGESTION,

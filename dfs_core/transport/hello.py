@@ -20,7 +20,7 @@ from dfs_core.limits import (
     STREAM_CREDIT_BYTES,
 )
 
-PROTOCOL_MIN, PROTOCOL_MAX = 1, 18
+PROTOCOL_MIN, PROTOCOL_MAX = 1, 19
 CODECS = ("compact", "msgpack")  # in order of preference
 Purpose = Literal["peer", "control", "join"]
 

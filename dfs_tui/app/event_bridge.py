@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from asyncio import CancelledError, create_task
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, contextmanager
 from itertools import count
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
@@ -46,6 +46,9 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Glyphs
 from dfs_tui.widgets.row_marks import Marks
 
+if TYPE_CHECKING:
+    from dfs_core.client import LinkEntry
+
 R = TypeVar("R")
 # These events are rare and the user is waiting for them, so they trigger an immediate redraw.
 URGENT = (events.LocalNodesListed, events.LinkOpened, events.LinkLost, events.SourceFailed)
@@ -57,10 +60,10 @@ class RunningAction:
     """The handle through which a running user action reports its progress and result.
 
     Set `message` to the result for the log, and `outcome` if the list of actions should show a different text. If the
-    action fails, `error_prefix` is put in front of the error message.
+    action fails, `error_prefix` is put in front of the error message. `side_effect` is added to either as a warning.
     """
 
-    message = outcome = error_prefix = ""
+    message = outcome = error_prefix = side_effect = ""
     level = Level.INFO
     failed = False
 
@@ -159,15 +162,37 @@ class Bridge(ClusterData):
             yield action
         except SourceError as error:
             action.failed = True
-            self.note(Level.ERROR, f"{action.error_prefix}: {error}")
+            self._note_result(action, Level.ERROR, f"{action.error_prefix}: {error}")
             self.end(name, str(error), failed=True)
         except CancelledError:
+            self._note_result(action, Level.INFO, "")
             self.end(name, "cancelled")
             raise
         else:
-            if action.message:
-                self.note(action.level, action.message)
+            self._note_result(action, action.level, action.message)
             self.end(name, action.outcome or action.message, failed=action.failed)
+
+    def _note_result(self, action: RunningAction, level: Level, text: str) -> None:
+        if action.side_effect:  # it comes first, because the message line cuts off a long text
+            level = level if level is Level.ERROR else Level.WARNING
+            text = f"{action.side_effect} {text}".rstrip()
+        if text:
+            self.note(level, text)
+
+    def noting_paused_links(self, action: RunningAction) -> AbstractAsyncContextManager[None]:
+        """Return a block for changes to files. The links that they pause are named in the result of `action`."""
+        from dfs_core.client.api.link_pauses import LinksPaused, reporting_paused_links  # for a faster start
+
+        async def list_paused() -> Sequence[LinkEntry]:
+            # Without a timeout, the call goes to the node that has made the changes. Another may not have them yet.
+            listing = self.source.call(lambda client: client.list_paused_links(), wait_s=None)
+            listed = await self.result_or_error(listing)
+            return () if isinstance(listed, str) else listed
+
+        def report(paused: LinksPaused) -> None:
+            action.side_effect = fmt.sentence(paused.statement)
+
+        return reporting_paused_links(list_paused, report)
 
     @staticmethod
     async def result_or_error(call: Awaitable[R]) -> R | str:

@@ -64,7 +64,7 @@ class MoveTask:
                 (one.source, one.target) for one in plan.transfers if self._moves and one.is_folder and not one.merges
             ]
             try:
-                await execute_plan(bridge, plan, outcome, changes, plan.files, count)
+                await execute_plan(bridge, action, plan, outcome, changes, plan.files, count)
             except SourceError as error:
                 result = f"{what} {was} {self._did} to {new if one else where}"
                 if isinstance(error, NoResponse):

@@ -26,7 +26,13 @@ class Plan(Protocol):
 
 
 async def execute_plan(
-    bridge: Bridge, plan: Plan, outcome: Outcome, changes: list[Group], total: int, on_file: Callable[[], object]
+    bridge: Bridge,
+    action: RunningAction,
+    plan: Plan,
+    outcome: Outcome,
+    changes: list[Group],
+    total: int,
+    on_file: Callable[[], object],
 ) -> None:
     """Execute `plan`, add what it has changed to `changes`, and call `on_file` for each of its `total` files when done.
 
@@ -52,7 +58,8 @@ async def execute_plan(
 
     outcome.on_effect = count
     try:
-        await plan.execute(call, outcome)
+        async with bridge.noting_paused_links(action):
+            await plan.execute(call, outcome)
     finally:
         changes += _groups(outcome.effects)
         changes += [{key: removed(version)} for key, version in outcome.unanswered.items()]

@@ -253,7 +253,7 @@ class FileOperations:
             # A file that has arrived since the user was asked stays.
             plan.entries = {key: one for key, one in plan.entries.items() if key in shown or is_folder_key(key)}
             try:
-                await execute_plan(self.bridge, plan, outcome := Outcome(), changes, len(keys), count)
+                await execute_plan(self.bridge, action, plan, outcome := Outcome(), changes, len(keys), count)
             except NoResponse:
                 action.error_prefix = (
                     f"It is not known whether {names} {'was' if one else 'were'} removed; z undoes any removal"
@@ -308,7 +308,7 @@ class FileOperations:
         ):
             plan = await self.bridge.source.call(partial(plan_versions, versions={key: version}))
             try:
-                await execute_plan(self.bridge, plan, outcome := Outcome(), changes, 1, lambda: None)
+                await execute_plan(self.bridge, action, plan, outcome := Outcome(), changes, 1, lambda: None)
             except NoResponse:
                 action.error_prefix = f"It is not known whether {key} was restored; if it was, z cannot undo it"
                 raise
@@ -331,7 +331,9 @@ class FileOperations:
             plan, outcome = await self.bridge.source.call(planning, wait_s=None), Outcome()
             files = sum(not is_folder_key(key) for key in plan.keys)
             try:
-                await execute_plan(self.bridge, plan, outcome, changes, files, action.start_counting(files, "restored"))
+                await execute_plan(
+                    self.bridge, action, plan, outcome, changes, files, action.start_counting(files, "restored")
+                )
             except NoResponse:
                 action.error_prefix = f"It is not known whether the restore of {names} completed; press U again"
                 raise

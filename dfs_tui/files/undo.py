@@ -488,7 +488,7 @@ class UndoStack:
         ):
             try:
                 count = action.start_counting(len(step.changes), did)
-                async with _moving_folders(self.bridge, back):
+                async with self.bridge.noting_paused_links(action), _moving_folders(self.bridge, back):
                     await run_for_each(self.bridge, step.changes, reversal.revert, lambda _: count())
             except SourceError as error:
                 if any(reversal.changes) and len(step.changes) > 1:

@@ -77,12 +77,38 @@ class AccessActions(Controller):
         row = self.app.main_widget(GatewaysPane, "#gateways").selected()
         if not (isinstance(row, LinkEntry) and row.paused):
             self.show_message("Select a paused link to resume.", Level.WARNING)
-        elif not row.resumable:
+        else:
+            self._ask_to_resume(row)
+
+    async def decide_on_link(self, bridge: Bridge, link_id: str, *, resume: bool) -> None:
+        """Ask whether to resume or end a link of To do. The list of links is current only while Sharing is open."""
+        links = await bridge.result_or_error(bridge.source.call(lambda client: client.list_links()))
+        if bridge is not self.bridge:
+            return
+        if isinstance(links, str):
+            self.show_message(links, Level.WARNING)
+            return
+        link = next((each for each in links if each.id == link_id), None)
+        if link is None:
+            self.show_message("This link has ended.", Level.INFO)
+        elif resume:
+            self._ask_to_resume(link)
+        else:
+            self._ask_to_end(link, links)
+
+    def _ask_to_end(self, link: LinkEntry, links: Sequence[LinkEntry]) -> None:
+        end = Answer("End it", lambda: self.run(end_link(self.bridge, link), "end link"))
+        self.confirm("End this link?", _effect_of_ending(link, links), end)
+
+    def _ask_to_resume(self, link: LinkEntry) -> None:
+        if not link.paused:
+            self.show_message("This link works again.", Level.INFO)
+        elif not link.resumable:
             self.show_message("Nothing has this name now. Restore it, and the link resumes by itself.", Level.WARNING)
         elif not self.refuse_without_majority("resume this link"):
-            self.run(self._ask_to_resume(self.bridge, row), "preview link")
+            self.run(self._preview_resume(self.bridge, link), "preview link")
 
-    async def _ask_to_resume(self, bridge: Bridge, link: LinkEntry) -> None:
+    async def _preview_resume(self, bridge: Bridge, link: LinkEntry) -> None:
         preview = await bridge.result_or_error(bridge.source.call(lambda client: resume_preview(client, link.path)))
         if isinstance(preview, str):
             self.show_message(preview, Level.WARNING)
@@ -106,8 +132,7 @@ class AccessActions(Controller):
                 dialog = ask_name(row.name, effect, self.glyphs, verb="Revoke")
                 self.ask(dialog, lambda _: self.run(revoke_access(self.bridge, row), "revoke"))
             case LinkEntry():
-                end = Answer("End it", lambda: self.run(end_link(self.bridge, row), "end link"))
-                self.confirm("End this link?", _effect_of_ending(row, self.bridge.view.shared_links), end)
+                self._ask_to_end(row, self.bridge.view.shared_links)
             case OperatorStatus():
                 self.app.machines.remove_operator(row)
             case Gateway():
@@ -152,7 +177,8 @@ def _effect_of_revoking(key: AccessEntry, links: Sequence[LinkEntry]) -> list[st
 
 
 def _effect_of_ending(link: LinkEntry, links: Sequence[LinkEntry]) -> list[str]:
-    effect = [f"This link to {link.path} stops working within a second. This cannot be undone."]
+    result = "will never work again" if link.paused else "stops working within a second"
+    effect = [f"This link to {link.path} {result}. This cannot be undone."]
     others = (each.path for each in links if each.id != link.id and not each.paused)
     if count := sum(path == link.path or (path.endswith("/") and link.path.startswith(path)) for path in others):
         effect.append(f"{plural(count, 'other link')} will still show it.")

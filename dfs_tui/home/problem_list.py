@@ -37,6 +37,7 @@ from dfs_core.problems.health_kinds import (
 from dfs_core.problems.kinds import NODE_KINDS, gravest_first
 from dfs_core.problems.machine_kinds import FOLDER_NOT_SYNCED
 from dfs_core.problems.problem import SEVERITIES, Problem
+from dfs_core.problems.suggestion_kinds import SHARED_LINK_PAUSED
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.source import with_names
 from dfs_tui.cluster.state import ClusterView, Connection, node_names
@@ -50,7 +51,7 @@ _KEY_HINTS = {
     SHEET_UNCONFIRMED.name: "E shows it",
     NODE_FULL.name: "u shows what can be freed",
 }
-_OF_QUOTAS = {QUOTA_NEARLY_FULL.name, QUOTA_HISTORY_LARGE.name, UPLOADS_REFUSED.name}
+_NAMED_IN_DETAILS = {QUOTA_NEARLY_FULL.name, QUOTA_HISTORY_LARGE.name, UPLOADS_REFUSED.name, SHARED_LINK_PAUSED.name}
 _CONSEQUENCES = {DATA_UNREACHABLE.name, FEW_COPIES.name, FEW_NODES.name, FEW_NODES_FOR_FOLDER.name}
 _STOPPED_HERE = {NodeState.KILLED, NodeState.STOPPED, NodeState.FAILED, NodeState.STARTING}
 
@@ -76,8 +77,8 @@ def causes_first(problems: Sequence[Problem]) -> list[Problem]:
 
 
 def _with_subject(problem: Problem) -> Problem:
-    """Name the folder in the summary, from which the node has left it out for the sake of vaults and alerts."""
-    if problem.kind in _OF_QUOTAS and problem.details:
+    """Name the path in the summary, from which the node has left it out for the sake of vaults and alerts."""
+    if problem.kind in _NAMED_IN_DETAILS and problem.details:
         return replace(problem, summary=problem.details, details="")
     return problem
 

@@ -363,7 +363,7 @@ async def synchronise(
             questions.append(question)
 
     with bridge.track_action(request.line(pair), f"{pair.shown} are not in sync yet", own.advice) as action:
-        async with transfers.track(own):
+        async with bridge.noting_paused_links(action), transfers.track(own):
             job.moved(0)
             try:
                 await transfers.run_and_settle(

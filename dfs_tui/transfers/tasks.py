@@ -389,7 +389,7 @@ class OwnTransfers:
         if made is not None:
             tracker.made = made
         with self.bridge.track_action(store_line(request), plan.name, store_again(request)) as action:
-            async with self.track(own):
+            async with self.bridge.noting_paused_links(action), self.track(own):
                 try:
                     fatal_error = await self._upload(own, tracker)
                 finally:

@@ -51,7 +51,8 @@ SECTIONS = [
     ("The dashboard", "Only the dashboard of a local cluster shows this.", kinds.DASHBOARD_KINDS, False),
     (
         "Suggestions",
-        "They change no exit code and send no alert, and the practice cluster has none. `dfs-core dismiss KIND` hides"
+        "They change no exit code and send no alert, and the practice cluster has only the first."
+        " `dfs-core dismiss KIND` hides"
         "\none on all full nodes.",
         kinds.SUGGESTION_KINDS,
         False,

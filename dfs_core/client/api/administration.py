@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
+from dfs_core.client.api.link_pauses import before_emptying
 from dfs_core.client.api.sheet_checks import check_complete, may_have_autolock
 from dfs_core.client.api.version_history import wall_ms
 from dfs_core.client.connections.connection import Calls, label_link_errors
@@ -497,6 +498,17 @@ class AdministrationCalls(Calls):
         listed = await self._call(link_messages.ListLinks(issuer_id), link_messages.LinksListed)
         return listed.links
 
+    async def list_paused_links(self) -> list[LinkEntry]:
+        """Return the paused links as the node knows them, without asking the leader.
+
+        An operator needs the permission `store`, or `manage` if the node runs a release before 0.16.0.
+        """
+        try:
+            listed = await self._call(link_messages.ListPausedLinks(), link_messages.PausedLinksListed)
+        except PeerTooOld:
+            return [link for link in await self.list_links() if link.paused]
+        return listed.links
+
     async def pause_links(self, paths: str | Iterable[str]) -> None:
         """Pause the links to these files, or folders with a slash at their end, before something else replaces them.
 
@@ -505,7 +517,12 @@ class AdministrationCalls(Calls):
         listed = [paths] if isinstance(paths, str) else list(paths)
         with suppress(PeerTooOld):
             for start in range(0, len(listed), _PATHS_PER_REQUEST):
-                await self._call(link_messages.PauseLinks(listed[start : start + _PATHS_PER_REQUEST]), Done)
+                batch = listed[start : start + _PATHS_PER_REQUEST]
+                await self._before_emptying(batch)
+                await self._call(link_messages.PauseLinks(batch), Done)
+
+    async def _before_emptying(self, paths: Iterable[str]) -> None:
+        await before_emptying(self.list_paused_links, paths)
 
     async def resume_link(self, link_id: str) -> None:
         """Let a paused link show what is now at its path, whoever has stored it. A working link stays as it is.
@@ -620,6 +637,7 @@ class AdministrationCalls(Calls):
 
         Raises VersionChanged if the current version is not `expects`, and Refused if a node runs an older release.
         """
+        await self._before_emptying([key])
         await self._call(messages.MarkKeyRemoved(key, expects), Done)
 
     async def find_lock(self, version: int) -> LockFound:
@@ -655,6 +673,7 @@ class AdministrationCalls(Calls):
         Refused if the version is locked, a node runs an older release, or deletions are paused after a forced recovery.
         `in_bucket` is for a version from `page_history` with that argument.
         """
+        await self._before_emptying([key])
         await self._call(messages.ForgetVersion(key, version, bypass, in_bucket), Done)
 
     # -- connections between nodes; `node` must be the full id of another member, or NotFound is raised

@@ -115,7 +115,9 @@ class HistoryCalls(Calls):
 
     async def purge_planned(self, keys: str | Sequence[str], up_to: int) -> KeysRemoved:
         """Purge keys of a `RemovalPage` with its `up_to`. Raises VersionChanged if one has changed since that page."""
-        return await self._call(RemoveKeys(as_list(keys, str), purge=True, up_to=up_to), KeysRemoved)
+        listed = as_list(keys, str)
+        await self._before_emptying(listed)
+        return await self._call(RemoveKeys(listed, purge=True, up_to=up_to), KeysRemoved)
 
     async def page_changes(
         self,

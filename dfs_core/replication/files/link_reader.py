@@ -34,6 +34,16 @@ class LinkReader:
         records = (each for each in self._context.catalog.links() if issuer_id in ("", each.issuer_id))
         return [*filter(None, map(self._found, records))]
 
+    def paused(self) -> list[LinkEntry]:
+        """Return the paused links. It decrypts nothing for those that are known to work."""
+        links = []
+        for record in self._context.catalog.possibly_paused_links():
+            with suppress(SealBroken):  # this node does not have the newest cluster secret yet
+                found = self._found(record)
+                if found and found.link.paused:
+                    links.append(found.link)
+        return links
+
     def ended_ids(self) -> list[str]:
         """Return the ids of the links whose records can be deleted."""
         return [record.id for record, path in self._readable() if self._has_ended(record, path)]

@@ -23,6 +23,8 @@ from dfs_core.encoding.link_messages import (
     LinksFound,
     LinksListed,
     ListLinks,
+    ListPausedLinks,
+    PausedLinksListed,
     PauseLinks,
     ResumeLink,
     SharePath,
@@ -136,6 +138,10 @@ class LinksApi:
         stale = not await self._context.consensus.catch_up()
         found = await asyncio.to_thread(self._reader.valid, request.issuer_id)
         await exchange.respond(LinksListed([each.link for each in found], stale))
+
+    @answers(ListPausedLinks)
+    async def _list_paused(self, exchange: Exchange, _: ListPausedLinks) -> None:
+        await exchange.respond(PausedLinksListed(await asyncio.to_thread(self._reader.paused)))
 
     @answers(PauseLinks)
     async def _pause(self, exchange: Exchange, request: PauseLinks) -> None:

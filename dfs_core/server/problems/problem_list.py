@@ -18,6 +18,7 @@ from dfs_core.paths import is_practice
 from dfs_core.problems import cluster_kinds, health_kinds, node_kinds
 from dfs_core.problems.kinds import CLUSTER_KINDS, gravest_first, is_lasting, without_names
 from dfs_core.problems.problem import ERROR, SUGGESTION, Problem, earliest_start
+from dfs_core.problems.suggestion_kinds import SHARED_LINK_PAUSED
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.dispatch import answers
 from dfs_core.server.problems.problem_starts import ProblemStarts
@@ -111,11 +112,7 @@ class ProblemList:
         reasons = [each for each in found.problems if each.severity != SUGGESTION or each.kind not in dismissed]
         problems = gravest_first(self._collect(reasons, own, of_cluster))
         is_practice_cluster = self.is_practice_cluster()
-        problems = [
-            each
-            for each in problems
-            if each.severity != SUGGESTION or not (is_practice_cluster or each.kind in dismissed)
-        ]
+        problems = [each for each in problems if _is_wanted(each, dismissed, is_practice_cluster=is_practice_cluster)]
         if isinstance(self._context, FullContext):  # a vault reads its list too seldom to know when a problem started
             problems = self.starts.dated(problems)
         lasting = [each for each in problems if is_lasting(each, self._context.clock.wall())]
@@ -159,6 +156,15 @@ class ProblemList:
         has_majority = isinstance(self._context, FullContext) and self._context.has_majority()
         checks = [*self._cluster_checks, *(self._catalog_checks if has_majority else ())]
         return [problem for check in checks for problem in check()]
+
+
+def _is_wanted(problem: Problem, dismissed: Collection[str], *, is_practice_cluster: bool) -> bool:
+    """Return whether `problem` is listed. A practice cluster needs no advice on its setup, but its links are real."""
+    if problem.severity != SUGGESTION:
+        return True
+    if problem.kind in dismissed:
+        return False
+    return not is_practice_cluster or problem.kind == SHARED_LINK_PAUSED.name
 
 
 def _dated_finding(reason: Problem, problems: Iterable[Problem]) -> HealthFinding:

@@ -74,6 +74,7 @@ from dfs_core.server.members.machine_zones import assign_zones
 from dfs_core.server.members.membership import RemovalCheck
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.problems.paused_links import PausedLinks
 from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.server.problems.recorded_moves import RecordedMoves
 from dfs_core.server.records.record_store import RecordStore
@@ -129,6 +130,7 @@ class _SharedParts:
     expected_backups: ExpectedBackups
     folders: RememberedFolders
     moves: RecordedMoves
+    paused_links: PausedLinks
     shared_address: SharedAddressApi
 
 
@@ -419,6 +421,7 @@ def _build_shared_parts(
         expected_backups=ExpectedBackups(context, records),
         folders=RememberedFolders(context, records, info.names),
         moves=RecordedMoves(context, info),
+        paused_links=PausedLinks(context, LinkReader(context, files.reader.secrets)),
         shared_address=SharedAddressApi(
             context,
             info,

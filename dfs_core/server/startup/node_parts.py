@@ -234,6 +234,7 @@ async def build_node_parts(
         after_mesh.push_async_callback(full.eraser.purges.save)
         stack.push_async_callback(full.writer.close)
         stack.push_async_callback(full.moves.close)
+        stack.push_async_callback(full.paused_links.close)
         stack.push_async_callback(full.follow_up.close)
         stack.push_async_callback(full.expected_backups.close)
         stack.push_async_callback(full.quota_history.close)

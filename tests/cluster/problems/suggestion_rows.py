@@ -45,6 +45,16 @@ async def accept_invitation(world, output):
     await world.start(folder)
 
 
+@row("shared_link_paused", advice.RESUME_LINK, advice.END_LINK)
+async def link_to_a_replaced_folder(world, monkeypatch):
+    other = await world.join("full")
+    await world.client.store("Photos/party", b"shared")
+    await world.client.share_path("Photos/", 3600)
+    await world.client.remove("Photos/party")
+    await world.client.store("Photos/passport", b"private")
+    yield Caused(seen_on=other)
+
+
 @row("single_node", advice.ADD_TWO)
 async def first_node(world, monkeypatch):
     yield Caused(after_remedy=partial(accept_invitation, world))

@@ -20,6 +20,7 @@ from dfs_tui.cluster.source import SystemClock
 from dfs_tui.gateways import device_actions, drive_setup, shared_address_actions
 from dfs_tui.gateways.render import terms
 from dfs_tui.gateways.state import LOOPBACK, Gateway, Route
+from dfs_tui.local_pane.tasks import FolderPair, SyncRequest, synchronise
 from dfs_tui.widgets.cells import text_of
 from tests.support.shared_address import ADDRESS, give_address
 from tests.support.virtual_time import advance
@@ -140,6 +141,52 @@ async def test_sharing_names_what_a_paused_link_would_show_and_resumes_it(own_wo
         await drive.press("y")
         await drive.sees("Resumed the link to Photos/")
     assert [link.paused for link in await client.list_links()] == [False]
+
+
+@pytest.mark.parametrize("step", ["Resume", "End"])
+async def test_to_do_resumes_or_ends_a_link_whose_name_is_taken(own_world, step):
+    client = own_world.client
+    await client.store("Photos/party.jpg", b"shared")
+    await client.share_path("Photos/", 3600)
+    await client.remove("Photos/party.jpg")
+    await client.store("Photos/[b]passport.jpg", b"private")
+    async with on(own_world, (80, 24)) as (drive, _):
+        await drive.sees("To do")
+        drive.app.perform("to_do")
+        await drive.sees("the link to 'Photos/' is paused")
+        await drive.press(*["down"] * sum(each.severity != "suggestion" for each in (await client.status()).problems))
+        await drive.sees("enter: Resume / End")
+        await drive.press("enter", *["down"] * (step == "End"), "enter")
+        await drive.sees("Photos/[b]passport.jpg (7 B, stored" if step == "Resume" else "will never work again")
+        assert [link.paused for link in await client.list_links()] == [True]
+        await drive.press("y")
+        await drive.sees("the link to Photos/")
+    assert [link.paused for link in await client.list_links()] == ([False] if step == "Resume" else [])
+
+
+async def test_each_change_of_files_names_the_link_that_it_pauses(own_world, tmp_path):
+    client = own_world.client
+    async with on(own_world, (80, 24)) as (drive, _):
+        bridge = drive.app.bridge
+
+        async def shared(key):
+            await client.store(key, b"shared")
+            await client.share_path(key, 3600)
+
+        await shared("renamed")
+        await bridge.files.move_or_copy({"new": ("renamed", ["renamed"])}, moves=True)
+        await drive.sees("Paused the link to renamed. Moved")
+        await client.share_path("new", 3600)
+        await bridge.steps.undo()
+        await drive.sees("Paused the link to new. Undid")
+        await shared("deleted")
+        await bridge.files.remove(["deleted"])
+        await drive.sees("Paused the link to deleted. Removed")
+        await shared("synced/gone")
+        await client.store("synced/stays", b"x")
+        (tmp_path / "stays").write_bytes(b"x")
+        await synchronise(bridge, FolderPair(str(tmp_path), "synced/"), SyncRequest("up", removes=True), {})
+        await drive.sees("Paused the link to synced/gone.")
 
 
 async def test_sharing_folders_names_missing_ones_and_an_address_that_ends_and_outlasts_an_escape(

@@ -203,7 +203,11 @@ async def test_a_link_in_a_synced_folder_works_only_for_what_was_shared(
         else:
             arguments = ["sh", "-ec", command.replace("later", "sleep 0.6")]
             await asyncio.to_thread(subprocess.run, arguments, cwd=tmp_path, check=True, umask=0o022)
-        assert (await world.run("sync", str(tmp_path), box, *options))[0] == 0
+        before = await world.client.list_paused_links()
+        code, output = await world.run("sync", str(tmp_path), box, *options)
+        assert code == 0
+        has_paused = len(await world.client.list_paused_links()) > len(before)
+        assert (f"paused the link to {box}/{path}" in output) == has_paused
 
     await change("mkdir b; echo shared > b/plan")
     link = (await world.client.share_path(f"{box}/{path}", 3600)).link

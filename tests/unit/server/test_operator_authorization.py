@@ -217,7 +217,7 @@ def test_every_request_of_operators_needs_a_known_permission():
         "announce_folder_move",
         "end_folder_move",
         "check_quota",
-        "pause_links",
+        *("pause_links", "list_paused_links"),
         *("store_file", "store_file_with", "describe_store", "store_files", "settle_store"),
         *("find_bases", "sign_versions", "store_delta", "store_files_delta"),
         *("compose_file", "copy_key", "copy_keys", "remove_keys", "mark_key_removed", "mend_file"),
