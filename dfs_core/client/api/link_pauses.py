@@ -21,6 +21,7 @@ from dfs_core.encoding.link_messages import LinkEntry
 from dfs_core.errors import DfsError
 from dfs_core.problems.advice import RESUME_LINK, with_advice
 from dfs_core.problems.name_lists import some_names
+from dfs_core.util.shield import shield
 
 ListPaused = Callable[[], Awaitable[Sequence[LinkEntry]]]
 
@@ -60,7 +61,21 @@ class _Watch:
     def __init__(self) -> None:
         self.paused_before: set[str] | None = None  # ids; None until they are known
         self.names: set[str] = set()  # of files and folders, as `_name` returns them
-        self.listing = asyncio.Lock()
+        self.listing: asyncio.Task[None] | None = None
+
+    async def list_once(self, list_paused: ListPaused) -> None:
+        """Set `paused_before`. Concurrent callers continue together, so that their moves still share a request."""
+        if self.listing is None or self.listing.done():  # an earlier one has failed
+            self.listing = asyncio.create_task(self._list(list_paused), name="paused links")
+        await shield(self.listing)
+
+    async def _list(self, list_paused: ListPaused) -> None:
+        try:
+            self.paused_before = {link.id for link in await list_paused()}
+        except DfsError as error:
+            if is_node_unreachable(error):  # the request itself would only wait for the same error
+                raise
+            self.paused_before = set()
 
     def newly_paused(self, paused: Iterable[LinkEntry]) -> list[LinkEntry]:
         """Return the links among `paused` that worked before, without those that only other clients have touched."""
@@ -104,6 +119,8 @@ async def reporting_paused_links(
         raise
     finally:
         _watch.reset(token)
+        if watch.listing is not None:
+            watch.listing.cancel()
         if watch.names and (links := watch.newly_paused(await _last_listing(list_paused, wait_s))):
             report(LinksPaused(links))
 
@@ -121,16 +138,5 @@ async def before_emptying(list_paused: ListPaused, paths: Iterable[str]) -> None
     if watch is None:
         return
     if watch.paused_before is None:
-        async with watch.listing:
-            if watch.paused_before is None:
-                watch.paused_before = await _first_listing(list_paused)
+        await watch.list_once(list_paused)
     watch.names.update(map(_name, paths))
-
-
-async def _first_listing(list_paused: ListPaused) -> set[str]:
-    try:
-        return {link.id for link in await list_paused()}
-    except DfsError as error:
-        if is_node_unreachable(error):  # the request itself would only wait for the same error
-            raise
-        return set()
