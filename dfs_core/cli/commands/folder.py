@@ -247,7 +247,12 @@ def pause(names: tuple[str, ...]) -> int:
 @folder.command()
 @click.argument("names", metavar="[FOLDER]...", nargs=-1, type=SYNCED)
 @click.option("--accept", is_flag=True, help="The change that FOLDER asks about was intended: sync it.")
-@click.option("--undo", is_flag=True, help="The change was an accident: copy the files back from the other side.")
+@click.option(
+    "--undo",
+    is_flag=True,
+    help="Undo the change that FOLDER asks about: copy lost files back from the other side, or delete here the files"
+    " of a new folder that were deleted or renamed in the cluster.",
+)
 @click.option("--delete", is_flag=True, help="The former name of --accept.")
 @click.option("--bring-back", is_flag=True, help="The former name of --undo.")
 def resume(names: tuple[str, ...], accept: bool, undo: bool, delete: bool, bring_back: bool) -> int:

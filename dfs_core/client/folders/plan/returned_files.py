@@ -1,7 +1,8 @@
-"""Hold the *returned* files of a new two-way sync: local files that equal the last version of their removed key.
+"""Hold the *returned* files of a new two-way sync: local files that equal any kept version of their removed key.
 
 They usually come from a backup that is older than the deletion or rename, and their upload would undo that on all
-machines. Only the first comparison looks for them. The sync base remembers them until the user answers or changes them.
+machines. Only the first sync looks for them; if it is interrupted, the next run still counts as the first. The sync
+base remembers them until the user answers or changes them.
 """
 
 from __future__ import annotations
@@ -92,7 +93,7 @@ class ReturnedFiles:
         if len(unknown) > _SINGLE_LOOKUPS_MAX:
             removed = await seen.cluster.removed_keys({step.pair.key for step in unknown})
             unknown = [step for step in unknown if step.pair.key in removed]
-        self._known |= {step.pair.key: step.pair for step in await _with_last_content(seen, unknown)}
+        self._known |= {step.pair.key: step.pair for step in await _with_kept_content(seen, unknown)}
         return set(self._known)
 
 
@@ -118,20 +119,20 @@ def _is_new_file(step: Step) -> bool:
     return not (has_journal or step.repository or "/.git/" in step.pair.key)
 
 
-async def _with_last_content(seen: Observation, steps: Sequence[Step]) -> list[Step]:
-    """Return the steps whose files have the content that their keys had when they were removed."""
-    last: dict[str, str] = {}
+async def _with_kept_content(seen: Observation, steps: Sequence[Step]) -> list[Step]:
+    """Return the steps whose files have the content of a version in the history of their keys."""
+    kept: dict[str, set[str]] = {}  # hashes by key
 
     async def fetch(step: Step) -> None:
         with contextlib.suppress(*PER_FILE_ERRORS):
-            entry = await seen.cluster.last_version(step.pair.key)
-            if entry is not None and entry.size == step.size and stat.S_ISLNK(entry.mode) == is_symlink(step):
-                last[step.pair.key] = entry.hash
+            versions = await seen.cluster.versions_of_size(step.pair.key, step.size)
+            if contents := {one.hash for one in versions if stat.S_ISLNK(one.mode) == is_symlink(step)}:
+                kept[step.pair.key] = contents
 
     await run_concurrently(as_async(steps), fetch, METADATA_OPS_IN_FLIGHT)
-    files = [(step, step.pair.found) for step in steps if step.pair.found and step.pair.key in last]
+    files = [(step, step.pair.found) for step in steps if step.pair.found and step.pair.key in kept]
     hashes = await hash_files([found for _, found in files], lambda problem: None)  # the upload reports the error
-    return [step for step, found in files if hashes.get(found.path) == last[step.pair.key]]
+    return [step for step, found in files if hashes.get(found.path) in kept[step.pair.key]]
 
 
 def _folders_of(seen: Observation, keys: set[str], steps: Sequence[Step]) -> set[str]:

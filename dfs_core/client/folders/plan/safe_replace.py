@@ -186,9 +186,7 @@ async def is_dispensable(
     is_superseded &= base is not None and (pair.entry is None or pair.entry.version >= base.version)
     if is_superseded and not await seen.cluster.has_unreadable_content():
         return True
-    versions = await seen.cluster.history(pair.key)
-    kept = [entry for entry in versions if not entry.removed and entry.version > after]
-    same = [entry for entry in kept if entry.size == pair.found.facts.st_size]
+    same = await seen.cluster.versions_of_size(pair.key, pair.found.facts.st_size, after)
     if unchanged and base is not None:
         same = [entry for entry in same if base.has_content_of(entry)]
     elif same:

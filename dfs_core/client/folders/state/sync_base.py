@@ -61,6 +61,7 @@ CREATE TABLE IF NOT EXISTS excluded (
 CREATE TABLE IF NOT EXISTS origins (key BLOB PRIMARY KEY, origin BLOB) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS removed (digest BLOB UNIQUE, version INTEGER, size INTEGER, mtime_ns INTEGER);
 CREATE TABLE IF NOT EXISTS returned (key BLOB PRIMARY KEY) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS first_sync (is_unfinished INTEGER PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS identity (id BLOB);
 CREATE TABLE IF NOT EXISTS mounts (path BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS sent (key BLOB PRIMARY KEY, size INTEGER, mtime_ns INTEGER, mode INTEGER) WITHOUT ROWID;
@@ -286,10 +287,18 @@ class SyncBase:
         self._state_file.write(("DELETE FROM reverted", [()]), ("INSERT INTO reverted VALUES (?, ?, ?)", rows))
 
     def is_new_to_two_way_sync(self) -> bool:
-        """Return whether no sync has used this base before this run, or only one-way syncs have."""
-        if not self.was_synced:
+        """Return whether no two-way sync has been finished with this base before this run."""
+        if not self.was_synced or self._has_rows("first_sync"):
             return True
         return not self._has_rows("agreed WHERE version > 0") and self._has_rows("agreed WHERE version < 0")
+
+    def begin_first_sync(self) -> None:
+        """Keep the base new until `end_first_sync`, since a kill would leave synced files without an entry."""
+        self._state_file.write(("INSERT OR IGNORE INTO first_sync VALUES (TRUE)", [()]))
+
+    def end_first_sync(self) -> None:
+        if self._has_rows("first_sync"):
+            self._state_file.write(("DELETE FROM first_sync", [()]))
 
     def returned_keys(self) -> set[str]:
         """Return the keys that `plan.returned_files` holds."""
