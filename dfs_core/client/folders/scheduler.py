@@ -193,6 +193,11 @@ class Scheduler:
                 self._changes.add_at(step.pair.key, self._began_s + waits[step.pair.key])
         return holding(steps, waits, HoldReason.CHANGING)
 
+    def waiting_uploads(self) -> list[Step]:
+        """Return the uploads that wait for a quota, or until their files are at rest."""
+        changing = {key: step for key, step in self._waiting.items() if step.action is SyncAction.STORE}
+        return list((self.over_quota | changing).values())
+
     def split(self, seen: Observation, steps: list[Step], read_only: Collection[str]) -> tuple[list[Step], list[Step]]:
         """Return the steps that the pass carries out itself, and the transfers that it passes to `start` at its end.
 

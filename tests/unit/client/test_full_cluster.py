@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client import MemberChange, Root, store_roots
+from dfs_core.client.folders.observe import new_files
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.encoding.control_messages import StoreFile, StoreFileWith
 from dfs_core.errors import NotEnoughCopies, Unconfirmed
@@ -117,6 +118,73 @@ async def test_removals_go_first_in_a_full_folder(world, folder, case, direction
             await synchronise(world, folder, direction, delete=True)
         stored = {Path(name).name for name in await world.names("k/")}
         assert stored == {*"pqr", *new}.symmetric_difference(waiting)
+
+
+GROWN = range(20_000, 26_000, 200)
+SMALL_CASES = {  # in bytes: the quota, the deleted files, the new ones, and the names of those that wait
+    "a tenth": (1, {"a": 90_000, "b": 179_999}, {"x": 100_000, "y": 200_000}, ["a", "x", "y"]),
+    "4 KiB": (1, {"a": 4196, "b": 24_097}, {"x": 100, "y": 20_000}, ["a", "x", "y"]),
+    "only the nearest": (1, {"a": 19_000, "d/b": 20_000, "c": 21_000}, {"x": 20_001}, ["b", "x"]),
+    "no empty file or ignore file": (1, {"a": 0, "d/.dfsignore": 9}, {"x": 10}, ["x"]),
+    "all removals together make room": (39_000, {"a": 21_000, "b": 21_001}, {"x": 19_400, "y": 19_401}, []),
+    "they do so for all but one": (39_000, {"a": 21_000, "b": 21_001}, {"x": 19_400, "y": 19_401, "z": 50_000}, ["z"]),
+    "another new file takes no predecessor": (20_100, {"a": 20_000}, {"x": 20_001, "y": 19_000}, ["y"]),
+    "room for one of two": (40_150, {"a": 20_000, "b": 20_000}, {"a2": 20_100, "b2": 20_100}, ["b", "b2"]),
+    "many files have grown": (
+        1,
+        {f"a{size}": size for size in GROWN},
+        {f"x{size}": size + 200 for size in GROWN},
+        [f"{name}{size}" for name in "ax" for size in GROWN],
+    ),
+}
+
+
+@pytest.mark.parametrize("direction", [UP, BOTH])
+async def test_a_small_refused_file_holds_one_removal_of_similar_size(world, tmp_path, monkeypatch, direction):
+    monkeypatch.setattr(new_files, "BATCH_FILES", 3)
+    for case, (quota, deleted, new, waiting) in SMALL_CASES.items():
+        folder = tmp_path / case
+        fill(folder, *"pqrstuvwPQRSTUVW")
+        for name, size in deleted.items():
+            write(folder / name, b"#" * size)
+        await synchronise(world, folder, direction)
+        await world.client.set_quota(world.key("k"), quota)
+        for name, size in new.items():
+            write(folder / name, os.urandom(size))
+        for name in deleted:
+            (folder / name).unlink()
+        for _ in range(2):
+            if waiting:
+                assert await refused_names(world, folder, direction) == waiting, case
+            else:
+                await synchronise(world, folder, direction, delete=True)
+            stored = {Path(name).name for name in await world.names("k/")}
+            assert stored - {*"pqrstuvwPQRSTUVW"} == set(new).symmetric_difference(waiting), case
+        await world.client.set_quota(world.key("k"), None)
+        await synchronise(world, folder, direction, delete=True)
+        assert await in_store(world) == on_disk(folder), case
+        await world.empty()
+
+
+async def test_a_synced_folder_keeps_the_old_name_of_a_letter_that_is_still_changing(world, folder, tmp_path):
+    machine = Machine(world, tmp_path / "list")
+    machine.add(folder)
+    fill(folder, "one", "two", "letter")
+    async with machine.running(lambda state: state.state == "same"):
+        await world.client.set_quota(world.key("k"), 1)
+        write(folder / "photo", os.urandom(100 * KIB))
+        await advance_until(machine.state, lambda state: state.state == "trouble")
+        with (folder / "letter").rename(folder / "final").open("a") as final:
+            for _ in range(10):
+                final.write("one more line")
+                final.flush()
+                await advance(0.5)
+        await advance(40)
+        assert (await in_store(world)).keys() == {"one", "two", "letter"}
+        assert any("letter stays in the cluster" in problem for problem in machine.state().problems)
+        await world.client.set_quota(world.key("k"), None)
+        await advance_until(machine.state, lambda state: state.state == "same")
+    assert await in_store(world) == on_disk(folder)
 
 
 async def test_a_full_folder_does_not_overrule_the_guard_and_gets_advice_for_this_machine(world, folder):

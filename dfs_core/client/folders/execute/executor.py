@@ -61,6 +61,7 @@ class Schedule(Protocol):
     def split(
         self, seen: Observation, steps: list[Step], read_only: Collection[str]
     ) -> tuple[list[Step], list[Step]]: ...
+    def waiting_uploads(self) -> list[Step]: ...
     def uploading(self, keys: Collection[str]) -> AbstractContextManager[dict[str, int]]: ...
     def wait_for_room(self, refused: Iterable[Step], removals: Iterable[Step]) -> None: ...
 
@@ -120,7 +121,7 @@ class Executor:
         downloads = Downloads(run, watcher.moved, await asyncio.to_thread(change_cases, run, steps))
         steps = await resolve_name_clashes(run, await delete_files(run, steps), planned)
         room = QuotaRoom(run)
-        steps = await room.make(steps, schedule.over_quota.values() if schedule is not None else ())
+        steps = await room.remove_early(steps, schedule.waiting_uploads() if schedule is not None else ())
         if schedule is not None:
             steps, later = schedule.split(run.seen, steps, self._readonly_keys)
             self._later += later
@@ -135,10 +136,10 @@ class Executor:
         removals = [step for step in steps if step.action is SyncAction.REMOVE]
         # After the uploads, a later pass would take the ignore file of a replaced directory for one deleted on purpose.
         await remove_keys(run, [step for step in removals if is_ignore_file(step.pair.key)])
-        over_quota = await self._upload(run, up, last=room.unlikely)
+        over_quota = await self._upload(run, up, last=room.expected_refusals)
         await in_batches(run, new.local, self._upload)
         removals = [step for step in removals if not is_ignore_file(step.pair.key)]
-        removals = self._allowed(room.allowed(removals, over_quota))
+        removals = self._allowed(room.release_removals(removals, over_quota))
         if not run.report.postpones_removals:
             await remove_keys(run, removals)
         await follow_directories(run, steps, renamed_folders(renamed))

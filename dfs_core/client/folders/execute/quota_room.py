@@ -1,19 +1,24 @@
 """Let the removals of a sync precede its uploads where a quota would refuse these.
 
 Removals usually come last, because a deleted file may live on, renamed and edited, in a new one. In a full folder, each
-would then wait for the other. So only the *predecessor* of a new file that still would not fit waits, and is reported.
-The history keeps all other files. A git repository keeps its own order, in which it is valid at every moment.
+would then wait for the other. The executor therefore calls `QuotaRoom` twice:
+
+1. Before the uploads, it predicts which of them will not fit even after the removals. It holds the removals of their
+   predecessors (`plan.predecessors`), and carries out all others. The history keeps those files.
+2. After the uploads, it releases the held removals whose new files were stored after all, and reports the rest.
+
+A git repository keeps its own order, in which it is valid at every moment.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.execute.delete_propagation import remove_keys
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.plan.losses import is_tidied_up
-from dfs_core.client.folders.plan.similar_files import predecessors
+from dfs_core.client.folders.plan.predecessors import Predecessors, find_predecessors
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.operations.quota_lookup import quotas_by_folder
 from dfs_core.client.tree import Problem
@@ -31,63 +36,95 @@ class QuotaRoom:
 
     def __init__(self, run: Execution) -> None:
         self._run = run
-        self.unlikely: OverQuota = {}  # the uploads that will probably not fit, even after all removals
-        self.held: list[Step] = []  # the removals that wait for them
+        self.expected_refusals: OverQuota = {}  # only a prediction, since the node admits some files beyond a quota
+        self._held_removals: list[Step] = []
 
-    async def make(self, steps: list[Step], refused_before: Iterable[Step] = ()) -> list[Step]:
+    async def remove_early(self, steps: list[Step], waiting_uploads: Iterable[Step] = ()) -> list[Step]:
         """Carry out the removals that need not wait, if a quota would refuse uploads. Return the remaining steps.
 
-        `refused_before` are the uploads outside this pass that wait for a quota.
+        `waiting_uploads` are those that a continuous sync leaves to a later pass.
         """
         run = self._run
         removals = [step for step in steps if step.action is SyncAction.REMOVE and not step.repository]
-        uploads = [*(step for step in steps if step.action is SyncAction.STORE), *refused_before]
+        uploads = [step for step in steps if step.action is SyncAction.STORE]
+        uploads += waiting_uploads
         if not removals or not uploads or run.report.postpones_removals:
             return steps
         quotas = await quotas_by_folder(run.client)
-        if not quotas or not _unfitting(quotas, uploads, [], {}):
+        if not quotas or _all_fit(quotas, uploads):
             return steps
-        before = predecessors(uploads, removals)
-        self.unlikely = _unfitting(quotas, uploads, removals, before)
-        self.held = _with_folders([before[key] for key in self.unlikely if key in before], removals)
-        await remove_keys(run, _without(removals, self.held))
-        run.refusals.quotas.clear()
+        predecessors = find_predecessors(uploads, removals)
+        self.expected_refusals = _predict_refusals(quotas, uploads, removals, predecessors)
+        if not self.expected_refusals and not any(step.action is SyncAction.STORE for step in steps):
+            return steps  # only a later pass needs the room, so the scheduler may still delay a removal
+        held = [removal for key, removal in predecessors.items() if key in self.expected_refusals]
+        self._held_removals = _with_folder_entries(held, removals)
+        await remove_keys(run, _without(removals, self._held_removals))
+        run.refusals.quotas.clear()  # their use is outdated now
         return _without(steps, removals)
 
-    def allowed(self, removals: list[Step], refused: OverQuota) -> list[Step]:
-        """Return those of `removals` and `held` that may follow the uploads, and report the others."""
-        run, removals = self._run, [*removals, *self.held]
-        stored = run.recorder.transferred() if self.unlikely else set()
-        absent = {key: one for key, one in self.unlikely.items() if key not in stored} | refused
-        candidates = [step for step in removals if absent and not is_tidied_up(run.seen, step)]
-        before = predecessors([upload for upload, _ in absent.values()], candidates)
-        for key, removal in before.items():
-            report_old_name(run, removal, key, absent[key][1])
-        return _without(removals, _with_folders([*before.values()], removals))
+    def release_removals(self, removals: list[Step], refused: OverQuota) -> list[Step]:
+        """Return those of `removals` and of the held ones that may follow the uploads, and report the others."""
+        run = self._run
+        removals = [*removals, *self._held_removals]
+        stored = run.recorder.transferred() if self.expected_refusals else set()
+        unstored = {key: one for key, one in self.expected_refusals.items() if key not in stored}
+        unstored |= refused
+        if not unstored:
+            return removals
+        uploads = [upload for upload, _ in unstored.values()]
+        predecessors = find_predecessors(uploads, (step for step in removals if not is_tidied_up(run.seen, step)))
+        for key, removal in sorted(predecessors.items()):
+            _, refusal = unstored[key]
+            report_old_name(run, removal, key, refusal)
+        return _without(removals, _with_folder_entries(list(predecessors.values()), removals))
 
 
-def _unfitting(
-    quotas: Quotas, uploads: Sequence[Step], removals: Sequence[Step], before: Mapping[str, Step]
+def _all_fit(quotas: Quotas, uploads: Iterable[Step]) -> bool:
+    growth = Growth(quotas)
+    for upload in uploads:
+        growth.add(upload.pair.key, _growth(upload))
+    return growth.refusal() is None
+
+
+def _predict_refusals(
+    quotas: Quotas, uploads: Sequence[Step], removals: Sequence[Step], predecessors: Predecessors
 ) -> OverQuota:
-    """Return the uploads that do not fit after `removals`. A predecessor makes room only for its new file."""
-    total, unfitting = Growth(quotas), OverQuota()
-    for step in _without(removals, before.values()):
-        total.add(step.pair.key, -step.size)
+    """Return the uploads that do not fit, if all `removals` come first except those of their own predecessors.
+
+    The prediction starts with every step carried out. While a folder is above its quota, it then takes back the upload
+    that has added the most, together with the removal of its predecessor.
+    """
+    total = Growth(quotas)
+    for removal in removals:
+        total.add(removal.pair.key, -removal.size)
+    for upload in uploads:
+        total.add(upload.pair.key, _growth(upload))
 
     def net_growth(upload: Step) -> int:
-        return _growth(upload) - (before[upload.pair.key].size if upload.pair.key in before else 0)
+        predecessor = predecessors.get(upload.pair.key)
+        return _growth(upload) - (predecessor.size if predecessor else 0)
 
-    for step in sorted(uploads, key=net_growth):
-        key, own = step.pair.key, Growth(quotas)
-        old_key, old_size = (before[key].pair.key, before[key].size) if key in before else (key, 0)
-        own.add(key, _growth(step))
-        total.add(old_key, -old_size)
-        if refusal := own.refusal(total.by_folder):
-            unfitting[key] = step, refusal
-            total.add(old_key, old_size)
-        else:
-            total.add(key, _growth(step))
-    return unfitting
+    refusals: OverQuota = {}
+    accepted = sorted(uploads, key=net_growth)
+    while True:
+        for upload in reversed(accepted):
+            key = upload.pair.key
+            total.add(key, -_growth(upload))
+            own = Growth(quotas)
+            own.add(key, _growth(upload))
+            refusal = own.refusal(total.by_folder)
+            if refusal is None:
+                total.add(key, _growth(upload))
+                continue
+            refusals[key] = upload, refusal
+            if predecessor := predecessors.get(key):
+                total.add(predecessor.pair.key, predecessor.size)
+        # A predecessor that stays may have taken the room of an upload that was accepted earlier in this round.
+        remaining = [upload for upload in accepted if upload.pair.key not in refusals]
+        if len(remaining) == len(accepted):
+            return refusals
+        accepted = remaining
 
 
 def _growth(upload: Step) -> int:
@@ -100,7 +137,7 @@ def _without(steps: Iterable[Step], others: Iterable[Step]) -> list[Step]:
     return [step for step in steps if step.pair.key not in keys]
 
 
-def _with_folders(held: list[Step], removals: Iterable[Step]) -> list[Step]:
+def _with_folder_entries(held: list[Step], removals: Iterable[Step]) -> list[Step]:
     """Return the `held` removals, and those of the folder entries above them."""
     folders = {folder_key(above) for step in held for above in folders_above(step.pair.key)}
     return [*held, *(step for step in removals if step.pair.key in folders)]
