@@ -330,9 +330,14 @@ def response_overrides(query: Mapping[str, str]) -> dict[str, str]:
 # -- conditions
 
 
+def etags_in(header: str) -> set[str]:
+    """Return the ETags in the value of If-Match or If-None-Match, without their quotes."""
+    return {one.strip().removeprefix("W/").strip('"') for one in header.split(",")}
+
+
 def matches(wanted: str, etag: str) -> bool:
     """Return whether the If-Match or If-None-Match value `wanted` matches `etag`."""
-    tags = {one.strip().removeprefix("W/").strip('"') for one in wanted.split(",")}
+    tags = etags_in(wanted)
     return "*" in tags or etag.strip('"') in tags
 
 

@@ -352,15 +352,15 @@ class Objects:
 
     # -- writing
 
-    async def put(self, request: S3Request, more: Mapping[str, str] | None = None) -> S3Response:
-        """Handle PutObject (PUT /bucket/key). `more` are attributes for which S3 has no header."""
+    async def put(self, request: S3Request, more: Mapping[str, str] | None = None, *, mode: int = 0) -> S3Response:
+        """Handle PutObject (PUT /bucket/key). S3 has no headers for the attributes in `more`, nor for `mode`."""
         metadata.check_supported(request.headers)
         bucket = await self._buckets.get(request.bucket)
         attributes = bucket.defaults | metadata.attributes_of(request.headers) | dict(more or {})
         lock = permitted_lock(request, bucket)
         if 0 <= request.body.size <= metadata.MD5_BYTES_MAX:  # compute the MD5 even if the client sent none
             request.body.add_digest("md5")
-        stored = await self.store(request, bucket, new_key(bucket.name, request.key), attributes, lock=lock)
+        stored = await self.store(request, bucket, new_key(bucket.name, request.key), attributes, lock=lock, mode=mode)
         headers = {"etag": f'"{attributes.get("etag") or metadata.opaque_etag(stored.hash)}"'}
         checksum_values = {name: value for name, value in attributes.items() if name in checksums.HEADERS}
         headers |= (
@@ -378,6 +378,7 @@ class Objects:
         attributes: dict[str, str],
         *,
         lock: VersionLock | None = None,
+        mode: int = 0,
         on_block: Callable[[bytes], None] = lambda _: None,
     ) -> FileStored:
         """Store the request body under the dfs key `key`, and call `on_block` with each block.
@@ -385,6 +386,8 @@ class Objects:
         Once the body has been read, its ETag and checksum are added to `attributes`.
         """
         body = request.body
+        if request.key.endswith("/"):
+            mode = _FOLDER_MODE
 
         async def blocks() -> AsyncIterator[bytes]:
             async for block in body:
@@ -403,7 +406,7 @@ class Objects:
                 return await self._client.store(
                     key,
                     data,
-                    mode=_FOLDER_MODE if request.key.endswith("/") else 0,
+                    mode=mode,
                     mtime_ns=metadata.mtime_of(attributes),
                     attributes=attributes,
                     expects=expects,
@@ -417,7 +420,7 @@ class Objects:
                     sent,
                     key,
                     size=body.size,
-                    mode=_FOLDER_MODE if request.key.endswith("/") else 0,
+                    mode=mode,
                     mtime_ns=metadata.mtime_of(attributes),
                     attributes=attributes,
                     expects=expects,

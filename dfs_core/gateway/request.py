@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
 from dfs_core.client import (
+    AccessEntry,
     BucketScope,
     ChunksCondemned,
     Client,
@@ -123,7 +124,7 @@ class GrantedAccess(NamedTuple):
     policies: tuple[KeyPolicy, ...] = ()
 
 
-def prefixes_in(access: Access, bucket: str) -> list[str]:
+def prefixes_in(access: Access | AccessEntry, bucket: str) -> list[str]:
     """Return the prefixes that an access key may use in `bucket`: [""] for the whole bucket, and [] for nothing."""
     if access.buckets:
         return [each.prefix for each in access.buckets if each.bucket == bucket]

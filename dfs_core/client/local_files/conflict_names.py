@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import platform
 import re
 import time
@@ -35,10 +34,14 @@ def rename_to_conflict_copy(path: Path, folder: Path | None = None) -> Path:
     raise AssertionError("numbered() never ends")
 
 
-def conflict_name(name: str) -> str:
-    """Return the name for a conflict copy: "letter.txt" gives "letter.conflict-20261224-180000-laptop.txt"."""
-    machine = re.sub(r"[^A-Za-z0-9-]", "-", platform.node().partition(".")[0])[:_MACHINE_CHARACTERS_MAX]
+def conflict_name(name: str, machine: str = "") -> str:
+    """Return the name for a conflict copy: "letter.txt" gives "letter.conflict-20261224-180000-laptop.txt".
+
+    `machine` is where the copy was written, by default this one.
+    """
+    machine = re.sub(r"[^A-Za-z0-9-]", "-", machine or platform.node().partition(".")[0])[:_MACHINE_CHARACTERS_MAX]
     mark = f"{CONFLICT_MARK}{time.strftime('%Y%m%d-%H%M%S')}{f'-{machine}' if machine else ''}"
     stem, ending = Path(name).stem, Path(name).suffix
-    stem_bytes_max = _NAME_BYTES_MAX - len(mark) - len(os.fsencode(ending)) - len("-99")
-    return f"{os.fsdecode(os.fsencode(stem)[:stem_bytes_max])}{mark}{ending}"
+    while stem and len(f"{stem}{mark}-99{ending}".encode(errors="surrogateescape")) > _NAME_BYTES_MAX:
+        stem = stem[:-1]
+    return f"{stem}{mark}{ending}"

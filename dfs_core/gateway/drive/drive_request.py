@@ -8,31 +8,32 @@ from collections.abc import Callable
 from aiohttp import web
 
 from dfs_core.client.filename_key_mapping import to_nfc
-from dfs_core.gateway.body import Body
+from dfs_core.gateway.body import Body, Content
 from dfs_core.gateway.drive import dav_xml
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Files, Item
-from dfs_core.gateway.drive.if_header import Alternative, parse_if
+from dfs_core.gateway.drive.if_header import Alternative, Term, parse_if
 from dfs_core.gateway.drive.lock_tokens import adopted_lock
 from dfs_core.gateway.drive.locks import Lock, Locks
+from dfs_core.gateway.drive.login import PAGE_HEADER
 from dfs_core.gateway.drive.paths import path_of
 from dfs_core.gateway.drive.thumbnails import Thumbnails
-from dfs_core.gateway.drive.unfilled_files import unfilled_item
-from dfs_core.gateway.metadata import etag_of, matches
+from dfs_core.gateway.drive.unfilled_files import UnfilledFiles, unfilled_item
+from dfs_core.gateway.metadata import etag_of, etags_in, matches
 from dfs_core.gateway.server import RequestContent
 
 READ_HEADERS = ("range", "if-range", "if-match", "if-none-match")
 
 
-class _CheckedContent(RequestContent):
+class _CheckedContent:
     """A body that calls `at_end` after its last byte, which is just before an upload is committed."""
 
-    def __init__(self, request: web.BaseRequest, at_end: Callable[[], None]) -> None:
-        super().__init__(request)
+    def __init__(self, content: Content, at_end: Callable[[], None]) -> None:
+        self._content = content
         self._at_end = at_end
 
     async def readany(self) -> bytes:
-        if not (block := await super().readany()):
+        if not (block := await self._content.readany()):
             self._at_end()
         return block
 
@@ -43,6 +44,7 @@ class DriveRequest:
         http: web.BaseRequest,
         files: Files,
         locks: Locks,
+        unfilled: UnfilledFiles,
         thumbnails: Thumbnails | None = None,
         *,
         url: str = "",
@@ -54,6 +56,8 @@ class DriveRequest:
         """
         self.http, self.headers, self.files, self.locks = http, http.headers, files, locks
         self.permissions, self.user = files.permissions, files.permissions.access.name
+        self.unfilled = unfilled
+        self.content: Content = RequestContent(http)
         self.thumbnails = thumbnails or Thumbnails(enabled=False)
         url = url or http.raw_path.partition("?")[0]
         self._base = f"{base}/" if base else ""
@@ -71,7 +75,7 @@ class DriveRequest:
         if known := self.locks.find(token):
             if known.user == self.user:
                 self.submitted.append(known)
-        elif not self.locks.has_ended(token) and (adopted := adopted_lock(token, path, self.permissions.access)):
+        elif adopted := adopted_lock(token, path, self.permissions.access):
             self.submitted.append(adopted)
 
     def held_locks(self, path: str) -> list[Lock]:
@@ -95,7 +99,7 @@ class DriveRequest:
         headers = self.passed("content-length", "transfer-encoding", "content-md5")
         if "content-length" not in headers and (length := self.headers.get("x-expected-entity-length")):
             headers["content-length"] = length  # Finder ends a cancelled chunked body as if it were complete
-        return Body(_CheckedContent(self.http, at_end), headers)
+        return Body(_CheckedContent(self.content, at_end), headers)
 
     async def document(self) -> bytes:
         """Return the XML body. Raises DriveError if it is too large, without reading it if its length is declared."""
@@ -120,28 +124,36 @@ class DriveRequest:
         """
         if self._names_folder:
             return await self.files.folder(self.path)
-        return await self.files.find(self.path, small=small) or (self.unfilled_file() if unfilled else None)
+        return await self.files.find(self.path, small=small) or (await self.unfilled_file() if unfilled else None)
 
     async def existing(self, *, small: bool = False, unfilled: bool = False) -> Item:
         if (item := await self.find(small=small, unfilled=unfilled)) is None:
             raise DriveError(404)
         return item
 
-    def unfilled_file(self) -> Item | None:
-        """Return this key's unfilled file at the path, which this drive or an adopted token may know."""
-        if known := self.locks.unfilled.find(self.path, self.user):
-            return known
+    async def unfilled_file(self) -> Item | None:
+        """Return this key's unfilled file at the path. A token stands in for a record that is gone."""
+        if recorded := await self.unfilled.find(self.user, self.path):
+            return recorded
         for lock in self.submitted:
-            if lock.is_adopted and lock.unfilled_s and lock.path == to_nfc(self.path):
+            if lock.unfilled_s and lock.path == to_nfc(self.path):
                 return unfilled_item(self.path, lock.unfilled_s)
         return None
 
     @property
+    def is_from_page(self) -> bool:
+        return PAGE_HEADER in self.headers
+
+    @property
     def tests_etag(self) -> bool:
         """Whether the request has a condition on the ETag of its own file."""
-        own = (each for each in self._alternatives if self._is_own(each))
-        in_if = any(term.etag for each in own for term in each.terms)
-        return in_if or self.if_match is not None or "if-none-match" in self.headers
+        return bool(self._etag_terms()) or self.if_match is not None or "if-none-match" in self.headers
+
+    @property
+    def expected_etags(self) -> set[str]:
+        """The ETags, without quotes, that the request expects its own file to have."""
+        lists = [term.etag for term in self._etag_terms() if not term.is_negated]
+        return etags_in(",".join([self.if_match or "", *lists])) - {"", "*"}
 
     async def check(self, item: Item | None, *changed: str) -> None:
         """Raise DriveError unless the conditions hold, and the request has the tokens for the paths `changed`.
@@ -154,9 +166,12 @@ class DriveRequest:
         if none_match and item and not item.is_unfilled and _has_etag(item, none_match):
             raise DriveError(412)
         if self._alternatives and not any([await self._holds(each, item) for each in self._alternatives]):
-            raise DriveError(412, "The file has changed, or its lock has ended. Nothing was changed.")
+            raise DriveError(412, "The file has changed, or the lock token is not valid. Nothing was changed.")
         for path in changed:
             self.locks.check(path, self.submitted, below=True)
+
+    def _etag_terms(self) -> list[Term]:
+        return [term for each in self._alternatives if self._is_own(each) for term in each.terms if term.etag]
 
     def _is_own(self, alternative: Alternative) -> bool:
         return to_nfc(alternative.path) == to_nfc(self.path)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -44,7 +44,7 @@ _METADATA = "._"  # Finder stores such a file between emptying a document and up
 _OVERTAKEN_OR_FULL = (NotFound, Refused, VersionChanged, NotEnoughCopies, StoreFull)
 
 
-async def merge_backup(files: Files, backup: KeyEntry, awaits_content: Callable[[str], bool]) -> bool:
+async def merge_backup(files: Files, backup: KeyEntry, awaits_content: Callable[[str], Awaitable[bool]]) -> bool:
     """Merge `backup` into its document, and return True. Returns False if it is an ordinary file to delete.
 
     The caller has authorized the deletion of `backup`. `awaits_content(path)` returns whether the sender has begun to
@@ -55,7 +55,7 @@ async def merge_backup(files: Files, backup: KeyEntry, awaits_content: Callable[
         return False
     document = await files.file(origin)
     saved = document.entry if document else None
-    if awaits_content(origin) and not (saved and saved.size):
+    if not (saved and saved.size) and await awaits_content(origin):
         return await _move_back(files, backup, origin, saved.version if saved else 0)
     if saved is None:
         return False

@@ -32,6 +32,10 @@ class DriveError(Exception):
         super().__init__(self.text)
 
 
+def is_failed_condition(error: Exception) -> bool:
+    return isinstance(error, DriveError | S3Error | DfsError) and drive_error(error).status == 412
+
+
 def drive_error(error: DriveError | S3Error | DfsError) -> DriveError:
     """Convert an error of the S3 layer or of the cluster."""
     if isinstance(error, DriveError):

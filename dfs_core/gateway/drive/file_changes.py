@@ -30,12 +30,16 @@ _SAVE_FOLDER_KEYS_MAX = 8  # a larger folder is not an editor's temporary one
 _HAS_QUOTA = "This folder or one inside it has a quota, so only the person who runs dfs can rename or move it."
 
 
+async def _awaits_nothing(_path: str) -> bool:
+    return False
+
+
 class FileChanges:
     def __init__(
         self,
         files: Files,
         check: Callable[[], Awaitable[None]],
-        awaits_content: Callable[[str], bool] = lambda _: False,
+        awaits_content: Callable[[str], Awaitable[bool]] = _awaits_nothing,
     ) -> None:
         """`check` is called once a change is authorized, and may refuse it because of a lock or a condition.
 
@@ -90,9 +94,10 @@ class FileChanges:
         async with self._keeping_parent(item, is_needed=move and parent_of(item.path) != parent_of(target)):
             if item.entry:
                 pairs, version, may_replace = [Pair(item.path, target)], item.entry.version, [target] * overwrite
-                await self._execute(
-                    await plan_transfer(self._client, pairs, move=move, version=version, may_replace=may_replace)
-                )
+                plan = await plan_transfer(self._client, pairs, move=move, version=version, may_replace=may_replace)
+                if is_atomic:
+                    await self._check()  # the plan may have found a newer version than a condition on the target names
+                await self._execute(plan)
                 return
             async with transfer_folder(self._client, item.path, target, move=move):
                 with _in_steps("moved" if move else "copied"):

@@ -27,6 +27,7 @@ from dfs_core.gateway.drive.locks import Locks
 from dfs_core.gateway.drive.paths import name_of, parent_of, path_of
 from dfs_core.gateway.drive.responses import json_reply, reply, send_file
 from dfs_core.gateway.drive.thumbnails import Thumbnails
+from dfs_core.gateway.drive.unfilled_files import UnfilledFiles
 from dfs_core.gateway.drive_links import url_of_link as url_of_link  # 0.13.0 has it here
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.http_sender import sender_of
@@ -95,7 +96,9 @@ class LinkVisits:
         path = link.path.removesuffix("/")
         if url != "/" and path_of(url).partition("/")[0] != name_of(path):
             raise DriveError(404)
-        request = DriveRequest(http, files, Locks(), self._thumbnails, url=url, base=parent_of(path))
+        request = DriveRequest(
+            http, files, Locks(), UnfilledFiles(self._client), self._thumbnails, url=url, base=parent_of(path)
+        )
         watching = asyncio.create_task(self._abort_at_end(http, link))
         try:
             return await handler(request)

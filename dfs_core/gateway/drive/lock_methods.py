@@ -7,7 +7,7 @@ from functools import partial
 
 from aiohttp import web
 
-from dfs_core.gateway.drive import dav_xml, locks
+from dfs_core.gateway.drive import dav_xml
 from dfs_core.gateway.drive.drive_request import DriveRequest, unchanged
 from dfs_core.gateway.drive.editor_saves import return_last_content, save_of
 from dfs_core.gateway.drive.errors import DriveError
@@ -25,7 +25,7 @@ async def lock(request: DriveRequest, failed_uploads: FailedUploads) -> web.Stre
         "PUT", found.key if found else request.path, None if is_stored else unchanged(None)
     )
     if not data:
-        return _refresh(request, found)
+        return await _refresh(request, found)
     is_shared, owner_xml = dav_xml.read_lockinfo(data)
     item = found or await _new_file(request)
     await request.check(found, *([] if found else [item.path]))
@@ -40,8 +40,11 @@ async def lock(request: DriveRequest, failed_uploads: FailedUploads) -> web.Stre
     )
     request.locks.add(new)
     try:
-        _keep_if_unfilled(request, item)
-    except DriveError:
+        if not found:
+            await request.unfilled.add(request.user, item)
+        elif found.is_unfilled:
+            await request.unfilled.keep(request.user, item)
+    except BaseException:
         request.locks.end(new)
         raise
     if item.entry:
@@ -55,6 +58,8 @@ async def unlock(request: DriveRequest) -> web.StreamResponse:
     for held in request.held_locks(request.path):
         if held.token == token:
             request.locks.end(held)
+            if held.unfilled_s and not any(each.path == held.path for each in request.locks.on(held.path)):
+                await request.unfilled.end(request.user, held.path)
             return reply(204)
     raise DriveError(409, "This access key holds no such lock.")
 
@@ -63,14 +68,10 @@ async def _new_file(request: DriveRequest) -> Item:
     return unfilled_item(await request.files.new_path(request.path), int(time.time()))
 
 
-def _refresh(request: DriveRequest, item: Item | None) -> web.StreamResponse:
+async def _refresh(request: DriveRequest, item: Item | None) -> web.StreamResponse:
     for held in request.held_locks(request.path):
         request.locks.renew(held)
-        _keep_if_unfilled(request, item)
+        if item and item.is_unfilled:
+            await request.unfilled.keep(request.user, item)
         return reply(200, dav_xml.lock_document(held), XML)
-    raise DriveError(412, "The lock has ended.")
-
-
-def _keep_if_unfilled(request: DriveRequest, item: Item | None) -> None:
-    if item and item.is_unfilled:
-        request.locks.unfilled.keep(item, request.user, locks.LOCK_S)
+    raise DriveError(412, "This access key holds no such lock.")

@@ -40,7 +40,7 @@ def adopted_lock(token: str, path: str, access: Access) -> Lock | None:
     if not hmac.compare_digest(token, _signed(found["fields"], root, access)):
         return None
     unfilled_s = int(found["unfilled_s"], 16)
-    return Lock(to_nfc(root), access.name, is_deep, bool(kind & _SHARED), "", token, unfilled_s, is_adopted=True)
+    return Lock(to_nfc(root), access.name, is_deep, bool(kind & _SHARED), "", token, unfilled_s)
 
 
 def _signed(fields: str, path: str, access: Access) -> str:

@@ -1,8 +1,8 @@
 """WebDAV's write locks. They are kept in memory, so they bind only the clients of this process.
 
 A token stays valid without its entry here: after a restart, at another drive, or once the lock has timed out. A request
-then adopts the lock from the token (`lock_tokens.py`). An adopted lock binds nobody until its client renews it. Only
-UNLOCK, or removing the locked path, ends a token.
+then adopts the lock from the token (`lock_tokens.py`). An adopted lock binds nobody until its client renews it. A
+token never ends, not even with UNLOCK: davfs2 presents those of a renamed folder again when the old names are reused.
 
 A lock belongs to the access key that took it; its token is useless to another key. Callers authorize a request before
 they check its locks, or a refusal would reveal the files that other keys have open.
@@ -12,17 +12,15 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from dfs_core.client.filename_key_mapping import folders_above, is_below, to_nfc
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.paths import is_within
-from dfs_core.gateway.drive.unfilled_files import UnfilledFiles
 
 LOCK_S = 600  # Office needs at least three minutes
 PER_KEY_MAX = 1000
-_ENDED_MAX = 10_000
 
 
 @dataclass
@@ -36,7 +34,6 @@ class Lock:
     owner_xml: str
     token: str
     unfilled_s: int  # the date of the unfilled file that was locked, or 0 for a stored file or folder
-    is_adopted: bool = False
     ends: float = 0.0
 
     def covers(self, path: str) -> bool:
@@ -47,9 +44,7 @@ class Locks:
     def __init__(self) -> None:
         self._by_path: dict[str, list[Lock]] = {}
         self._by_token: dict[str, Lock] = {}
-        self._ended: dict[str, None] = {}  # the latest tokens that have ended, oldest first
         self._timeouts: dict[str, asyncio.Task[None]] = {}  # by token
-        self.unfilled = UnfilledFiles()
 
     def on(self, path: str, *, below: bool = False) -> list[Lock]:
         """Return the locks that cover `path`. With `below`, add those on paths below it."""
@@ -66,9 +61,6 @@ class Locks:
         """Return the lock of `token`, or None if it does not bind."""
         lock = self._by_token.get(token)
         return lock if lock and lock.ends > time.monotonic() else None
-
-    def has_ended(self, token: str) -> bool:
-        return token in self._ended
 
     def check(self, path: str, submitted: Sequence[Lock], *, below: bool = False) -> None:
         """Raise DriveError unless each locked path has a `submitted` lock. One of several shared locks is enough."""
@@ -116,24 +108,16 @@ class Locks:
             task.cancel()
 
     def end(self, lock: Lock) -> None:
-        """End a lock and its token. An unfilled file ends with its last lock."""
+        """Let a lock stop binding."""
         self._remove(lock)
         if waiting := self._timeouts.get(lock.token):
             waiting.cancel()
-        self._ended[lock.token] = None
-        if len(self._ended) > _ENDED_MAX:
-            del self._ended[next(iter(self._ended))]
-        if not any(each.path == lock.path for each in self.on(lock.path)):
-            self.unfilled.remove(lock.path)
-            if lock.is_adopted and lock.unfilled_s:
-                self.unfilled.remove_of(lock.user, lock.path)
 
-    def forget(self, path: str, submitted: Iterable[Lock]) -> None:
-        """End the locks and unfilled files on and below a path that is gone, including the `submitted` locks."""
-        for lock in [*self.on(path, below=True), *submitted]:
+    def end_within(self, path: str) -> None:
+        """End the locks on and below a path that is gone."""
+        for lock in self.on(path, below=True):
             if is_within(lock.path, path):
                 self.end(lock)
-        self.unfilled.remove_within(path)
 
     def _remove(self, lock: Lock) -> None:
         self._by_token.pop(lock.token, None)

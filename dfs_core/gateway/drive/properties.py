@@ -13,12 +13,10 @@ from dfs_core.gateway.drive.dav_xml import DAV
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import PROPERTIES, Item
-from dfs_core.gateway.drive.locks import LOCK_S
 from dfs_core.gateway.drive.permissions import is_allowed
 from dfs_core.gateway.drive.responses import XML, http_date, reply, send_texts
 from dfs_core.gateway.drive.space import SpaceCache
 from dfs_core.gateway.drive.unfilled_files import unfilled_item
-from dfs_core.gateway.drive.unfilled_records import delete_records, read_records
 from dfs_core.gateway.metadata import META
 
 _SPACE = ("quota-available-bytes", "quota-used-bytes")
@@ -60,14 +58,13 @@ async def propfind(request: DriveRequest, space: SpaceCache) -> web.StreamRespon
 
 
 async def _members(request: DriveRequest, folder: str) -> AsyncIterator[list[Item]]:
-    recorded = await read_records(request.files, request.user, folder)
-    unfilled = recorded | request.locks.unfilled.in_folder(folder, request.user)
+    unfilled = await request.unfilled.in_folder(request.user, folder)
     async for page in request.files.children(folder):
         for item in page if unfilled else ():
-            unfilled.pop(to_nfc(item.path), None)
+            if unfilled.pop(to_nfc(item.path), None):  # somebody else has filled it
+                await request.unfilled.end(request.user, item.path)
         yield page
     yield [*unfilled.values()]
-    await delete_records(request.files.client, request.user, recorded.keys() - unfilled.keys())
 
 
 async def proppatch(request: DriveRequest) -> web.StreamResponse:
@@ -98,8 +95,7 @@ async def proppatch(request: DriveRequest) -> web.StreamResponse:
     if len(attributes[PROPERTIES].encode()) > dav_xml.PROPERTIES_BYTES_MAX:
         failed = dict.fromkeys(tags, 507)
     if item.is_unfilled and not failed:
-        changed = unfilled_item(item.path, item.date_s, {PROPERTIES: attributes[PROPERTIES]} if custom else {})
-        request.locks.unfilled.keep(changed, request.user, LOCK_S)
+        await request.unfilled.keep(request.user, unfilled_item(item.path, item.date_s, attributes[PROPERTIES]))
     elif item.entry and not failed:
         await request.files.change(item.entry, attributes)
     by_status: dict[int, list[str]] = {}

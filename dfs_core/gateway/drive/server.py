@@ -36,7 +36,7 @@ from dfs_core.gateway.drive.permissions import Permissions
 from dfs_core.gateway.drive.responses import ALLOW, XML, reply
 from dfs_core.gateway.drive.space import SpaceCache
 from dfs_core.gateway.drive.thumbnails import Thumbnails
-from dfs_core.gateway.drive.unfilled_records import write_records
+from dfs_core.gateway.drive.unfilled_files import UnfilledFiles
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.http_sender import sender_of
 from dfs_core.gateway.quotas import disclose
@@ -90,6 +90,7 @@ class Drive:
         """`url` is the public address, without which members cannot create links."""
         self._client, self._dispatcher, self._logins = client, S3Dispatcher(client), login.Logins(client)
         self._locks, self._static = Locks(), page_files.StaticFiles()
+        self._unfilled = UnfilledFiles(client)
         self._in_flight, self._failed_uploads = 0, FailedUploads()
         self._thumbnails = Thumbnails(enabled=thumbnails)
         self._routes = (
@@ -169,11 +170,10 @@ class Drive:
             raise DriveError(405, "The drive does not support this method.", ALLOW)
         files = Files(self._client, self._dispatcher, permissions)
         try:
-            answer = await handler(DriveRequest(request, files, self._locks, self._thumbnails))
+            answer = await handler(DriveRequest(request, files, self._locks, self._unfilled, self._thumbnails))
         except QuotaExceeded as error:
             await disclose(error, permissions.may_list_folder)
             raise
-        await write_records(self._client, self._locks.unfilled)
         login.renew_cookie(request, answer, key)
         return answer
 

@@ -1,97 +1,162 @@
 """The unfilled files: names that a LOCK has reserved, and that no upload has filled yet.
 
-RFC 4918 lets a server store an empty file for such a LOCK (section 7.3), or keep a "lock-null resource" that ends with
-its lock (appendix D). A stored file would pass for an upload if the real one fails, and davfs2 renames it over a
-document before it uploads. So an unfilled file is no version, and exists only for the WebDAV requests of its own access
-key. These see the empty file of section 7.3. Other drives know it from its token, and from `unfilled_records.py`.
+RFC 4918 lets a server store an empty file for such a LOCK (section 7.3), or keep a "lock-null resource" (appendix D).
+A stored file would pass for an upload if the real one fails, and davfs2 renames it over a document before it uploads.
+So an unfilled file is no version, and exists only for the WebDAV requests of its own access key. These see the empty
+file of section 7.3. A stored file or folder of the same name hides it.
 
 It is sent without an ETag. Otherwise davfs2 would see a conflict, and discard its upload, when the document's last
-content returns to the name (`editor_saves.py`). A stored file or folder of the same name hides it.
+content returns to the name (`editor_saves.py`).
+
+davfs2 also discards a new file that a listing lacks. So an unfilled file outlasts its lock, and is recorded in a hidden
+key, where every drive finds it, also after a restart.
 """
 
 from __future__ import annotations
 
+import hashlib
 import time
-from typing import NamedTuple
+from collections.abc import Iterable
+from contextlib import suppress
 
-from dfs_core.client import KeyEntry
+from dfs_core.client import Client, DfsError, KeyEntry, KeyNotFound, NotEnoughCopies, StoreFull
 from dfs_core.client.filename_key_mapping import to_nfc
+from dfs_core.gateway.drive import locks
 from dfs_core.gateway.drive.errors import DriveError
-from dfs_core.gateway.drive.files import Item
-from dfs_core.gateway.drive.paths import is_within, parent_of
+from dfs_core.gateway.drive.files import PROPERTIES, Item, properties_of
+from dfs_core.gateway.drive.paths import is_within, name_of, parent_of
+from dfs_core.gateway.key_mapping import UPLOADS
+from dfs_core.gateway.request import page_of
 
 PER_KEY_MAX = 2000
-MOVED_S = 3600  # davfs2 does not lock the files of a renamed folder again, and may have many to upload
+UNFILLED_S = 7 * 86400  # a laptop may sleep between its LOCK and its upload
 _EMPTY_MD5 = "d41d8cd98f00b204e9800998ecf8427e"
+_RECORDS = f"{UPLOADS}/~unfilled-"
+# The attributes of a record. Drives of 0.15.0 write no folder, but their records end within an hour.
+_FOLDER, _NAME, _ENDS_S = "dfs-unfilled-folder", "dfs-unfilled-name", "dfs-unfilled-ends"
 
 
-def unfilled_item(path: str, created_s: int, attributes: dict[str, str] | None = None) -> Item:
-    attributes = {**(attributes or {}), "etag": _EMPTY_MD5}
+def unfilled_item(path: str, created_s: int, properties: str = "") -> Item:
+    attributes = {"etag": _EMPTY_MD5}
+    if properties:
+        attributes[PROPERTIES] = properties
     entry = KeyEntry(
         path, version=0, size=0, mtime_ns=created_s * 10**9, mode=0, stored_ms=0, chunks=0, attributes=attributes
     )
     return Item(path, entry)
 
 
-class Reservation(NamedTuple):
-    item: Item
-    ends: float
-
-
 class UnfilledFiles:
-    def __init__(self) -> None:
-        self._by_user: dict[str, dict[str, Reservation]] = {}
-        self._changed: set[tuple[str, str]] = set()  # access keys and paths
+    """The unfilled files of all access keys. `user` is the name of such a key."""
 
-    def find(self, path: str, user: str) -> Item | None:
-        kept = self._by_user.get(user, {}).get(to_nfc(path))
-        return kept.item if kept and kept.ends > time.monotonic() else None
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._room: dict[str, int] = {}  # how many files each key may add before they are counted again
 
-    def in_folder(self, folder: str, user: str) -> dict[str, Item]:
+    async def find(self, user: str, path: str) -> Item | None:
+        record = await self._record(user, path)
+        return _item_of(record, parent_of(path)) if record and not _has_ended(record) else None
+
+    async def in_folder(self, user: str, folder: str) -> dict[str, Item]:
         """Return the unfilled files directly in `folder`, by their composed paths."""
-        folder = to_nfc(folder)
-        return {path: kept.item for path, kept in self._current(user).items() if parent_of(path) == folder}
+        items = [_item_of(record, folder) for record in await self._current(_prefix(user, folder))]
+        return {to_nfc(item.path): item for item in items}
 
-    def keep(self, item: Item, user: str, seconds: float) -> None:
-        """Add or renew a result of `unfilled_item`. Raises DriveError if the key has too many."""
-        files, path = self._current(user), to_nfc(item.path)
-        if len(files) >= PER_KEY_MAX and path not in files:
+    async def add(self, user: str, item: Item) -> None:
+        """Add a result of `unfilled_item`. Raises DriveError if the key has too many, and all of them are in use."""
+        if self._room.get(user, 0) <= 0:
+            self._room[user] = await self._make_room(user)
+        self._room[user] -= 1
+        await self.keep(user, item)
+
+    async def keep(self, user: str, item: Item) -> None:
+        """Record the state of an unfilled file, which then lasts for another week."""
+        assert item.entry is not None
+        attributes = {
+            _FOLDER: parent_of(item.path),
+            _NAME: name_of(item.path),
+            _ENDS_S: str(int(time.time() + UNFILLED_S)),
+            **properties_of(item),
+        }
+        with suppress(NotEnoughCopies, StoreFull):  # a full cluster refuses the upload, which a client handles better
+            await self._client.store(_key(user, item.path), b"", mtime_ns=item.entry.mtime_ns, attributes=attributes)
+
+    async def move_folder(self, user: str, source: str, target: str) -> None:
+        """Move the key's unfilled files along with their folder, and end those of other keys."""
+        records = await self._below(source)
+        for record in records:
+            if _belongs_to(record, user):
+                subfolders = record.attributes[_FOLDER].split("/")[source.count("/") + 1 :]
+                await self.keep(user, _item_of(record, "/".join([target, *subfolders])))
+        await self._delete(records)
+
+    async def end(self, user: str, path: str) -> None:
+        """End the key's unfilled file at `path`, if it has one."""
+        with suppress(DfsError):  # as in `_delete`
+            if record := await self._record(user, path):
+                await self._delete([record])
+
+    async def end_below(self, folder: str) -> None:
+        await self._delete(await self._below(folder))
+
+    async def _make_room(self, user: str) -> int:
+        """Return how many files the key may add. At its limit, the oldest one ends if its lock has expired."""
+        records = [record for record in await self._current(_RECORDS) if _belongs_to(record, user)]
+        if len(records) < PER_KEY_MAX:
+            return PER_KEY_MAX - len(records)
+        records.sort(key=lambda record: record.stored_ms)
+        surplus = records[: len(records) - PER_KEY_MAX + 1]
+        renewed_s = int(surplus[-1].attributes[_ENDS_S]) - UNFILLED_S
+        if renewed_s + locks.LOCK_S > time.time():
             raise DriveError(503, f"This access key has {PER_KEY_MAX} new files without content. Upload some first.")
-        self._by_user[user] = files | {path: Reservation(item, time.monotonic() + seconds)}
-        self._changed.add((user, path))
+        await self._delete(surplus)
+        return 1
 
-    def move(self, source: str, target: str, user: str) -> None:
-        """Rename the unfilled file `source`, or those below the folder `source`."""
-        files, depth = self._by_user.get(user, {}), source.count("/") + 1
-        for old, (item, _) in self._current(user).items():
-            if is_within(old, source):
-                assert item.entry is not None
-                path = "/".join([target, *item.path.split("/")[depth:]])
-                moved = unfilled_item(path, item.date_s, item.entry.attributes)
-                del files[old]
-                files[to_nfc(path)] = Reservation(moved, time.monotonic() + MOVED_S)
-                self._changed |= {(user, old), (user, to_nfc(path))}
+    async def _record(self, user: str, path: str) -> KeyEntry | None:
+        try:
+            return (await self._client.find(_key(user, path)))[0]
+        except KeyNotFound:
+            return None
 
-    def remove(self, path: str) -> None:
-        for user, files in self._by_user.items():
-            if to_nfc(path) in files:
-                self.remove_of(user, path)
+    async def _below(self, folder: str) -> list[KeyEntry]:
+        return [each for each in await self._current(_RECORDS) if is_within(each.attributes.get(_FOLDER, ""), folder)]
 
-    def remove_of(self, user: str, path: str) -> None:
-        """Remove an unfilled file of this access key, which only another drive may know."""
-        self._by_user.get(user, {}).pop(to_nfc(path), None)
-        self._changed.add((user, to_nfc(path)))
+    async def _current(self, prefix: str) -> list[KeyEntry]:
+        """Return the records whose keys begin with `prefix`, and delete those that have ended."""
+        page = await page_of(self._client, prefix)
+        records = list(page.entries)
+        while page.after:
+            page = await page_of(self._client, prefix, after=page.after)
+            records += page.entries
+        await self._delete(filter(_has_ended, records))
+        return [record for record in records if not _has_ended(record)]
 
-    def remove_within(self, path: str) -> None:
-        for user, files in self._by_user.items():
-            for gone in [each for each in files if is_within(each, path)]:
-                self.remove_of(user, gone)
+    async def _delete(self, records: Iterable[KeyEntry]) -> None:
+        if keys := [record.key for record in records]:
+            with suppress(DfsError):  # the request has done its work, and the cluster deletes abandoned records
+                await self._client.remove(keys, purge=True)
 
-    def take_changes(self) -> list[tuple[str, str, Reservation | None]]:
-        """Return the access key, the path and the state of each file that has changed since the last call."""
-        changed, self._changed = self._changed, set()
-        return [(user, path, self._by_user.get(user, {}).get(path)) for user, path in changed]
 
-    def _current(self, user: str) -> dict[str, Reservation]:
-        now = time.monotonic()
-        return {path: kept for path, kept in self._by_user.get(user, {}).items() if kept.ends > now}
+def _item_of(record: KeyEntry, folder: str) -> Item:
+    path = f"{folder}/{record.attributes[_NAME]}"
+    return unfilled_item(path, record.mtime_ns // 10**9, record.attributes.get(PROPERTIES, ""))
+
+
+def _has_ended(record: KeyEntry) -> bool:
+    return int(record.attributes[_ENDS_S]) <= time.time()
+
+
+def _belongs_to(record: KeyEntry, user: str) -> bool:
+    return record.key.startswith(_prefix(user, record.attributes.get(_FOLDER, "")))
+
+
+def _prefix(user: str, folder: str) -> str:
+    return f"{_RECORDS}{_digest(f'{user}/{folder}')}/"
+
+
+def _key(user: str, path: str) -> str:
+    return _prefix(user, parent_of(path)) + _digest(name_of(path))
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(to_nfc(text).encode()).hexdigest()[:32]

@@ -5,19 +5,19 @@ from __future__ import annotations
 from functools import partial
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.gateway.drive.drive_request import READ_HEADERS, DriveRequest
 from dfs_core.gateway.drive.editor_saves import return_last_content, save_of
-from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.errors import DriveError, is_failed_condition
 from dfs_core.gateway.drive.failed_uploads import FailedUploads
 from dfs_core.gateway.drive.file_changes import FileChanges
 from dfs_core.gateway.drive.files import Item
-from dfs_core.gateway.drive.login import PAGE_HEADER
+from dfs_core.gateway.drive.late_saves import keeping_late_save
 from dfs_core.gateway.drive.paths import is_within, path_of, url_of
 from dfs_core.gateway.drive.responses import ALLOW, http_date, reply, send_file
-from dfs_core.gateway.drive.unfilled_files import MOVED_S
-from dfs_core.gateway.drive.upload_target import committing, upload_target
+from dfs_core.gateway.drive.upload_target import UploadTarget, committing, upload_target
 
 
 async def get(request: DriveRequest) -> web.StreamResponse:
@@ -35,20 +35,26 @@ async def get(request: DriveRequest) -> web.StreamResponse:
 async def put(request: DriveRequest, failed_uploads: FailedUploads) -> web.StreamResponse:
     if "content-range" in request.headers:  # the part would replace the whole file
         raise DriveError(400, "A file can only be uploaded as a whole.")
-    target = await upload_target(request)
+    async with keeping_late_save(request):
+        target = await upload_target(request)
+        headers = {"etag": await _store(request, target, failed_uploads)}
+    if target.replaced and target.replaced.is_unfilled:
+        await request.unfilled.end(request.user, target.path)
+    if request.headers.get("x-oc-mtime"):
+        headers["x-oc-mtime"] = "accepted"
+    return reply(204 if target.replaced else 201, headers=headers)
+
+
+async def _store(request: DriveRequest, target: UploadTarget, failed_uploads: FailedUploads) -> str:
     body = request.body(at_end=partial(request.locks.check, target.path, request.submitted))
     save = await save_of(request.files, target.path, target.replaced, partial(failed_uploads.has_deleted, request.http))
     try:
         with committing():
-            headers = {"etag": await request.files.write(target.path, target.headers, body, target.replaced)}
-    except Exception:
-        if not _is_from_page(request):
+            return await request.files.write(target.path, target.headers, body, target.replaced)
+    except Exception as error:
+        if not (request.is_from_page or is_failed_condition(error)):
             await return_last_content(request.files, save)
         raise
-    request.locks.unfilled.remove(target.path)
-    if request.headers.get("x-oc-mtime"):
-        headers["x-oc-mtime"] = "accepted"
-    return reply(204 if target.replaced else 201, headers=headers)
 
 
 async def mkcol(request: DriveRequest) -> web.StreamResponse:
@@ -61,7 +67,7 @@ async def mkcol(request: DriveRequest) -> web.StreamResponse:
     path = await request.files.new_path(request.path)
     await request.check(None, path)
     await request.files.write(folder_key(path), {})
-    request.locks.unfilled.remove(path)
+    await request.unfilled.end(request.user, path)
     return reply(201)
 
 
@@ -74,18 +80,22 @@ async def delete(request: DriveRequest, failed_uploads: FailedUploads) -> web.St
         if item.entry and not request.tests_etag:
             failed_uploads.refuse_clean_up(request.http)
 
-    def awaits_content(path: str) -> bool:
-        return bool(request.locks.unfilled.find(path, request.user)) or failed_uploads.has_failed(request.http, path)
+    async def awaits_content(path: str) -> bool:
+        return failed_uploads.has_failed(request.http, path) or bool(await request.unfilled.find(request.user, path))
 
     headers = {}
-    if _is_from_page(request) and not item.entry:  # for Undo, which leaves earlier deletions alone
+    if request.is_from_page and not item.entry:  # for Undo, which leaves earlier deletions alone
         headers["x-dfs-after"] = str((await request.files.client.page_removal(item.key)).up_to)
     if item.is_unfilled:
         await request.check(item, item.path)
     else:
         changes = FileChanges(request.files, check, awaits_content)
-        await changes.delete(item, is_conditional=request.tests_etag, may_end_save=not _is_from_page(request))
-    request.locks.forget(item.path, request.submitted)
+        await changes.delete(item, is_conditional=request.tests_etag, may_end_save=not request.is_from_page)
+    if item.entry:
+        await request.unfilled.end(request.user, item.path)
+    else:
+        await request.unfilled.end_below(item.path)
+    request.locks.end_within(item.path)
     return reply(204, headers=headers)
 
 
@@ -109,11 +119,15 @@ async def transfer(request: DriveRequest, failed_uploads: FailedUploads, *, move
         await changes.copy_empty(target, replaced, overwrite=_overwrites(request))
     else:
         await changes.transfer(item, target, replaced, move=move, overwrite=_overwrites(request))
-        request.locks.unfilled.remove_within(target)
-        if move and not item.entry:
-            request.locks.unfilled.move(item.path, target, request.user)
+        if replaced and not replaced.entry:
+            await request.unfilled.end_below(target)
+        await request.unfilled.end(request.user, target)
     if move:
-        request.locks.forget(item.path, request.submitted)
+        if item.entry:
+            await request.unfilled.end(request.user, item.path)
+        else:
+            await request.unfilled.move_folder(request.user, item.path, target)
+        request.locks.end_within(item.path)
     return reply(204 if replaced else 201)
 
 
@@ -129,16 +143,12 @@ async def _move_unfilled(request: DriveRequest, item: Item, target: str, replace
     if replaced and not replaced.entry:
         raise DriveError(409, "A file without content cannot replace a folder.")
     if not replaced:
-        request.locks.unfilled.keep(item, request.user, MOVED_S)  # only an adopted token may know it
-        request.locks.unfilled.move(item.path, target, request.user)
+        assert item.entry is not None
+        await request.unfilled.keep(request.user, Item(target, replace(item.entry, key=target)))
 
 
 def _overwrites(request: DriveRequest) -> bool:
     return request.headers.get("overwrite", "T").upper() == "T"
-
-
-def _is_from_page(request: DriveRequest) -> bool:
-    return PAGE_HEADER in request.headers
 
 
 def _refuse_top_level(path: str) -> None:

@@ -1,4 +1,4 @@
-"""Record the requests with which real programs save a document on a mounted drive, for `test_failed_saves.py`.
+"""Record the requests with which real programs save a document on a mounted drive, for `saves.py`.
 
     sudo python -m tests.unit.drive.record_saves
 
@@ -22,7 +22,7 @@ from tests.support.drive import serving
 from tests.world import World
 
 RECORDED = Path(__file__).with_name("recorded_saves.txt")
-HEADING = "# Written by record_saves.py. test_failed_saves.py explains the notation.\n"
+HEADING = "# Written by record_saves.py. saves.py explains the notation.\n"
 # Each program saves `doc.txt` in its working directory. $LOCAL is a directory outside the mount.
 PROGRAMS = {
     "LibreOffice": "soffice --headless -env:UserInstallation=file://$LOCAL/office $LOCAL/start.txt"
@@ -34,6 +34,11 @@ PROGRAMS = {
     "mv": "echo newer > $LOCAL/new; mv $LOCAL/new doc.txt",
     "cp and mv": "echo newer > $LOCAL/new; cp $LOCAL/new new.txt; mv new.txt doc.txt",
 }
+# These open it for writing, and change nothing.
+READERS = {
+    "closing LibreOffice": PROGRAMS["LibreOffice"].replace("Module1.Save", "Module1.Look"),
+    "closing a shell": "exec 3<>doc.txt; cat <&3 >/dev/null; exec 3>&-",
+}
 MACRO = """<script:module xmlns:script="http://openoffice.org/2000/script" script:name="Module1"
 script:language="StarBasic">
 Sub Save(path)
@@ -41,6 +46,10 @@ Sub Save(path)
   document.Text.String = "newer"
   document.store()
   document.close(True)
+  StarDesktop.terminate()
+End Sub
+Sub Look(path)
+  StarDesktop.loadComponentFromURL("file://" + path, "_blank", 0, Array()).close(True)
   StarDesktop.terminate()
 End Sub
 </script:module>"""
@@ -89,7 +98,7 @@ async def run_programs(local, mount, folders, environment):
     (local / "davfs2.conf").write_text(f"buf_size 64\ncache_dir /run/cache\n{options}")
     steps = ["mount -t tmpfs tmpfs /run", "mkdir -m 777 /run/cache", "mkdir -p $MOUNT", command]
     # rclone cannot set a file's mode, for which some programs exit with an error. `record` checks the result.
-    steps += [f"cd $MOUNT/{folder}; {PROGRAMS[program]} || true" for program, folder in folders.items()]
+    steps += [f"cd $MOUNT/{folder}; {(PROGRAMS | READERS)[program]} || true" for program, folder in folders.items()]
     shell = ("unshare", "--mount", "--pid", "--kill-child", "--mount-proc", "sh", "-ec")
     script = "\n".join([*steps, f"sleep {UPLOADED_S}"])
     await asyncio.to_thread(subprocess.run, [*shell, script], env=environment, stdin=subprocess.DEVNULL, check=True)
@@ -113,14 +122,16 @@ async def record(local):
             environment = {"PATH": f"{os.environ['PATH']}:/usr/sbin", "HOME": str(local), "LOCAL": str(local)}
             environment |= {"URL": url, "NAME": key.name, "SECRET": key.secret_access_key, "MOUNT": f"{local}/mount"}
             for number, mount in enumerate(MOUNTS):
-                folders = {program: f"box/{number}-{at}" for at, program in enumerate(PROGRAMS)}
+                folders = {program: f"box/{number}-{at}" for at, program in enumerate(PROGRAMS | READERS)}
                 for folder in folders.values():
                     await world.client.store(f"{folder}/doc.txt", OLD)
                 await run_programs(local, mount, folders, environment)
                 for program, folder in folders.items():
-                    assert b"newer" in await world.client.retrieve(f"{folder}/doc.txt"), (mount, program)
+                    content = await world.client.retrieve(f"{folder}/doc.txt")
+                    assert content == OLD if program in READERS else b"newer" in content, (mount, program)
                     saved = (await world.client.find(f"{folder}/doc.txt"))[0]
-                    text += f"\n[{program} on {mount}]\n{written(requests[folder], saved.attributes['etag'])}"
+                    if saved.attributes:  # rclone does not upload an unchanged file
+                        text += f"\n[{program} on {mount}]\n{written(requests[folder], saved.attributes['etag'])}"
     return text
 
 

@@ -1,37 +1,23 @@
 """Every way of saving a document, crossed with every way of failing, at every request.
 
 A failed save leaves the last content under the document's name.
-
-`recorded_saves.txt` and `reported_saves.txt` have a request in each line: the method (REFRESH renews a lock), the name,
-a destination or a content, the names whose lock tokens are sent, and whether the last known ETag is a condition.
 """
 
 import asyncio
-import re
-from contextlib import suppress
-from pathlib import Path
 from random import Random
-from urllib.parse import quote
 
-import aiohttp
 import pytest
 import pytest_asyncio
 
 from dfs_core import quota_growth
 from dfs_core.gateway.drive import editor_saves, locks
 from dfs_core.gateway.drive.failed_uploads import CLEAN_UP_S
-from dfs_core.limits import INLINE_BYTES_MAX
-from tests.support.drive import LOCK, Visitor, serving, windows_date
-from tests.support.virtual_time import advance, settle
+from tests.support.drive import Visitor, serving
+from tests.support.virtual_time import advance
+from tests.unit.drive.saves import DOCUMENT, OLD, SAVES, Save
 
 pytestmark = pytest.mark.slow
 
-DOCUMENT, OLD = "doc.txt", b"the last content"
-SAVES = {
-    name: [line.split() for line in lines.splitlines()]
-    for file in ("recorded_saves.txt", "reported_saves.txt")
-    for name, lines in re.findall(r"\[(.+)\]\n((?:.+\n)+)", Path(__file__).with_name(file).read_text())
-}
 # A client that stops after one of these requests has sent exactly what it sends to rename, delete or empty the document
 # on purpose, and holds no lock on it. A server must carry that out.
 DELIBERATE = {
@@ -49,73 +35,6 @@ DELIBERATE = {
     ],
     "TextEdit on Finder": ["MOVE doc.txt doc.txt.sb-2"],
 }
-
-
-class Save:
-    """One cell of the table: a save in a folder of its own, which meets the failure before request number `cut`."""
-
-    def __init__(self, name: str, cut: int, box: str) -> None:
-        self.name, self.cut, self.folder = name, cut, f"{box}/{cut}"
-        self.path = f"{self.folder}/{DOCUMENT}"
-        self.new = Random(self.folder).randbytes(INLINE_BYTES_MAX + 1)  # a full cluster still takes inline files
-        self.tokens, self.etags = {}, {}
-        self.agent = "rclone/v1" if "rclone" in name else "other"
-
-    def __repr__(self) -> str:
-        return f"before request {self.cut}"
-
-    async def begin(self, dav):
-        for step in [["HEAD", DOCUMENT], *SAVES[self.name][: self.cut]]:
-            assert await self.send(dav, *step) < 300, (self.cut, step)
-
-    async def finish(self, dav):
-        """Send the other requests. A mount goes on after an error, since the editor has not heard of it."""
-        for step in SAVES[self.name][self.cut :]:
-            if await self.send(dav, *step) >= 400 and step[0] != "HEAD":
-                if self.agent != "other" and step[0] == "PUT":
-                    await self.send(dav, "DELETE", step[1])  # rclone's clean-up
-                if self.name.endswith(("Explorer", "Finder")):
-                    return
-
-    async def break_off(self, dav):
-        """Lose the connection in the middle of the next request, which is an upload."""
-
-        async def half():
-            yield self.new[:100]
-            await settle()
-            raise ConnectionError
-
-        with suppress(aiohttp.ClientError, ConnectionError):
-            await self.send(dav, *SAVES[self.name][self.cut], body=half())
-        await settle()
-
-    async def send(self, dav, method, name, *words, body=None):
-        locked = [name] if method == "REFRESH" else [each[6:] for each in words if each.startswith("token:")]
-        locked = [each for each in locked if each in self.tokens]
-        headers = {
-            "If": " ".join(f"</{self.folder}/{quote(each)}> ({self.tokens[each]})" for each in locked),
-            "if_match": "if-match" in words and self.etags.get(name),
-            "lock_token": method == "UNLOCK" and self.tokens.pop(name, None),
-            "to": method == "MOVE" and f"{self.folder}/{words[0]}",
-            "user_agent": self.agent,
-        }
-        bodies = {"LOCK": LOCK, "PROPPATCH": windows_date(2020)}
-        bodies |= {"NEW": self.new, "OLD": OLD, "OTHER": b"other", "EMPTY": b""}
-        answer = await dav(
-            "LOCK" if method == "REFRESH" else method,
-            f"{self.folder}/{name}",
-            body or bodies.get(words[0] if method == "PUT" else method),
-            **{header: value for header, value in headers.items() if value},
-        )
-        if "lock-token" in answer.headers:
-            self.tokens[name] = answer.headers["lock-token"]
-        if method in ("GET", "HEAD", "PUT") and answer.status < 300:
-            self.etags[name] = answer.headers.get("etag")
-        return answer.status
-
-    async def content(self, client):
-        entries = (await client.page_keys(self.path)).entries
-        return await client.retrieve(self.path) if entries and entries[0].key == self.path else None
 
 
 def changes(name):

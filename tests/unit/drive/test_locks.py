@@ -5,7 +5,9 @@ from xml.etree import ElementTree
 import pytest
 import pytest_asyncio
 
+from dfs_core.gateway.drive import locks, unfilled_files
 from tests.support.drive import LOCK, Visitor, serving
+from tests.support.virtual_time import advance
 
 
 @pytest_asyncio.fixture(loop_scope="module")
@@ -25,18 +27,28 @@ async def locked(dav, path):
     return f"({(await dav('LOCK', path, LOCK)).headers['lock-token']})"
 
 
-async def test_an_adopted_token_blocks_nobody_until_it_is_renewed_and_the_later_save_wins(dav, moved, other, box):
-    token, etag = await locked(dav, path := f"{box}/first"), (await dav("HEAD", path)).headers["etag"]
+async def test_a_token_never_ends_but_binds_only_while_it_is_renewed(dav, moved, other, box):
+    token = await locked(dav, path := f"{box}/first")
     assert await moved.status("PROPFIND", path, If=token) == 207
-    assert await other.status("PUT", path, b"theirs") == 204
-    assert await moved.status("PUT", path, b"mine", If=token, if_match='"never"') == 412
-    assert await moved.status("PUT", path, b"mine", If=token, if_match=etag) == 204
-    versions = [each["version"] for each in (await other("GET", path, query="versions")).json]
-    assert [(await other("GET", path, query=f"version={each}")).body for each in versions[:2]] == [b"mine", b"theirs"]
     assert await other.status("PUT", path, b"theirs") == 204
     assert (await moved.status("LOCK", path, If=token), await other.status("PUT", path, b"1")) == (200, 423)
     assert await moved.status("UNLOCK", path, lock_token=token.strip("()")) == 204
-    assert await moved.status("PUT", path, b"mine", If=token) == 412
+    assert await other.status("PUT", path, b"theirs") == 204
+    assert await moved.status("PUT", path, b"mine", If=token) == 204
+
+
+async def test_the_tokens_of_a_renamed_folder_serve_the_next_files_of_those_names(world, dav, box):
+    """davfs2 keeps them until it is unmounted."""
+    path = f"{box}/incoming/report"
+    await dav("MKCOL", f"{box}/incoming")
+    token = await locked(dav, path)
+    for day in ("monday", "tuesday"):
+        assert await dav.status("MOVE", f"{box}/incoming", to=f"{box}/{day}", If=f"</{path}> {token}") == 201
+        assert await dav.status("PUT", f"{box}/{day}/report", day.encode()) == 204
+        await dav("MKCOL", f"{box}/incoming")
+        assert await dav.status("LOCK", path, If=token) == 200
+    assert await dav.status("PUT", path, b"today", If=token, if_none_match="*") == 204
+    assert await world.client.retrieve(path) == b"today"
 
 
 async def test_a_token_is_adopted_only_for_its_key_and_path_and_gives_way_to_a_lock(dav, moved, other, box):
@@ -63,13 +75,68 @@ async def test_an_unfilled_file_is_not_stored_and_ends_with_its_lock_but_an_empt
     assert (await moved("PROPFIND", box, depth="1")).paths == [f"/{box}/empty", f"/{box}/first"]
 
 
+@pytest.fixture
+def short_locks(monkeypatch):
+    monkeypatch.setattr(locks, "LOCK_S", 2)
+    monkeypatch.setattr(unfilled_files, "UNFILLED_S", 10)
+
+
+async def shown(path, *drives):
+    """Return whether the drives list and serve a file, on which they must agree."""
+    answers = set()
+    for drive in drives:
+        answers.add(await drive.status("GET", path) == 200)
+        answers.add(await drive.status("PROPFIND", path, depth="0") == 207)
+        listing = await drive("PROPFIND", path.rpartition("/")[0], depth="1")
+        answers.add(listing.status == 207 and f"/{path}" in listing.paths)
+    (answer,) = answers
+    return answer
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("short_locks")
 @pytest.mark.parametrize("at", ["its own drive", "another drive"])
-async def test_every_drive_lists_an_unfilled_file_for_its_key_until_it_ends(dav, moved, other, box, at):
-    """davfs2 discards a new file that a listing lacks."""
-    token = await locked(dav, path := f"{box}/new")
-    assert [f"/{path}" in (await each("PROPFIND", box, depth="1")).paths for each in (moved, other)] == [True, False]
-    assert await (dav if at == "its own drive" else moved).status("DELETE", path, If=token) == 204
-    assert (await moved("PROPFIND", box, depth="1")).paths == [f"/{box}/first"]
+@pytest.mark.parametrize("end", ["filled", "deleted", "unlocked", "renamed", "folder deleted", "folder moved", "week"])
+async def test_every_drive_has_an_unfilled_file_for_its_key_until_it_ends(world, dav, moved, other, box, at, end):
+    """davfs2 discards a new file that a listing lacks, also after a laptop has slept."""
+    drive = dav if at == "its own drive" else moved
+    folder = f"{box}/a/b"
+    await world.client.store(f"{folder}/kept", b"1")
+    token = await locked(dav, path := f"{folder}/new")
+    assert await dav.status("DELETE", path) == 423
+    await advance(locks.LOCK_S + 1)
+    assert await shown(path, dav, moved) and not await shown(path, other)
+    if end == "filled":
+        assert await drive.status("PUT", path, b"1") == 204
+        await world.client.remove(path)
+    elif end == "deleted":
+        assert await drive.status("DELETE", path) == 204
+    elif end == "unlocked":
+        assert await drive.status("UNLOCK", path, lock_token=token.strip("()")) == 204
+    elif end == "renamed":
+        assert await drive.status("MOVE", path, to=f"{box}/new") == 201
+        assert await shown(f"{box}/new", dav, moved)
+    elif end == "folder deleted":
+        assert await other.status("DELETE", f"{box}/a") == 204
+    elif end == "folder moved":
+        assert await drive.status("MOVE", f"{box}/a", to=f"{box}/c") == 201
+        assert await shown(f"{box}/c/b/new", dav, moved)
+    else:
+        await advance(unfilled_files.UNFILLED_S)
+    await world.client.store(f"{folder}/kept", b"2")
+    assert not await shown(path, dav, moved)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("short_locks")
+async def test_at_the_limit_of_a_key_its_oldest_unfilled_file_with_an_expired_lock_ends(dav, moved, box, monkeypatch):
+    monkeypatch.setattr(unfilled_files, "PER_KEY_MAX", 3)
+    tokens = [await locked(dav, f"{box}/{name}") for name in "abc"]
+    assert await dav.status("LOCK", f"{box}/d", LOCK) == 503
+    await advance(locks.LOCK_S + 1)
+    assert await dav.status("LOCK", f"{box}/a", If=tokens[0]) == 200
+    assert await moved.status("LOCK", f"{box}/d", LOCK) == 201
+    assert sorted((await dav("PROPFIND", box, depth="1")).paths) == [f"/{box}/{name}" for name in (*"acd", "first")]
 
 
 @pytest.mark.slow

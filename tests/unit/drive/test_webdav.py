@@ -9,12 +9,13 @@ from unittest.mock import patch
 import aiohttp
 import pytest
 
+from dfs_core.client.operations.transfer import plan_transfer
 from dfs_core.encoding.admin_messages import MarkKeyRemoved
 from dfs_core.encoding.control_messages import CopyKey, ListLevel, RemoveKeys
 from dfs_core.encoding.folder_move_messages import CopyKeys
 from dfs_core.errors import NoMajority
 from dfs_core.gateway import server
-from dfs_core.gateway.drive import files, locks, responses
+from dfs_core.gateway.drive import file_changes, files, locks, responses
 from dfs_core.gateway.drive import server as drive_server
 from dfs_core.gateway.request import page_of
 from tests.support.drive import LOCK, Visitor, proppatch, serving, windows_date
@@ -134,6 +135,18 @@ async def test_a_conditional_removal_spares_a_version_that_arrives_after_the_che
         world.meanwhile[change] = partial(world.client.store, path, b"other")
     assert await dav.status(method, path, to=f"{box}/moved", if_match=etag) == 412
     assert await world.client.retrieve(path) == b"other"
+
+
+async def test_a_move_that_names_the_version_of_its_target_replaces_no_other(world, dav, box):
+    etag = (await dav("PUT", target := f"{box}/target", b"seen")).headers["etag"]
+
+    async def overtaken(*given, **more):
+        await world.client.store(target, b"other")
+        return await plan_transfer(*given, **more)
+
+    with patch.object(file_changes, "plan_transfer", overtaken):
+        assert await dav.status("MOVE", f"{box}/first", to=target, If=f"</{target}> ([{etag}])") == 412
+    assert await world.client.retrieve(target) == b"other"
 
 
 async def test_a_lock_stops_an_upload_that_began_before_it_and_a_restore(world, dav, box):

@@ -1,0 +1,207 @@
+"""Keep a late save as a conflict copy: a PUT with a valid lock token, whose condition on the ETag fails.
+
+Somebody else has changed the file while the lock was not binding, or in a way that no lock binds. The PUT is refused,
+but a mount cannot tell its user, whose program has long finished. A mount also uploads documents that were merely open,
+so a content that the cluster has had before is not work, and gets no copy.
+
+The answer stays 412: after a success, davfs2 would go on showing its own content under the document's name.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+from blake3 import blake3
+
+from dfs_core.client import DfsError, KeyEntry, KeyNotFound
+from dfs_core.client.filename_key_mapping import CONFLICT_MARK, original_name
+from dfs_core.client.local_files.conflict_names import conflict_name
+from dfs_core.client.local_files.safe_renames import numbered
+from dfs_core.gateway.body import Content
+from dfs_core.gateway.drive.drive_request import DriveRequest, unchanged
+from dfs_core.gateway.drive.errors import DriveError, drive_error, is_failed_condition
+from dfs_core.gateway.drive.files import Files, is_file
+from dfs_core.gateway.drive.paths import name_of, parent_of
+from dfs_core.gateway.drive.readers import has_more_readers
+from dfs_core.gateway.drive.upload_target import upload_headers
+from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.metadata import etag_of, opaque_etag
+from dfs_core.gateway.spool import Spool
+from dfs_core.gateway.tags import TAGGING
+from dfs_core.model.object_acl import ACL, inherited_acl
+
+RECORDED_BYTES_MAX = 64 * 1024 * 1024
+_COMPARABLE_ETAG = re.compile(r"[0-9a-f]{32}(-1)?")  # that of several parts depends on where they were cut
+_PRIVATE_MODE = 0o600
+
+
+@asynccontextmanager
+async def keeping_late_save(request: DriveRequest) -> AsyncIterator[None]:
+    """Store the body of a PUT as a conflict copy if the block, which uploads it, finds it to be a late save."""
+    if not (request.tests_etag and request.held_locks(request.path)):
+        yield
+        return
+    with Spool() as spool:
+        recording = request.content = _Recording(request.content, spool)
+        try:
+            yield
+        except Exception as error:
+            if is_failed_condition(error) and (copy := await _try_copy(request, recording)):
+                raise DriveError(412, f"The file has changed in the meantime. Yours was kept as {copy}.") from None
+            raise
+
+
+class _Recording:
+    """A body that can be read again, because the other write may arrive while this one is being uploaded."""
+
+    def __init__(self, content: Content, spool: Spool) -> None:
+        self._content = content
+        self._spool = spool
+        self._read_bytes = 0
+        self._recorded_bytes = 0
+
+    @property
+    def _is_complete(self) -> bool:
+        return self._recorded_bytes == self._read_bytes
+
+    async def readany(self) -> bytes:
+        block = await self._content.readany()
+        has_room = self._is_complete and self._read_bytes + len(block) <= RECORDED_BYTES_MAX
+        self._read_bytes += len(block)
+        if block and has_room:
+            with suppress(S3Error):  # a full temporary directory must not fail an ordinary save
+                await self._spool.append(block)
+                self._recorded_bytes += len(block)
+        return block
+
+    async def replay(self) -> AsyncIterator[bytes]:
+        """Yield the whole body: what has been read, and then the rest. Raises DriveError if some is not recorded."""
+        if not self._is_complete:
+            raise DriveError(412)
+        async for block in self._spool:
+            yield block
+        while block := await self.readany():
+            yield block
+
+
+class _AlreadyKept(Exception):
+    """Ends the upload of a copy before its commit."""
+
+
+class _NewContent:
+    """A body that raises _AlreadyKept at its end if it has one of these hashes or ETags."""
+
+    def __init__(self, blocks: AsyncIterator[bytes], hashes: set[str], etags: set[str]) -> None:
+        self._blocks = blocks
+        self._hashes = hashes
+        self._etags = etags
+        self._blake3 = blake3()
+        self._md5 = hashlib.md5(usedforsecurity=False)
+
+    async def readany(self) -> bytes:
+        if block := await anext(self._blocks, b""):
+            self._blake3.update(block)
+            self._md5.update(block)
+        elif self._blake3.hexdigest() in self._hashes or self._possible_etags() & self._etags:
+            raise _AlreadyKept
+        return block
+
+    def _possible_etags(self) -> set[str]:
+        """Return the ETags that this content has if it is stored with an MD5, without one, or as a single part."""
+        single_part = hashlib.md5(self._md5.digest(), usedforsecurity=False)
+        return {self._md5.hexdigest(), opaque_etag(self._blake3.hexdigest()), f"{single_part.hexdigest()}-1"}
+
+
+async def _try_copy(request: DriveRequest, recording: _Recording) -> str:
+    """Return the name of the new copy, or "" if there is none. Raises an error after which the client tries again."""
+    try:
+        return await _store_copy(request, recording)
+    except _AlreadyKept:
+        return ""
+    except (DriveError, S3Error, DfsError) as error:
+        if drive_error(error).status == 503:
+            raise
+        return ""  # its folder is gone, or it is refused like another upload
+
+
+async def _store_copy(request: DriveRequest, recording: _Recording) -> str:
+    files = request.files
+    path = await files.new_path(request.path)
+    versions = await _versions(files, path)
+    etags = request.expected_etags
+    named = [version for version in versions if etag_of(version).strip('"') in etags]
+    if not named and not all(map(_COMPARABLE_ETAG.fullmatch, etags)):
+        return ""  # it may be an unchanged document that somebody has purged
+
+    first_choice = f"{parent_of(path)}/{conflict_name(name_of(path), request.user)}"
+    copies = await _conflict_copies(files, first_choice)
+    taken = {entry.key for entry in copies}
+    copy = next(str(each) for each in numbered(Path(first_choice)) if str(each) not in taken)
+    await request.permissions.require("PUT", copy)
+    request.locks.check(copy, request.submitted)
+
+    originals = [*versions[:1], *named[:1]]
+    later_names = {each.renamed_to for each in originals if each.renamed_to}
+    for name in {path, *later_names}:
+        if await has_more_readers(files, copy, name):
+            return ""
+    originals += (await files.entries_of([*later_names])).values()
+
+    hashes = {entry.hash for entry in (*versions, *copies)}
+    if 0 <= request.body().size <= RECORDED_BYTES_MAX:
+        # Compare it first, or a full folder would report an unchanged document as a refused upload.
+        request.content = _NewContent(recording.replay(), hashes, etags)
+        async for _ in request.body():
+            pass
+    request.content = _NewContent(recording.replay(), hashes, etags)
+    headers = upload_headers(request) | unchanged(None)
+    allowed = await request.permissions.require("PUT", copy, headers, body=request.body())
+    await files.objects.put(allowed, _attributes_of_copy(originals), mode=_mode_of_copy(originals))
+    return name_of(copy)
+
+
+async def _versions(files: Files, path: str) -> list[KeyEntry]:
+    """Return the kept versions of a name, newest first."""
+    versions: list[KeyEntry] = []
+    before = 0
+    with suppress(KeyNotFound):
+        while True:
+            page = await files.client.page_history(path, before, hashes=True, latest_keys=True)
+            versions += filter(is_file, page.entries)
+            if not (before := page.before):
+                break
+    return versions
+
+
+async def _conflict_copies(files: Files, copy: str) -> list[KeyEntry]:
+    """Return the current conflict copies that have the same original as the path `copy`."""
+    stem = name_of(copy).partition(CONFLICT_MARK)[0]
+    pages = files.pages(f"{parent_of(copy)}/{stem}{CONFLICT_MARK}", "/")
+    return [entry async for page in pages for entry in page.entries if original_name(entry.key) == original_name(copy)]
+
+
+def _mode_of_copy(originals: Sequence[KeyEntry]) -> int:
+    """Return the strictest of the modes, or 0 for none. Of a purged file, nobody knows who could read it."""
+    if not originals:
+        return _PRIVATE_MODE
+    mode = 0
+    for each in originals:
+        if each.mode:
+            mode = each.mode & (mode or each.mode)
+    return mode
+
+
+def _attributes_of_copy(originals: Sequence[KeyEntry]) -> dict[str, str]:
+    """Return the attributes that limit who may read: a private ACL, and the tags that a policy can test."""
+    if not originals:
+        return {ACL: "private"}
+    attributes: dict[str, str] = {}
+    for each in originals:
+        attributes |= inherited_acl(each.attributes)
+        if TAGGING in each.attributes:
+            attributes.setdefault(TAGGING, each.attributes[TAGGING])
+    return attributes
