@@ -18,7 +18,10 @@ WORKERS_PER_CORE = 1
 integration emergencies autolock moving: WORKERS_PER_CORE = 2
 # At most 8 workers. Each needs up to 1 GB.
 PYTEST_WORKERS ?= $(shell wanted=$$(($(CORES) * $(WORKERS_PER_CORE))); echo $$((wanted < 8 ? wanted : 8)))
-PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-worker-restart 0 -o cache_dir=$(VENV)/pytest
+# With `make test JUNIT=FILE`, pytest writes the result and the duration of each test to that file.
+JUNIT =
+JUNIT_OPTION = $(if $(JUNIT),--junitxml="$(JUNIT)")
+PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-worker-restart 0 -o cache_dir=$(VENV)/pytest $(JUNIT_OPTION)
 # These would change pytest before tests/support/isolation.py can replace the environment.
 unexport PYTEST_ADDOPTS PYTEST_PLUGINS PYTEST_DISABLE_PLUGIN_AUTOLOAD PYTHONPATH PYTHONOPTIMIZE PYTHONWARNINGS
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
@@ -143,7 +146,7 @@ packages: $(INSTALLED)
 test-packages: $(INSTALLED_DEV)
 	$(BIN)/python -m tools.packages --formats archive $(if $(shell command -v dpkg-deb),deb) --fast
 	$(BIN)/python -m tools.packages --formats archive --heic --fast --output build/packages/heic
-	$(BIN)/python -m pytest tests/packages
+	$(BIN)/python -m pytest $(JUNIT_OPTION) tests/packages
 
 run: $(INSTALLED)
 	@echo "Starting the dashboard"
@@ -193,7 +196,7 @@ quick: $(INSTALLED_DEV)
 check: lint test scenarios
 
 newest lowest: | $(VENV)/bin/python
-	$(BIN)/python -m tests.environments $@ --workers $(PYTEST_WORKERS) $(if $(WITH),--python $(WITH)) $(TESTS)
+	$(BIN)/python -m tests.environments $@ --workers $(PYTEST_WORKERS) $(if $(WITH),--python $(WITH)) $(JUNIT_OPTION) $(TESTS)
 
 moving: $(INSTALLED_DEV)
 	DFS_MOVING_SEEDS=$(if $(filter file,$(origin SEEDS)),,1-$(SEEDS)) $(PYTEST) --timeout 600 tests/moving

@@ -46,6 +46,7 @@ GROUP_SIZE = (
 WITH_PROCESSES = ("process", "released", "browser", "moving", "emergencies", "packages", "systemd")
 LONG = ("test_survival", "test_readme", "test_guides", "test_terminal_dashboard", "test_space")
 GC_THRESHOLDS = (150_000, 10, 10)  # most of a test's objects are freed before the first scan
+NOTICEABLE_SECONDS = 0.01
 ABLATIONS = {line for line in ablations.BY_HAND.splitlines() if line.startswith("tests/")}
 _LAST_FILE = pytest.StashKey[Path]()
 _HAS_FAILED = pytest.StashKey[bool]()
@@ -145,7 +146,10 @@ def _exit_immediately() -> None:
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:
-    """Make an xdist worker send one message per passed test instead of six, which take longer than most tests."""
+    """Make an xdist worker send one message per passed test instead of six, which take longer than most tests.
+
+    A set-up or teardown that takes noticeable time is still reported, so that it counts in the test's duration.
+    """
     options = session.config.option
     if not hasattr(session.config, "workerinput") or options.verbose > 0 or options.durations is not None:
         return
@@ -154,9 +158,13 @@ def pytest_sessionstart(session: pytest.Session) -> None:
     send = worker.sendevent
 
     def send_some(name: str, **event: Any) -> None:
-        is_report = name == "testreport" and event["data"]["outcome"] == "passed" and event["data"]["when"] != "call"
-        if not is_report and name not in ("logstart", "logfinish"):
-            send(name, **event)
+        if name in ("logstart", "logfinish"):
+            return
+        if name == "testreport":
+            report = event["data"]
+            if report["outcome"] == "passed" and report["when"] != "call" and report["duration"] < NOTICEABLE_SECONDS:
+                return
+        send(name, **event)
 
     worker.sendevent = send_some
 

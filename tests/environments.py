@@ -59,6 +59,7 @@ def main() -> None:
     parser.add_argument("kind", choices=("newest", "lowest"))
     parser.add_argument("--python", default="", metavar="VERSION", help="default: the newest or the oldest one")
     parser.add_argument("--workers", default="2")
+    parser.add_argument("--junitxml", metavar="FILE", help="passed to pytest")
     parser.add_argument("tests", nargs="*", default=[f"tests/{name}" for name in TESTS.split()])
     options = parser.parse_intermixed_args()
     if not shutil.which("micromamba"):
@@ -68,7 +69,8 @@ def main() -> None:
         python = create_environment(Path(directory), options.python or version, resolution)
         run(python, "--version")
         parallel = ("-n", options.workers, "--dist", "loadgroup", "--max-worker-restart", "0")
-        run(python, "-m", "pytest", *parallel, "-m", "not model and not autolock", *options.tests)
+        report = [f"--junitxml={options.junitxml}"] if options.junitxml else []
+        run(python, "-m", "pytest", *parallel, *report, "-m", "not model and not autolock", *options.tests)
 
 
 if __name__ == "__main__":
