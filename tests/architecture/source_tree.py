@@ -8,7 +8,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("dfs_core", "dfs_tui")
-_DIRECTORIES = (*PACKAGES, ".ci", "bench", "docs", "screenshots", "tests", "tools")
+_DIRECTORIES = (*PACKAGES, ".ci", ".github", "bench", "docs", "screenshots", "tests", "tools")
 _TOP_FILES = (".*ignore*", "*.md", "*.toml", "*.yaml", "Containerfile", "LICENSE", "Makefile", "constraints.txt")
 _IGNORED = re.compile(r"/\.|/__pycache__/|~$|^bench/results/|^screenshots/all/")
 

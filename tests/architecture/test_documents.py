@@ -16,6 +16,7 @@ from tools.manual import cli, json_page, permissions, problems, settings
 from .source_tree import ROOT, sources_with, tracked_files
 
 DOCUMENTS = [
+    "CONTRIBUTING.md",
     "DEVELOPERS.md",
     "bench/README.md",
     *sorted(path.relative_to(ROOT).as_posix() for path in (ROOT / "docs").rglob("*.md")),
