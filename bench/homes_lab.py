@@ -2,8 +2,8 @@
 
     sudo python -m bench.homes_lab [ROUNDS]
 
-The workloads are like those of `bench.homes`. Each site ("home") is a network namespace whose uplink has 20 Mbit/s and
-delays packets by 10 ms in each direction. Needs Linux, iproute2, vde-switch, vde-wirefilter, rsync and Syncthing 2.
+Each site ("home") is a network namespace whose uplink has 20 Mbit/s and delays packets by 10 ms in each direction.
+Needs Linux, iproute2, vde-switch, vde-wirefilter, rsync and Syncthing 2.
 
 rsync copies to one other site. Syncthing shares a folder among all three, and counts as done when one other site has
 all files. That is also the point at which dfs confirms an upload.
