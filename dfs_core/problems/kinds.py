@@ -1,4 +1,4 @@
-"""The table of all kinds of problem. A new kind needs an entry in one of its modules, and the code that detects it."""
+"""The table of all kinds of problem. DEVELOPERS.md lists what a new kind needs."""
 
 from __future__ import annotations
 

@@ -281,7 +281,12 @@ PLAIN: dict[str, dict[str, str]] = {
 
 
 def _meanings(struct: type[msgspec.Struct], more: dict[str, str]) -> dict[str, str]:
-    known = COMMON | MEANINGS_OF_FIELDS[struct] | more
+    known = COMMON | MEANINGS_OF_FIELDS.get(struct, {}) | more
+    if unexplained := [name for name in struct.__struct_fields__ if name not in known]:
+        raise LookupError(
+            f"`--json` prints fields of {struct.__name__} that have no meaning yet: {', '.join(unexplained)}."
+            " Add them to MEANINGS_OF_FIELDS in tools/manual/json_fields.py."
+        )
     return {name: known[name] for name in (*struct.__struct_fields__, *more)}
 
 

@@ -99,7 +99,10 @@ async def check_row(world, monkeypatch, kind):
         if not is_local:
             assert f'kind="{kind}"' in render_metrics(Scrape(await observer().status(), [])).decode()
             assert await in_doctor()
-        assert "dfs-core " not in problem.remedy.text or KINDS[kind] in STEPS or kind in WITHOUT_STEPS
+        assert "dfs-core " not in problem.remedy.text or KINDS[kind] in STEPS or kind in WITHOUT_STEPS, (
+            f"the advice for {kind} names a command, so the dashboard must offer it too: add the kind to STEPS in"
+            " dfs_tui/home/remedies.py, or with a reason to WITHOUT_STEPS in this file"
+        )
         assert bool(problem.remedy.command) == bool(KINDS[kind].command)
         if problem.remedy.command:
             await follow(world, problem, caused, observer())
