@@ -99,6 +99,7 @@ class World:
         self.held: dict[type[Message], asyncio.Event] = {}  # requests of these types wait for the event
         self.meanwhile: dict[type[Message], Callable[[], Awaitable[object]]] = {}  # run once, before the handler
         self.changes: dict[type[Message], Callable[[Any], Message]] = {}  # rewrite responses of these types
+        self.around: Callable[[Exchange, Handler], Awaitable[None]] | None = None  # calls the handler of each request
         self.cut_after: int | None = None  # drop the link once, after this many bytes of a download
         self.is_stuck = False  # transfers hang after their first progress event
         self.link: Link | None = None  # the node's end of the link that a client used last
@@ -304,6 +305,7 @@ class World:
         for faults in (self.answers, self.changes, self.meanwhile, self.held):
             faults.clear()
         self.cut_after, self.is_stuck = None, False
+        self.around = None
 
     async def use_large_chunks(self) -> None:
         """Switch to chunks of 1 MiB, which speeds up tests with large files."""
@@ -350,6 +352,8 @@ class World:
                 answer = answer(request)
             if answer:
                 await exchange.respond(answer)
+            elif self.around:
+                await self.around(exchange, handler)
             else:
                 await handler(exchange)
 

@@ -260,13 +260,15 @@ class FileOperations:
                 )
                 raise
             except SourceError:
-                if changes:
-                    action.error_prefix = f"Only {len(changes):,} of {names} were removed; z restores them"
+                if done := sum(not is_folder_key(key) for group in changes for key in group):
+                    action.error_prefix = f"Only {done:,} of {names} were removed; z restores them"
                 raise
-            gone = sum(not is_folder_key(key) for group in changes for key in group)
-            action.outcome = f"{fmt.plural(gone, 'file')} removed"
+            gone = [key for group in changes for key in group if not is_folder_key(key)]
+            action.outcome = f"{fmt.plural(len(gone), 'file')} removed"
             action.message = f"{names} {'was' if one else 'were'} already removed"
-            if gone or (changes and not keys):
+            if 0 < len(gone) < len(keys):
+                action.message = f"Removed {len(gone):,} of {names}, as the rest was already gone; z undoes that"
+            elif gone or (changes and not keys):
                 action.message = f"Removed {names}; z restores {'it' if one else 'them'}"
             add_warnings(action, outcome.warnings)
 

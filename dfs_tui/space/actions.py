@@ -20,6 +20,7 @@ from dfs_core.client.texts.space_text import (
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import SpaceMeasured
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.cluster.source import NoResponse
 from dfs_tui.space.render import folder_text, loss_lines, purge_lines, purge_question
 from dfs_tui.space.state import GROUPS, fingerprint
 from dfs_tui.widgets.answers import Answer
@@ -189,9 +190,13 @@ async def free(bridge: Bridge, chosen: Sequence[Freeable], as_of: int = -1, fold
     kinds = [each.kind for each in chosen]
     with bridge.track_action(free_command(kinds, folder), "no space was freed", ":free") as action:
         at_stake = await _if_available(bridge, partial(paths_at_stake, kinds=kinds, folder=folder))
-        freed = await bridge.source.call(
-            lambda client: client.free(kinds, folder=folder or None, as_of=as_of, report=False), wait_s=WAIT_S
-        )
+        try:
+            freed = await bridge.source.call(
+                lambda client: client.free(kinds, folder=folder or None, as_of=as_of, report=False), wait_s=WAIT_S
+            )
+        except NoResponse:
+            action.error_prefix = "It is not known whether space was freed"
+            raise
         result = "; ".join(freed_lines(chosen, freed))
         action.error_prefix = f"{result}, but the vaults were not checked"
         warnings = await bridge.source.call(lambda client: freed_warnings(client, chosen, freed))

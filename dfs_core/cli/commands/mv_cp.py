@@ -14,7 +14,7 @@ from dfs_core.cli.missing_key_hints import refuse_folders
 from dfs_core.cli.options import KEY, WholeNumber, ignored_flag, node_options, recursive_option
 from dfs_core.cli.plan_execution import caller_of, say_failure
 from dfs_core.cli.progress import with_wait_notice
-from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
+from dfs_core.cli.run import NodeSelector, exit_code_of_all, say_error, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, DfsError, InvalidInput, NotFound, Refused
 from dfs_core.client.connections.connection import is_node_unreachable
@@ -156,7 +156,7 @@ def _report_several(plan: TransferPlan, outcome: Outcome) -> None:
     if outcome.stopped_by is not None:
         if not outcome.effects and not outcome.begun:
             raise outcome.stopped_by
-        say(str(outcome.stopped_by))
+        say_error(str(outcome.stopped_by), outcome.stopped_by)
     done = {effect.source for effect in outcome.effects}
     for one in plan.transfers:
         if one.source in outcome.begun:
@@ -180,7 +180,8 @@ def _report_folder(folder: Transfer, done: set[str], outcome: Outcome, *, move: 
     problem = (
         f"the {'move' if move else 'copy'} {names} is not complete, after {count:,} of {counted(len(files), 'file')}"
     )
-    is_unfinished = move and (count or folder.is_resumed or any(map(is_node_unreachable, outcome.errors)))
+    is_cut_off = outcome.unanswered or any(map(is_node_unreachable, outcome.errors))
+    is_unfinished = move and (count or folder.is_resumed or is_cut_off)
     say(with_advice(problem, finish_advice(folder.source, folder.target) if is_unfinished else ""))
 
 

@@ -147,7 +147,7 @@ async def restore_folder_at(
         return 0
     outcome, restored = await _execute(client, plan, as_json=as_json)
     if not as_json:
-        _print_result(plan, restored, f"{prefix}/" if prefix else "", delete=delete)
+        _print_result(plan, outcome, restored, f"{prefix}/" if prefix else "", delete=delete)
     await _say_warnings(client, outcome.warnings, at)
     return exit_code_of_all(outcome.errors)
 
@@ -176,9 +176,10 @@ def _say_planned_removals(plan: RestorePlan, *, delete: bool) -> None:
     say(f"{counted(_count_files(plan.newer), 'newer key')} would {'be removed' if delete else 'stay'}")
 
 
-def _print_result(plan: RestorePlan, restored: set[str], below: str, *, delete: bool) -> None:
+def _print_result(plan: RestorePlan, outcome: Outcome, restored: set[str], below: str, *, delete: bool) -> None:
     out(f"restored {counted(_count_files(restored), 'key')} below {printable(below)}")
     if moved := _count_files(restored & plan.moves.keys()):
         out(f"renamed {moved:,} of them back")
-    if newer := _count_files(plan.newer):
+    removed = (effect.key for effect in outcome.effects if not effect.stored)
+    if newer := _count_files(removed if delete else plan.newer):
         out(f"{'removed' if delete else 'kept'} {counted(newer, 'newer key')}")

@@ -17,7 +17,7 @@ from dfs_core.cli.key_lookup import (
 )
 from dfs_core.cli.missing_key_hints import no_match_error, note_skipped_folders, refuse_folders, with_advice
 from dfs_core.cli.options import KEY, node_options, recursive_option, verbose_option, with_node, yes_option
-from dfs_core.cli.plan_execution import caller_of
+from dfs_core.cli.plan_execution import caller_of, say_failure
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import PARTIAL, NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import confirm_with_yes, is_interactive, out, printable, say
@@ -27,7 +27,7 @@ from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal
 from dfs_core.client.operations.warning_types import EarlierNames, SettingsEnd, VersionsKept, of_type
 from dfs_core.client.tree import FOLDER_MODE
-from dfs_core.errors import InvalidInput, KeyNotFound, NotFound
+from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound
 from dfs_core.model.ids import check_key
 from dfs_core.model.member import require_permission
 from dfs_core.util.format import counted
@@ -165,9 +165,9 @@ async def _preview(client: Client, plan: RemovalPlan, options: RemoveOptions) ->
         if isinstance(warning, VersionsKept | SettingsEnd):
             say(warning.text)
     await _name_settings(client, plan)
-    code = await _report_missing(client, plan.missing, options)
+    errors = await _report_missing(client, plan.missing, options)
     say(f"{counted(len(files), 'key')} would be {verb}d; nothing was changed")
-    return code
+    return exit_code_of_all(errors)
 
 
 def _question(selection: Selection, options: RemoveOptions) -> str:
@@ -185,14 +185,14 @@ def _question(selection: Selection, options: RemoveOptions) -> str:
 
 
 async def _remove(client: Client, plan: RemovalPlan, selection: Selection, options: RemoveOptions) -> int:
-    outcome = Outcome()
+    outcome = Outcome(on_failure=say_failure)
     await plan.execute(caller_of(client), outcome)
-    if not outcome.effects:
-        outcome.raise_first_error()
+    if outcome.stopped_by is not None and not outcome.effects:
+        raise outcome.stopped_by
     done = "purged" if options.purge else "removed"
     removed = [effect.key for effect in outcome.effects if not (options.recursive and is_folder_key(effect.key))]
     gone = [*plan.missing, *sorted({*outcome.missing}.intersection(selection.named))]
-    code = await _report_missing(client, gone, options)
+    errors = await _report_missing(client, gone, options)
     for key in removed if options.verbose or not options.recursive else ():
         out(f"{done} {printable(key)}")
     if options.recursive:
@@ -200,14 +200,15 @@ async def _remove(client: Client, plan: RemovalPlan, selection: Selection, optio
         out(f"{done} {counted(empty, 'empty folder') if empty else counted(len(removed), 'key')}")
     for ended in of_type(outcome.warnings, SettingsEnd):
         say(ended.text)
-    outcome.raise_first_error()
+    if outcome.stopped_by is not None:
+        raise outcome.stopped_by
     if options.purge and outcome.warnings:
         from dfs_core.cli.purge_notes import purge_notes  # most removals do not need it
 
         async for note in purge_notes(client, outcome.warnings):
             say(note)
     await _name_settings(client, plan)
-    return code
+    return exit_code_of_all([*errors, *outcome.errors])
 
 
 async def _name_settings(client: Client, plan: RemovalPlan) -> None:
@@ -221,11 +222,11 @@ async def _name_settings(client: Client, plan: RemovalPlan) -> None:
         say(note)
 
 
-async def _report_missing(client: Client, keys: Sequence[str], options: RemoveOptions) -> int:
+async def _report_missing(client: Client, keys: Sequence[str], options: RemoveOptions) -> Sequence[DfsError]:
     errors = [await with_advice(client, KeyNotFound(key)) for key in keys if await _is_error(client, key, options)]
     for error in errors:
         say(str(error))
-    return exit_code_of_all(errors)
+    return errors
 
 
 @click.command()

@@ -26,7 +26,7 @@ from dfs_core.encoding.control_messages import (
     VersionPage,
 )
 from dfs_core.encoding.trash_messages import PlanRemoval, RemovalPage
-from dfs_core.errors import InvalidInput, NotFound
+from dfs_core.errors import InvalidInput, NotFound, VersionChanged
 from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.ids import as_list, check_key, normal_forms
 from dfs_core.problems.advice import Explanation
@@ -160,19 +160,28 @@ class HistoryCalls(Calls):
         kept_ms = min(setting.value for setting in listed.settings if setting.name in ("history_ms", "removed_ms"))
         return datetime.fromtimestamp(max(0.0, time.time() - kept_ms / 1000), UTC)
 
-    async def restore(self, key: str, version: int = 0, *, at: datetime | None = None) -> FileStored:
+    async def restore(self, key: str, version: int = 0, *, at: datetime | None = None, expects: int = -1) -> FileStored:
         """Make an older version of a key current again, as a new version. No chunks are transferred.
 
         The version may be from before a rename. `at` selects the version that was current at that time. With neither
         `version` nor `at`, the key's removal is undone; InvalidInput is raised if the key is not removed. Raises
         KeyNotFound, VersionNotFound or NotFound if the version no longer exists, and NoMajority if no leader confirms
         the key's history.
+
+        `expects` is as in `store_path`. Undoing a removal raises VersionChanged too, if another client stores the key
+        during the call.
         """
         with confirmed_reads():
             if len(normal_forms(key)) > 1:  # the cluster may have the key in the other Unicode normal form
                 key = (await self.page_history(key, limit=1)).entries[0].key
-            version = await self._version(key, version, at) or await self._before_removal(key)
-        return await self._copy(CopyKey(key, check_key(key), False, version))
+            version = await self._version(key, version, at)
+            if not version:
+                version = await self._before_removal(key)
+                expects = expects if bucket_of_entry(key) else 0
+        try:
+            return await self._copy(CopyKey(key, check_key(key), False, version, expects=expects))
+        except VersionChanged as error:
+            raise VersionChanged(f"{key!r} was changed in the meantime, and was not restored") from error
 
     async def _before_removal(self, key: str) -> int:
         removed = False

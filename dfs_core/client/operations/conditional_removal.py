@@ -1,4 +1,4 @@
-"""Remove a key only if no other client has stored a newer version of it."""
+"""Remove a key only if no other client has stored a newer version of it, and find out what became of a removal."""
 
 from __future__ import annotations
 
@@ -6,12 +6,15 @@ import contextlib
 import secrets
 from typing import TYPE_CHECKING
 
-from dfs_core.client.connections.connection import with_reconnect
-from dfs_core.errors import DfsError, NotFound, Refused, VersionChanged
+from dfs_core.client.connections.connection import naming_unanswered, with_reconnect
+from dfs_core.client.connections.read_scope import confirmed_if
+from dfs_core.errors import DfsError, KeyNotFound, NotFound, Refused, VersionChanged
 from dfs_core.model.ids import UPLOADS
+from dfs_core.problems.advice import Explanation
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
+    from dfs_core.encoding.control_messages import KeyEntry
 
 _TOO_OLD = ("level", "version")
 _NOT_CURRENT = ("changed", "moved", "source")
@@ -57,7 +60,41 @@ class Remover:
             await self._client.mark_removed(key, version)
 
         try:
-            await with_reconnect(attempt)
+            with naming_unanswered([key]):
+                await with_reconnect(attempt)
         except VersionChanged:
-            if attempts == 1 or not (await self._client.page_history(key, limit=1)).entries[0].removed:
+            if attempts == 1 or await removal_obstacle(self._client, key, version):
                 raise
+
+
+async def removal_obstacle(client: Client, key: str, version: int, *, purge: bool = False) -> DfsError | None:
+    """Return the error that says why `version` of `key` was not removed or purged, or None if it was.
+
+    That a key has another version, or none, proves nothing: another client may have edited or renamed the file before
+    the removal, or stored a new one after it. Only the history tells these apart.
+    """
+    rows = await _rows_from(client, key, version)
+    if purge:
+        rows = rows if any(row.version == version for row in rows) else []
+    elif any(row.removed and not row.renamed_to for row in rows):
+        return None
+    if not rows:
+        return None
+    result = f"in the meantime, and was not {'purged' if purge else 'removed'}"
+    if new_key := rows[-1].renamed_to:
+        return KeyNotFound(key).reword(Explanation(f"{key!r} was renamed to {new_key!r} {result}"))
+    return VersionChanged(f"{key!r} was changed {result}")
+
+
+async def _rows_from(client: Client, key: str, version: int) -> list[KeyEntry]:
+    """Return the versions and tombstones of `key` from the number `version` on, newest first."""
+    rows: list[KeyEntry] = []
+    before = 0
+    with confirmed_if(True), contextlib.suppress(KeyNotFound):
+        while True:
+            page = await client.page_history(key, before, latest_keys=True)
+            rows += [row for row in page.entries if row.version >= version]
+            before = page.before
+            if before <= version:
+                break
+    return rows

@@ -1,26 +1,30 @@
 """Plan and execute the removal or purge of files and folders.
 
-The node selects the keys, and lists the versions of a purge. The removal then names exactly those keys, and a purge is
-refused if one of its files has changed since the plan.
+The node selects the keys, and lists the versions of a purge. The removal then names exactly those keys. A purge, and
+the repetition of a lost request, spare each file that has changed since the plan. A key counts as removed only if the
+node has said so or, after a repetition, if its history shows it.
 """
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import groupby
 from typing import TYPE_CHECKING
 
-from dfs_core.client.connections.connection import with_reconnect
+from dfs_core.client.connections.connection import naming_unanswered, with_reconnect
 from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.operations.conditional_removal import Remover, removal_obstacle
 from dfs_core.client.operations.ending_settings import ending_settings
-from dfs_core.client.operations.execution import UNANSWERED, Caller, KeyEffect, Outcome, gather_each
+from dfs_core.client.operations.execution import UNANSWERED, Caller, KeyEffect, Outcome, current_entry, gather_each
 from dfs_core.client.operations.warning_types import EarlierNames, OperationWarning, SettingsEnd, VersionsKept, of_type
 from dfs_core.encoding.control_messages import KeyEntry, KeysRemoved
 from dfs_core.encoding.trash_messages import PlannedRemoval, RemovalPage
-from dfs_core.errors import DfsError, KeyNotFound, PeerError, Refused
+from dfs_core.errors import DfsError, KeyNotFound, PeerError, Refused, VersionChanged
 from dfs_core.limits import PURGE_NAMES_MAX
 from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.ids import check_key
@@ -36,7 +40,7 @@ class RemovalPlan:
     """A removal of the keys in `entries`. `missing` has the names that stand for nothing.
 
     A node before release 0.11.0 cannot plan. `up_to` is then 0, the entries list no versions, and a purge names its
-    `folders` instead of their keys.
+    `folders` instead of their keys. With `is_conditional`, a key that has another version by then is not removed.
     """
 
     purge: bool = False
@@ -45,9 +49,10 @@ class RemovalPlan:
     warnings: list[OperationWarning] = field(default_factory=list)
     up_to: int = 0
     folders: dict[str, list[str]] = field(default_factory=dict)
+    is_conditional: bool = False
 
     async def execute(self, call: Caller, outcome: Outcome) -> None:
-        """Remove the keys in batches, and stop at the first error."""
+        """Remove the keys in batches. A key that another client has changed does not stop the others."""
         folders = self.folders if self.purge and not self.up_to else {}
         below = {key for keys in folders.values() for key in keys}
         # Folder entries go last: a bucket keeps its settings as long as it has files.
@@ -59,7 +64,7 @@ class RemovalPlan:
                     replies.append(await self._remove(call, outcome, batch, prefix=prefix))
         except DfsError as error:
             outcome.stopped_by = error
-        if self.up_to and outcome.stopped_by is None:
+        if self.up_to and not outcome.errors:
             outcome.warnings += [one for one in self.warnings if not isinstance(one, SettingsEnd)]
         else:
             earlier = [reply.earlier_keys for reply in replies]
@@ -68,57 +73,89 @@ class RemovalPlan:
         outcome.warnings += [one for one in of_type(self.warnings, SettingsEnd) if one.bucket in ended]
 
     async def _remove(self, call: Caller, outcome: Outcome, names: list[str], *, prefix: bool) -> KeysRemoved:
-        was_lost = False
+        keys = [key for folder in names for key in self.folders[folder]] if prefix else names
+        is_repeated = False
 
         async def send(client: Client) -> KeysRemoved:
-            nonlocal was_lost
+            nonlocal is_repeated
             try:
-                left = await self._unchanged(client, names, prefix=prefix) if was_lost else names
-                if not left:
-                    return KeysRemoved([], [])
-                if not self.purge:
-                    return await client.remove(left)
-                if self.up_to:
-                    return await client.purge_planned(left, self.up_to)
-                return await client.remove(left, prefix=prefix and not was_lost, purge=True)
+                if not (is_repeated or self.is_conditional):
+                    with contextlib.suppress(VersionChanged):  # the node gives up a purge, perhaps after some keys
+                        return await self._remove_together(client, names, prefix=prefix)
+                    is_repeated = True
+                return await self._remove_unchanged(client, keys)
             except PeerError:
-                was_lost = True
+                is_repeated = True
                 raise
 
         try:
-            reply = await call(lambda client: with_reconnect(partial(send, client)))
+            with naming_unanswered(keys):
+                reply = await call(lambda client: with_reconnect(partial(send, client)))
         except DfsError as error:
-            if was_lost or isinstance(error, UNANSWERED):
+            if is_repeated or isinstance(error, UNANSWERED):
                 outcome.unanswered |= {key: self.entries[key].version for key in names if key in self.entries}
             raise
-        for key in self._keys_of(names, prefix=prefix) if was_lost else reply.removed:
+        for key in reply.removed:
             outcome.add(KeyEffect(key, None, self.entries[key].version if key in self.entries else 0))
-        outcome.missing += [] if was_lost else reply.missing
+        if left := [key for key in reply.missing if key in self.entries]:
+            with naming_unanswered(left if is_repeated else []):
+                await self._account_for(call, outcome, left, is_repeated=is_repeated)
         return reply
 
-    def _keys_of(self, names: list[str], *, prefix: bool) -> list[str]:
-        return [key for folder in names for key in self.folders[folder]] if prefix else names
+    async def _account_for(self, call: Caller, outcome: Outcome, keys: list[str], *, is_repeated: bool) -> None:
+        """Record what became of `keys`, which the last request did not find as they were planned."""
 
-    async def _unchanged(self, client: Client, names: list[str], *, prefix: bool) -> list[str]:
-        """Return the keys of a lost request that still have their planned versions.
+        async def obstacle_to(client: Client, key: str) -> DfsError | None:
+            entry = self.entries[key]
+            version = entry.version or max(entry.versions.get(key, [0]))
+            return await removal_obstacle(client, key, version, purge=self.purge)
 
-        Any other key was removed, and may have been stored again since. A repetition must not remove that new file.
-        """
-        now: list[PlannedRemoval] = []
-        with confirmed_reads():
-            for batch in _batches(self._keys_of(names, prefix=prefix)):
-                listing = await _pages(client, batch, prefix=False, purge=self.purge)
-                now += [entry for page in listing for entry in page.entries if entry.key in self.entries]
-        unchanged = [entry.key for entry in now if entry.version == self.entries[entry.key].version]
-        return sorted(unchanged, key=_removal_order)
+        obstacles = await call(lambda client: gather_each(keys, partial(obstacle_to, client)))
+        for key, obstacle in zip(keys, obstacles, strict=True):
+            if obstacle is not None:
+                outcome.fail(key, obstacle)
+            elif is_repeated:
+                outcome.add(KeyEffect(key, None, self.entries[key].version))
+            else:
+                outcome.missing.append(key)
 
+    async def _remove_together(self, client: Client, names: list[str], *, prefix: bool) -> KeysRemoved:
+        if not self.purge:
+            return await client.remove(names)
+        if self.up_to:
+            return await client.purge_planned(names, self.up_to)
+        return await client.remove(names, prefix=prefix, purge=True)
 
-async def remove_listed(client: Client, entries: Iterable[KeyEntry]) -> None:
-    """Remove the keys of a listing. Unlike `Client.remove`, this is repeated within `repeated_requests`."""
-    plan = RemovalPlan(entries={entry.key: PlannedRemoval(entry.key, entry.version) for entry in entries})
-    outcome = Outcome()
-    await plan.execute(lambda use: use(client), outcome)
-    outcome.raise_first_error()
+    async def _remove_unchanged(self, client: Client, keys: list[str]) -> KeysRemoved:
+        """Remove those of `keys` that still have their planned versions. The result has the others as missing."""
+        reply = KeysRemoved([], [])
+        remover = Remover(client)
+
+        async def remove(key: str) -> None:
+            try:
+                if self.purge:
+                    purged = await self._purge_unchanged(client, key)
+                    reply.removed.extend(purged.removed)
+                    reply.missing.extend(purged.missing)
+                    return
+                await remover.remove(key, self.entries[key].version)
+                if not (bucket_of_entry(key) and await current_entry(client, key)):  # it stays as long as any file
+                    reply.removed.append(key)
+            except VersionChanged:
+                reply.missing.append(key)
+
+        for _, stage in groupby(sorted(keys, key=_removal_order), _removal_order):
+            await gather_each([*stage], remove)
+        reply.removed.sort(key={key: index for index, key in enumerate(keys)}.__getitem__)
+        return reply
+
+    async def _purge_unchanged(self, client: Client, key: str) -> KeysRemoved:
+        if self.up_to:
+            return await client.purge_planned(key, self.up_to)
+        now = await current_entry(client, key)
+        if now and now.version != self.entries[key].version:
+            return KeysRemoved([], [key])
+        return await client.remove(key, purge=True)
 
 
 def _removal_order(key: str) -> int:

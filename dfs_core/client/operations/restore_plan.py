@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.execution import Caller, KeyEffect, Outcome, current_entry, gather_each
@@ -108,7 +109,8 @@ class RestorePlan:
         current = {key: step.replaces for key, step in self.keys.items()}
 
         async def restore(key: str) -> None:
-            stored = await call(lambda client: client.restore(key, self.keys[key].version))
+            expects = -1 if is_folder_key(key) else current[key]  # the node may bring back a folder's entry itself
+            stored = await call(lambda client: client.restore(key, self.keys[key].version, expects=expects))
             outcome.add(KeyEffect(stored.key, stored, current[key]))
             current[key] = stored.version
 
@@ -128,7 +130,7 @@ class RestorePlan:
             )
         if self.delete and outcome.stopped_by is None:
             entries = {key: PlannedRemoval(key, version) for key, version in self.newer.items()}
-            await RemovalPlan(entries=entries).execute(call, outcome)
+            await RemovalPlan(entries=entries, is_conditional=True).execute(call, outcome)
         if self.folders and outcome.stopped_by is None:
             await call(end)
 
@@ -160,13 +162,17 @@ class RestorePlan:
 
         moves = {key: self.moves[key] for key in chain}
         last = moves[chain[-1]]
-        if last.source == chain[0]:
-            # The name must not be hidden, or the move would count as a deletion. It is in the same folder, so that
-            # a repeated restore finds the file there.
-            aside = "".join((*last.source.rpartition("/")[:2], f".restoring-{secrets.token_hex(4)}"))
-            moves[chain[-1]] = MoveBack(aside, await move(aside, last._replace(suffices=False)), last.suffices)
-        for key, back in moves.items():
-            await move(key, back)
+        try:
+            if last.source == chain[0]:
+                # The name must not be hidden, or the move would count as a deletion. It is in the same folder, so that
+                # a repeated restore finds the file there.
+                aside = "".join((*last.source.rpartition("/")[:2], f".restoring-{secrets.token_hex(4)}"))
+                moves[chain[-1]] = MoveBack(aside, await move(aside, last._replace(suffices=False)), last.suffices)
+            for key, back in moves.items():
+                await move(key, back)
+        except PER_FILE_ERRORS as error:
+            for key in filter(waiting.__contains__, chain):  # each later move needed the one before
+                outcome.fail(key, error)
 
     def copies_warnings(self, after: Mapping[str, int], restored: set[str] | None) -> list[OperationWarning]:
         """Return the changes from `numbers` to `after`, for the keys `restored`, or with None for all planned keys."""

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client.concurrent_work import as_async, run_concurrently
+from dfs_core.client.connections.connection import naming_unanswered
 from dfs_core.client.connections.paged_listing import pages
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
@@ -23,13 +24,13 @@ from dfs_core.client.operations.folder_transfer import (
     unfinished_move,
 )
 from dfs_core.client.operations.warning_types import OperationWarning, Overwrite, SettingsEnd, of_type
-from dfs_core.errors import DfsError, InvalidInput, PeerTooOld, Refused
+from dfs_core.errors import DfsError, InvalidInput, PeerTooOld, Refused, VersionChanged
 from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.ids import check_key
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
-    from dfs_core.encoding.control_messages import FileStored, KeyEntry
+    from dfs_core.encoding.control_messages import KeyEntry
 
 FOLDERS_IN_FLIGHT = 8
 
@@ -89,11 +90,11 @@ class TransferPlan:
                 step, removes = keys[key], keys[key].version * self.move
                 version = step.version if self.is_pinned or key in targets else 0  # another copy may overwrite `key`
                 try:
-                    stored = await call(partial(self._send, key, step, version, is_resumed))
+                    effect = await call(partial(self._send, key, step, version, is_resumed))
                 except UNANSWERED:
                     outcome.unanswered |= {key: removes} if removes else {}
                     raise
-                outcome.add(KeyEffect(step.target, stored, step.replaces, key, removes))
+                outcome.add(effect._replace(source=key, source_removed=removes))
 
             await outcome.run_each(keys, one)
 
@@ -105,7 +106,8 @@ class TransferPlan:
                 return
             try:
                 async with contextlib.AsyncExitStack() as stack:
-                    await call(begin)
+                    with naming_unanswered([f"{folder.target}/"]):
+                        await call(begin)
                     outcome.begun.add(folder.source)
                     await transfer_keys(folder.keys, is_resumed=folder.is_resumed)
                     if outcome.stopped_by is not None:
@@ -134,12 +136,24 @@ class TransferPlan:
             if len(self.numbers) > 1:
                 outcome.warnings += copies_changes(self.numbers, await call(numbers_of_copies), keys, move=self.move)
 
-    async def _send(self, key: str, step: KeyTransfer, version: int, is_resumed: bool, client: Client) -> FileStored:
-        is_file = not is_folder_key(key)  # the node may create a folder's entry when the transfer begins
-        if is_resumed and is_file:
-            return await move_unless_newer(client, key, step.target, step.replaces)
-        expects = step.replaces if self.is_conditional and is_file else -1
-        return await (client.move if self.move else client.copy)(key, step.target, version, expects=expects)
+    async def _send(self, key: str, step: KeyTransfer, version: int, is_resumed: bool, client: Client) -> KeyEffect:
+        """Transfer one key. Its effect names the version that it has replaced, which may be newer than the plan."""
+        send = partial(client.move if self.move else client.copy, key, step.target, version)
+        replaces = step.replaces
+        if is_folder_key(key):  # the node may create a folder's entry when the transfer begins
+            return KeyEffect(step.target, await send(expects=-1), replaces)
+        if is_resumed:
+            return KeyEffect(step.target, await move_unless_newer(client, key, step.target, replaces), replaces)
+        while True:
+            try:
+                return KeyEffect(step.target, await send(expects=replaces), replaces)
+            except VersionChanged as error:
+                now = replaces if self.is_conditional else await _version_of(client, step.target)
+                if now == replaces:
+                    raise VersionChanged(
+                        f"{step.target!r} was changed in the meantime, and was not replaced"
+                    ) from error
+                replaces = now
 
 
 async def plan_transfer(
@@ -176,9 +190,13 @@ async def _plan_pair(client: Client, pair: Pair, *, move: bool, version: int) ->
         raise InvalidInput("nothing to move: source and target are the same key")
     entry = None if version else await current_entry(client, source)
     entry = entry or (await client.stat(source, version, holders=False)).entry  # this raises the node's own error
+    return Transfer(source, target, {source: KeyTransfer(entry.version, target, await _version_of(client, target))})
+
+
+async def _version_of(client: Client, target: str) -> int:
+    """Return the version that a transfer to `target` would replace, or 0."""
     existing = await current_entry(client, target)
-    replaces = existing.version if existing and existing.key == target else 0  # not the other Unicode normal form
-    return Transfer(source, target, {source: KeyTransfer(entry.version, target, replaces)})
+    return existing.version if existing and existing.key == target else 0  # not the other Unicode normal form
 
 
 async def _plan_folder(client: Client, source: str, target: str, *, move: bool) -> Transfer | None:

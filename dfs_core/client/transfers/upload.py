@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 
 import msgspec
 
-from dfs_core.client.connections.connection import THE_NODE, is_own_link_error
+from dfs_core.client.connections.connection import THE_NODE, is_own_link_error, naming_unanswered
 from dfs_core.client.local_files.upload_sources import FileSource, Source
 from dfs_core.encoding.control_messages import (
     ComposeFile,
@@ -248,7 +248,8 @@ async def settle_request(
     that it never will be, and this raises PeerUnreachable.
     """
     key = request.target if isinstance(request, CopyKey) else request.key
-    stored = await settle_upload(key, request.id, lost, client)
+    with naming_unanswered([request.source, key] if isinstance(request, CopyKey) and request.move else [key]):
+        stored = await settle_upload(key, request.id, lost, client)
     if stored is None:
         raise (not_stored(key, lost) if isinstance(request, StoreFile) else _not_derived(request, lost)) from lost
     return stored

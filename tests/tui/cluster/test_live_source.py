@@ -10,11 +10,12 @@ import msgspec
 import pytest
 
 from dfs_core.client import Client, LayoutFound, LayoutNode, NoMajority, OutcomeUnknown
-from dfs_core.encoding.admin_messages import GetLayout, MemberChange
+from dfs_core.encoding.admin_messages import GetLayout, MarkKeyRemoved, MemberChange
 from dfs_core.encoding.control_messages import (
     CopyKey,
     EventsDropped,
     KeysRemoved,
+    RemoveKeys,
     SmallFile,
     StoreFile,
     StoreFiles,
@@ -118,6 +119,24 @@ async def test_an_upload_continues_after_a_commit_that_an_election_has_outlasted
         world.answers[StoreFile] = world.answers[StoreFiles] = refuse_once
         assert (await store(source, tmp_path / "in", typed=world.key())).made
         assert not world.answers
+
+
+async def test_a_removal_reports_the_files_that_another_client_has_changed(world):
+    keys = [world.key(name) for name in ("a", "b", "c")]
+    async with watched(world) as (source, _, clock):
+        bridge = Bridge(source, clock)
+        await world.put("a", "b", "c")
+        world.answers[RemoveKeys] = world.lose_link
+        world.meanwhile[MarkKeyRemoved] = lambda: world.put("a", data=b"new")
+        await bridge.files.remove(keys)
+        said = f"Only 2 of 3 files were removed; z restores them: 1 of 3 failed: {keys[0]!r} was changed"
+        assert notes(bridge)[-1].startswith(said)
+        assert await world.names() == ["a"]
+
+        await world.put("b", "c")
+        world.meanwhile[RemoveKeys] = lambda: world.client.remove(keys[0])
+        await bridge.files.remove(keys)
+        assert notes(bridge)[-1] == "Removed 2 of 3 files, as the rest was already gone; z undoes that"
 
 
 async def test_changes_to_many_files_continue_after_a_lost_link(world):

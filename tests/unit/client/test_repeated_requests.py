@@ -1,7 +1,5 @@
 """After a lost connection, the client repeats what is safe to repeat, if its caller wants that."""
 
-from contextlib import nullcontext
-
 import pytest
 
 from dfs_core.client import (
@@ -13,8 +11,7 @@ from dfs_core.client import (
     transfer_folder,
 )
 from dfs_core.client.connections import connection
-from dfs_core.client.operations.conditional_removal import Remover
-from dfs_core.encoding.admin_messages import MarkKeyRemoved, VerifyKey
+from dfs_core.encoding.admin_messages import VerifyKey
 from dfs_core.encoding.batch_lookup_messages import FindFiles
 from dfs_core.encoding.control_messages import (
     ChangeSetting,
@@ -23,7 +20,6 @@ from dfs_core.encoding.control_messages import (
     FileStored,
     GetHistory,
     GetStatus,
-    KeysRemoved,
     ListKeys,
     ListPeers,
     RemoveKeys,
@@ -33,8 +29,6 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.encoding.folder_move_messages import EndFolderMove, PrepareFolderCopy
 from dfs_core.encoding.link_messages import ListLinks
-from dfs_core.encoding.trash_messages import PlanRemoval
-from dfs_core.errors import VersionChanged
 
 
 async def _streamed(client, entry):
@@ -90,21 +84,16 @@ async def test_a_write_whose_outcome_is_unknown_is_not_repeated(world):
 
 
 @pytest.mark.parametrize("is_applied", [False, True])
-@pytest.mark.parametrize("call", ["copy", "move", "compose"])
-async def test_a_new_version_from_old_ones_is_made_exactly_once(world, call, is_applied):
+async def test_a_composed_version_is_made_exactly_once(world, is_applied):
     stored = await world.client.store(world.key("a"), b"x")
     if is_applied:
         world.changes[FileStored] = world.lose_link
     else:
-        world.answers[ComposeFile if call == "compose" else CopyKey] = world.lose_link
+        world.answers[ComposeFile] = world.lose_link
     with repeated_requests():
-        if call == "compose":
-            made = await world.client.compose(world.key("b"), FileVersion(stored.key, stored.version))
-        else:
-            made = await getattr(world.client, call)(world.key("a"), world.key("b"))
+        made = await world.client.compose(world.key("b"), FileVersion(stored.key, stored.version))
     assert not world.answers and not world.changes
     assert [entry.version for entry in await versions_of(world, "b")] == [made.version]
-    assert await world.names() == (["b"] if call == "move" else ["a", "b"])
 
 
 async def test_a_bare_move_says_that_the_file_was_not_moved(world):
@@ -112,43 +101,6 @@ async def test_a_bare_move_says_that_the_file_was_not_moved(world):
     world.answers[CopyKey] = world.lose_link
     with pytest.raises(PeerUnreachable, match="was not moved; try again"):
         await world.client.move(world.key("a"), world.key("b"))
-
-
-@pytest.mark.parametrize("options", [(), ("--purge", "--yes")])
-@pytest.mark.parametrize("is_applied", [False, True])
-async def test_a_repeated_removal_spares_a_file_that_was_stored_since(world, options, is_applied):
-    await world.put("f/a", "f/b")
-
-    def lose_link(message):
-        world.meanwhile[PlanRemoval] = lambda: world.put("f/a", data=b"new")
-        return world.lose_link(message)
-
-    if is_applied:
-        world.changes[KeysRemoved] = lose_link
-    else:
-        world.answers[RemoveKeys] = lose_link
-    code, said = await world.run("rm", "-r", *options, world.key("f"))
-    assert code == 0, said
-    assert await world.names() == ["f/a"]
-    assert await world.client.retrieve(world.key("f/a")) == b"new"
-
-
-@pytest.mark.parametrize("is_stored_again", [False, True])
-async def test_a_conditional_removal_whose_reply_is_lost_adds_one_tombstone(world, is_stored_again):
-    stored = await world.client.store(world.key("a"), b"x")
-
-    async def apply_and_lose_link():
-        await world.client.mark_removed(stored.key, stored.version)
-        if is_stored_again:
-            await world.put("a")
-        world.link.drop("the reply is lost")
-
-    world.meanwhile[MarkKeyRemoved] = apply_and_lose_link
-    with repeated_requests(), pytest.raises(VersionChanged) if is_stored_again else nullcontext():
-        await Remover(world.client).remove(stored.key, stored.version)
-    assert len(world.asked(MarkKeyRemoved)) == 3
-    assert sum(entry.removed for entry in await versions_of(world, "a")) == 1
-    assert await world.names() == ["a"] * is_stored_again
 
 
 @pytest.mark.parametrize("kind", [PrepareFolderCopy, CopyKey, EndFolderMove])

@@ -1,6 +1,6 @@
 """Propagate deletions during a sync without losing content.
 
-A local file is deleted only if it is as `plan.safe_replace` has seen it. A two-way sync removes a key only if its
+A local file is deleted only if it is as `plan.safe_replace` has seen it. A key is removed only if its
 current version is still the one that was compared.
 """
 
@@ -30,7 +30,6 @@ from dfs_core.client.local_files.safe_renames import is_untouched, move_users_fi
 from dfs_core.client.local_files.sqlite_files import require_replaceable
 from dfs_core.client.local_files.substitute_names import BAD_NAME_ERRNOS
 from dfs_core.client.operations.conditional_removal import Remover
-from dfs_core.client.operations.removal import remove_listed
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
@@ -155,19 +154,24 @@ def _has_no_entry(run: Execution, folder: str) -> bool:
 
 
 async def remove_keys(run: Execution, steps: Sequence[Step]) -> None:
+    """Carry out REMOVE steps. A key stays if a newer version was stored since the comparison."""
+    remover = Remover(run.client)
+
+    async def remove(entry: KeyEntry) -> None:
+        try:
+            await remover.remove(entry.key, entry.version)
+        except PER_FILE_ERRORS as error:
+            run.report.failed(Problem(entry.key, error, entry.key))
+            return
+        run.recorder.forget(entry.key)
+        if not is_folder_key(entry.key):
+            run.report.done("remove", entry.key, "", entry.size)
+
     for batch in _removal_batches([step.pair.entry for step in steps if step.pair.entry is not None]):
         part, problems = await asyncio.to_thread(still_gone, run, batch)
         for problem in problems:
             run.report.failed(problem)
-        if part:
-            if run.seen.is_two_way:
-                part = await _remove_compared(run, part)
-            else:
-                await remove_listed(run.client, part)
-        for entry in part:
-            run.recorder.forget(entry.key)
-            if not is_folder_key(entry.key):
-                run.report.done("remove", entry.key, "", entry.size)
+        await run_concurrently(as_async(part), remove, METADATA_OPS_IN_FLIGHT)
 
 
 def _removal_batches(entries: Sequence[KeyEntry]) -> Iterator[list[KeyEntry]]:
@@ -210,22 +214,6 @@ def still_gone(run: Execution, entries: Sequence[KeyEntry]) -> tuple[list[KeyEnt
     if len(gone) < len(known):
         run.report.retry()
     return gone, list(unknown.values())
-
-
-async def _remove_compared(run: Execution, entries: Sequence[KeyEntry]) -> list[KeyEntry]:
-    """Remove each key unless a newer version was stored since the comparison. Return the entries that were removed."""
-    removed: list[KeyEntry] = []
-    remover = Remover(run.client)
-
-    async def remove(entry: KeyEntry) -> None:
-        try:
-            await remover.remove(entry.key, entry.version)
-            removed.append(entry)
-        except PER_FILE_ERRORS as error:
-            run.report.failed(Problem(entry.key, error, entry.key))
-
-    await run_concurrently(as_async(entries), remove, METADATA_OPS_IN_FLIGHT)
-    return removed
 
 
 def unlink_unchanged(path: Path, before: os.stat_result) -> bool:
