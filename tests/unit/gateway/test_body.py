@@ -79,6 +79,16 @@ async def test_the_trailer_of_botocore_is_checked(step):
     assert await refusal(b"x" * 9000, headers) == "IncompleteBody"
 
 
+async def test_chunks_that_arrive_together_are_passed_on_together():
+    chunks = [DATA[at : at + 10_000] for at in range(0, len(DATA), 10_000)]
+    sent = b"".join(b"%x\r\n%s\r\n" % (len(chunk), chunk) for chunk in [*chunks, b""])
+    headers = {"x-amz-content-sha256": "STREAMING-UNSIGNED-PAYLOAD-TRAILER", "x-amz-decoded-content-length": "300000"}
+    body = Body(Content(sent, len(sent) // 3 + 1), headers)
+    passed_on = [block async for block in body]
+    assert b"".join(passed_on) == DATA
+    assert len(passed_on) == 3, "one block for each of the three reads"
+
+
 # The example "Signature calculations: transferring payload in multiple chunks" of the S3 documentation.
 EXAMPLE_SECRET = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
 EXAMPLE_HEADERS = {
