@@ -1,8 +1,8 @@
 """Compare dfs with other storage systems, and print the main tables of docs/performance.md.
 
 `network` puts each server and the client behind a shaped port. `native` compares each system's own client on the
-loopback interface, and `s3` uses rclone for all. `tree` stores a real directory tree, and `idle` measures nodes that
-have nothing to do. The default is all five. The data is kept in TMPDIR.
+loopback interface, and `s3` uses rclone for all, and then restic for a backup. `tree` stores a real directory tree, and
+`idle` measures nodes that have nothing to do. The default is all five. The data is kept in TMPDIR.
 
 The benchmark moves itself into a network namespace that reaches only its own servers. Linux only.
 """
@@ -24,13 +24,14 @@ from pathlib import Path
 import psutil
 
 from bench.endpoint import PROGRAM
-from bench.peers import idle, loopback, network, real_tree, systems
+from bench.peers import idle, loopback, network, real_tree, restic_backup, systems
 from bench.peers.systems import MINIO_HOST, run, version
 from tests.released.program import RELEASES
 
 IN_NAMESPACE = "--in-namespace"
 TABLES = ("network", *loopback.COMPARISONS, "tree", "idle")
 PEERS = ("minio", "garage", "weed", "restic")
+SIZES = (*loopback.WORKLOADS, restic_backup.NAME)
 
 
 def setting(programs: Sequence[str]) -> str:
@@ -52,7 +53,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--peer-rounds", type=int, help="run the other systems only in the first rounds")
     parser.add_argument("--peers", nargs="*", choices=PEERS, default=PEERS, help="compare only with these")
-    parser.add_argument("--sizes", nargs="+", choices=loopback.WORKLOADS, help="rows of the tables native and s3")
+    parser.add_argument("--sizes", nargs="+", choices=SIZES, help="rows of the tables native and s3")
     parser.add_argument("--cases", nargs="+", choices=network.CASES, help="rows of the table network")
     parser.add_argument("--queue", choices=("pfifo_fast", "pfifo"), default="pfifo_fast", help="of each machine's port")
     parser.add_argument("--tls", action="store_true", help="add a client over TLS to the table native")
@@ -60,11 +61,19 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--releases", nargs="+", choices=RELEASES, default=[], help="add these earlier releases")
     parser.add_argument("--idle-seconds", type=float, default=60, help="the table idle waits, then measures, this long")
     parser.add_argument(IN_NAMESPACE, action="store_true", help=argparse.SUPPRESS)
-    return parser.parse_args()
+    options = parser.parse_args()
+    if options.table == "native" and restic_backup.NAME in (options.sizes or ()):
+        parser.error(f"only the table s3 has the row {restic_backup.NAME}")
+    return options
 
 
-def programs_for(name: str, peers: Sequence[str]) -> set[str]:
+def has_backup(name: str, options: argparse.Namespace) -> bool:
+    return name == "s3" and restic_backup.NAME in (options.sizes or SIZES)
+
+
+def programs_for(name: str, options: argparse.Namespace) -> set[str]:
     """Return the programs that the table `name` needs."""
+    peers = options.peers
     if name == "network":
         return {"tc", "curl", "rclone", *network.PEERS.keys() & peers}
     if name == "tree":
@@ -72,7 +81,8 @@ def programs_for(name: str, peers: Sequence[str]) -> set[str]:
     if name == "idle":
         return {"rclone", *idle.PEERS.keys() & peers}
     comparison = loopback.COMPARISONS[name]
-    return {comparison.client, *comparison.peers.keys() & peers}
+    clients = {comparison.client, "restic"} if has_backup(name, options) else {comparison.client}
+    return {*clients, *comparison.peers.keys() & peers}
 
 
 def measure(name: str, options: argparse.Namespace) -> str:
@@ -97,13 +107,18 @@ def measure(name: str, options: argparse.Namespace) -> str:
     else:
         own += [partial(systems.dfs_s3, release=release) for release in options.releases]
     peers = [start for program, start in comparison.peers.items() if program in options.peers]
-    return loopback.compare(own, peers, options.sizes or comparison.sizes, *rounds, with_cpu=with_autolock)
+    tables = []
+    if sizes := [size for size in options.sizes or comparison.sizes if size in loopback.WORKLOADS]:
+        tables.append(loopback.compare(own, peers, sizes, *rounds, with_cpu=with_autolock))
+    if has_backup(name, options):
+        tables.append(restic_backup.compare(own, peers, *rounds))
+    return "\n\n".join(tables)
 
 
 def main() -> None:
     options = parse_options()
     chosen = [options.table] if options.table else TABLES
-    programs = sorted({"unshare", "ip"}.union(*(programs_for(name, options.peers) for name in chosen)))
+    programs = sorted({"unshare", "ip"}.union(*(programs_for(name, options) for name in chosen)))
     if missing := [program for program in programs if not shutil.which(program)]:
         raise SystemExit(f"not in PATH: {', '.join(missing)}; bench/README.md explains the installation")
     if not options.in_namespace:

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from bench.peers import systems
 from bench.peers.measuring import WARM_UP, check, download_and_flush, read_into_cache, table_of_turns, timed, turns
-from bench.peers.systems import Start, System, files_below, run
+from bench.peers.systems import Start, System, files_below
 from bench.transfers import fill, spent_s, used_s
 
 DIRECTORY_MODE = 0o775  # the result of umask 002, as on Ubuntu desktops
@@ -28,20 +28,7 @@ FILES_PER_SYMLINK = 4
 @contextmanager
 def restic(folder: Path) -> Iterator[System]:
     """Keep one copy in a local repository."""
-    environment = {
-        **os.environ,
-        "RESTIC_PASSWORD": "bench",
-        "RESTIC_REPOSITORY": str(folder / "repository"),
-        "RESTIC_CACHE_DIR": str(folder / "cache"),
-    }
-    command = partial(run, "restic", environment=environment)
-
-    def download(source: Path, target: Path) -> None:
-        command("restore", "latest", "--path", source, "--target", folder / "restored")
-        (folder / "restored" / source.relative_to("/")).rename(target)
-
-    command("init")
-    yield System(f"restic {systems.version('restic', 'version')}", [], partial(command, "backup"), download)
+    yield systems.with_restic(folder, {"RESTIC_REPOSITORY": str(folder / "repository")})
 
 
 PEERS: dict[str, Start] = {"restic": restic, "weed": systems.seaweed}

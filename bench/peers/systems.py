@@ -37,7 +37,7 @@ class System:
     """A running system. Each function starts a new client process.
 
     `upload(source)` stores a directory under its name. `download(source, target)` fetches it again into `target`.
-    `names(source)` lists its files.
+    `names(source)` lists its files. `store` is the S3 endpoint, for other clients.
     """
 
     name: str
@@ -45,6 +45,7 @@ class System:
     upload: Callable[[Path], object]
     download: Callable[[Path, Path], object]
     names: Callable[[Path], list[str]] | None = None
+    store: Store | None = None
 
 
 Start = Callable[[Path], AbstractContextManager[System]]
@@ -203,7 +204,22 @@ def with_rclone(
         lambda source: rclone("copy", "--no-check-dest", "--s3-no-head", source, f"s3:bench/{source.name}"),
         lambda source, target: rclone("copy", "--no-check-dest", f"s3:bench/{source.name}", target),
         lambda source: rclone("lsf", "-R", "--files-only", f"s3:bench/{source.name}").splitlines(),
+        store,
     )
+
+
+def with_restic(folder: Path, repository: Mapping[str, str]) -> System:
+    """Create the repository that the variables in `repository` describe. restic keeps its cache in `folder`."""
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "RESTIC_"))}
+    environment = {**kept, **repository, "RESTIC_PASSWORD": "bench", "RESTIC_CACHE_DIR": str(folder / "cache")}
+    restic = partial(run, "restic", environment=environment)
+
+    def download(source: Path, target: Path) -> None:
+        restic("restore", "latest", "--path", source, "--target", folder / "restored")
+        (folder / "restored" / source.relative_to("/")).rename(target)
+
+    restic("init")
+    return System(f"restic {version('restic', 'version')}", [], partial(restic, "backup"), download)
 
 
 @contextmanager
