@@ -1,0 +1,1 @@
+"""Count the calls that storing and retrieving files cost, and compare them with those of a release."""
