@@ -32,19 +32,22 @@ unexport PYTHONDONTWRITEBYTECODE
 CORE := @tests/core.txt
 ONLY_PYTHON := not integration and not model and not autolock
 
-.PHONY: help lock build packages test-packages run test scenarios integration models search quick check newest lowest lint types-linux types-darwin docs moving emergencies autolock systemd simulate recoveries vaults alerts rotations months dashboards space ablation mutants thrash thrash-long bench screenshots clean
+.PHONY: help lock build packages test-packages run test scenarios integration models search quick check newest lowest lint types-linux types-darwin refresh docs moving emergencies autolock systemd simulate recoveries vaults alerts rotations months dashboards space ablation mutants thrash thrash-long bench screenshots clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
 	@echo "make test         run the core tests, which show that each part works (about two minutes)"
-	@echo "make quick        run the tests closest to the changes since the last commit, or since BASE=main (30 s)"
+	@echo "make quick        check the generated files, and run the tests closest to the changes since the last commit,"
+	@echo "                  or since BASE=main (about a minute)"
 	@echo "make check        run the linters, the core tests and the scenarios"
 	@echo "make packages     build a .deb and an archive with their own Python in dist/; ARCH='amd64 arm64' builds both,"
 	@echo "                  FORMATS=archive only one format, HEIC=1 adds the extra heic, and FAST=1 compresses less"
 	@echo
 	@echo "Maintenance (DEVELOPERS.md):"
 	@echo "make lint         check format, lint, types and import layers"
-	@echo "make docs         regenerate the generated parts of docs/, and add test vectors for new messages"
+	@echo "make refresh      rewrite the generated pages, vectors of new messages, screens, rows and transcripts that are"
+	@echo "                  out of date; ONLY='screens rows' picks some"
+	@echo "make docs         refresh only the pages and vectors"
 	@echo "make lock         update the versions of the dependencies in constraints.txt"
 	@echo "make build        install dfs-core and dfs-tui into .venv, and build a wheel in dist/"
 	@echo "make bench        run the benchmarks; results are printed and saved in bench/results/"
@@ -178,19 +181,15 @@ lint: $(INSTALLED_DEV)
 types-linux types-darwin: types-%: $(INSTALLED_DEV)
 	$(BIN)/mypy --platform $* $(if $(filter darwin,$*),--cache-dir .mypy_cache/darwin)
 
+refresh: $(INSTALLED_DEV)
+	$(BIN)/python -m tests.refresh $(ONLY)
+
 docs: $(INSTALLED_DEV)
-	$(BIN)/python -m tools.manual.cli
-	$(BIN)/python -m tools.manual.json_page
-	$(BIN)/python -m tools.manual.python_api
-	$(BIN)/python -m tools.manual.protocol
-	$(BIN)/python -m tools.manual.permissions
-	$(BIN)/python -m tools.manual.problems
-	$(BIN)/python -m tools.manual.settings
-	$(BIN)/python -m tools.manual.blocking_client_stub
-	$(BIN)/python tests/vectors/make_messages.py
+	$(BIN)/python -m tests.refresh pages vectors
 
 quick: $(INSTALLED_DEV)
 	$(BIN)/ruff check --quiet .
+	$(BIN)/python -m tests.refresh --check
 	$(BIN)/python -m tests.quick $(BASE)
 
 check: lint test scenarios

@@ -31,7 +31,7 @@ def text_of(name: str) -> str:
     "generator", [settings, permissions, problems, cli, json_page], ids=lambda generator: generator.PLACE.name
 )
 def test_generated_pages_are_up_to_date(generator):
-    assert generator.PLACE.read_text(encoding="utf-8") == generator.document(), "run `make docs`"
+    assert generator.PLACE.read_text(encoding="utf-8") == generator.document(), "run `make refresh`"
 
 
 def test_the_manual_has_the_commands_that_make_systemd_runs():

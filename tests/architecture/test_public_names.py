@@ -49,7 +49,9 @@ def test_every_exported_name_exists():
 
 
 def test_every_method_of_a_client_is_documented():
-    assert (ROOT / "docs/reference/python.md").read_text(encoding="utf-8") == python_api.document(), "run `make docs`"
+    assert (ROOT / "docs/reference/python.md").read_text(encoding="utf-8") == python_api.document(), (
+        "run `make refresh`"
+    )
     methods = [value for name, value in inspect.getmembers(Client) if callable(value) and not name.startswith("_")]
     assert [method.__qualname__ for method in methods if not inspect.getdoc(method)] == []
 

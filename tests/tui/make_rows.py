@@ -1,6 +1,6 @@
 """Render the table rows and detail panes of nodes, links and transfers in each of their states, as reference files.
 
-`python -m tests.tui.make_rows` writes them to tests/tui/rows. To cover another state, add a case here, regenerate the
+`make refresh` writes them to tests/tui/rows. To cover another state, add a case here, regenerate the
 files, and review the diff before you commit it.
 """
 
@@ -148,12 +148,6 @@ def transfers():
 TABLES = {"nodes": nodes, "links": links, "transfers": transfers}
 
 
-def main():
-    """Write all reference files to tests/tui/rows."""
-    FOLDER.mkdir(exist_ok=True)
-    for name, lines in TABLES.items():
-        (FOLDER / f"{name}.txt").write_text("\n".join(lines()), encoding="utf-8")
-
-
-if __name__ == "__main__":
-    main()
+def files():
+    """Return the text of each file in tests/tui/rows, by path."""
+    return {FOLDER / f"{name}.txt": "\n".join(lines()) for name, lines in TABLES.items()}

@@ -1,7 +1,7 @@
 """Render every screen of the dashboard as text, as reference files for test_screens.py.
 
-`python -m tests.tui.make_screens` writes them to tests/tui/screens, at two sizes. Screens that use more space are also
-rendered in a large window.
+`make refresh` writes them to tests/tui/screens (`stored_screens.py`), at two sizes. Screens that use more space are
+also rendered in a large window.
 
 The output is deterministic: the cluster is generated, the clock is manual, and the app redraws only on request. Review
 the diff before you commit it, since it is what users will see.
@@ -25,13 +25,14 @@ from dfs_tui.local_pane import tasks
 from dfs_tui.local_pane.state import CompareResult, Comparison
 from dfs_tui.transfers import open_with
 from tests.support.virtual_time import advance_until, virtual_time
+from tests.tui import quick_textual
 from tests.tui.app_driver import dashboard, make_tree
 from tests.tui.states import states
+from tests.tui.stored_screens import BARS, FOLDER, Screen, bars_section, capture, screen_files
 from tests.tui.values import entry_of, replace
 from tests.tui.virtual_pilot import virtual_pilot
 from tests.tui.worlds import WALL_S, HandClock, peers, report
 
-FOLDER = Path(__file__).parent / "screens"
 LARGE = (200, 60)
 SIZES = ((120, 36), (80, 24), LARGE)
 HOSTILE = (
@@ -86,15 +87,15 @@ async def _inspected(drive):
 
 
 async def screens(size):
-    """Return the text of every screen at this size, by name."""
-    found: dict[str, str] = {}
+    """Return every screen at this size, by name."""
+    found: dict[str, Screen] = {}
 
     async def keep(name, drive):
         await drive.look()
         app = drive.app
         if app.view_name == "keys" and app.keys.pane.table.cursor_id in app.bridge.listed.entries:
             await _inspected(drive)
-        found[name] = "\n".join(line.rstrip() for line in drive.text.splitlines()) + "\n"
+        found[name] = capture(drive)
 
     with fixed_environment() as tree:
         if size == LARGE:
@@ -396,20 +397,15 @@ async def _lost(drive, keep):
     await keep("reconnecting", drive)
 
 
-def path_of(name, size):
-    """Return the path of the reference file for a screen."""
-    return FOLDER / f"{name}-{size[0]}x{size[1]}.txt"
-
-
-def main():
-    """Write all screens to tests/tui/screens, and delete the files of screens that no longer exist."""
+def files():
+    """Return the text of each file in tests/tui/screens by path, and None for those that are no longer needed."""
+    quick_textual.install()
+    found = dict.fromkeys(FOLDER.glob("*.txt"))
+    bars = ""
     with virtual_time(), virtual_pilot():
-        drawn = {path_of(name, size): text for size in SIZES for name, text in asyncio.run(screens(size)).items()}
-    for old in set(FOLDER.glob("*.txt")) - set(drawn):
-        old.unlink()
-    for path, text in drawn.items():
-        path.write_text(text, encoding="utf-8")
-
-
-if __name__ == "__main__":
-    main()
+        for size in SIZES:
+            drawn = asyncio.run(screens(size))
+            found |= screen_files(drawn, size)
+            bars += bars_section(drawn, size)
+    found[BARS] = bars
+    return found

@@ -4,7 +4,7 @@ import pytest
 
 from tests.tui.make_rows import FOLDER, TABLES
 
-AGAIN = "look at it, then write it again: python -m tests.tui.make_rows"
+AGAIN = "if this is intended, run `make refresh`"
 
 
 @pytest.mark.parametrize("name", TABLES)

@@ -3,17 +3,19 @@
 import pytest
 from rich.cells import cell_len
 
-from tests.tui.make_screens import FOLDER, SIZES, path_of, screens
+from tests.tui.make_screens import SIZES, screens
+from tests.tui.stored_screens import bars_section, label, screen_files, stored_bars_section
 
-AGAIN = "look at it, then write it again: python -m tests.tui.make_screens"
+AGAIN = "if this is intended, run `make refresh`"
 
 
-@pytest.mark.parametrize("size", SIZES, ids=[f"{width}x{height}" for width, height in SIZES])
+@pytest.mark.parametrize("size", SIZES, ids=label)
 async def test_every_screen_equals_its_stored_text(size):
     found = await screens(size)
-    kept = {path.name for path in FOLDER.glob(f"*-{size[0]}x{size[1]}.txt")}
-    assert kept == {path_of(name, size).name for name in found}, AGAIN
-    for name, text in found.items():
-        assert text == path_of(name, size).read_text(encoding="utf-8"), f"{name} changed; {AGAIN}"
-        assert all(cell_len(line) <= size[0] for line in text.splitlines()), name
-        assert not any(char < " " and char != "\n" for char in text), name
+    for path, text in screen_files(found, size).items():
+        stored = path.read_text(encoding="utf-8") if path.exists() else None
+        assert text == stored, f"{path.name} changed; {AGAIN}"
+    assert bars_section(found, size) == stored_bars_section(size), f"a header, tab or footer changed; {AGAIN}"
+    for name, screen in found.items():
+        assert all(cell_len(line) <= size[0] for line in screen.lines), name
+        assert not any(char < " " for char in "".join(screen.lines)), name

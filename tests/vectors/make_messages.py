@@ -1,10 +1,12 @@
-"""Update messages.json. Run `python tests/vectors/make_messages.py` from the project's root directory.
+"""Generate messages.json for `make refresh`, without changing a vector that a release has recorded.
 
-A message without a vector gets one, a new field of an existing message gets a value, and the bytes are encoded again.
-Existing fields keep their values, so an unchanged message has the same bytes as before; otherwise a test fails.
+A new message gets a vector. A released message with a new field gets another one, with the same values in the old
+fields; its earlier vectors stay, and must still be decoded. Each new vector notes the last release in `after`. It is
+rewritten with its message until there is a later release, and never again.
 """
 
 import json
+from collections.abc import Iterable
 from itertools import count
 from pathlib import Path
 from types import UnionType
@@ -14,8 +16,10 @@ import msgspec
 
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.messages import ALL_MESSAGES, tag_of
+from tests.released.program import RELEASES
 
 PLACE = Path(__file__).with_name("messages.json")
+LAST_RELEASE = max(RELEASES, key=lambda version: [int(part) for part in version.split(".")])
 
 
 def value_of(kind: Any, numbers) -> Any:
@@ -46,18 +50,26 @@ def completed(kind: type[msgspec.Struct], fields: dict[str, Any], numbers) -> di
     """`fields` in the order of the class, with a value for each that is missing."""
     found: dict[str, Any] = {}
     for field in msgspec.structs.fields(kind):
-        if field.name not in fields:
+        if field.name in fields:
+            found[field.name] = _completed_value(field.type, fields[field.name], numbers)
+        else:
             found[field.name] = value_of(field.type, numbers)
-            continue
-        value, inner = fields[field.name], field.type
-        if isinstance(inner, type) and issubclass(inner, msgspec.Struct):
-            value = completed(inner, value, numbers)
-        elif get_origin(inner) is list and isinstance(get_args(inner)[0], type):
-            each = get_args(inner)[0]
-            if issubclass(each, msgspec.Struct):
-                value = [completed(each, item, numbers) for item in value]
-        found[field.name] = value
     return found
+
+
+def _completed_value(kind: Any, value: Any, numbers) -> Any:
+    """Return `value` with the missing fields of all structs in it."""
+    if value is None:
+        return None
+    if get_origin(kind) in (list, tuple):
+        return [_completed_value(get_args(kind)[0], each, numbers) for each in value]
+    if get_origin(kind) is UnionType:
+        return _completed_value(get_args(kind)[0], value, numbers)
+    if get_origin(kind) is dict:
+        return {key: _completed_value(get_args(kind)[1], each, numbers) for key, each in value.items()}
+    if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
+        return completed(kind, value, numbers)
+    return value
 
 
 def revived(value: Any) -> Any:
@@ -69,19 +81,25 @@ def revived(value: Any) -> Any:
     return [revived(each) for each in value] if isinstance(value, list) else value
 
 
-def main() -> None:
-    vectors = json.loads(PLACE.read_text(encoding="utf-8"))
-    kept = {case["tag"]: case["fields"] for case in vectors["messages"]}
-    cases = []
-    for kind in ALL_MESSAGES:
+def updated(stored: list[dict[str, Any]], kinds: Iterable[type[msgspec.Struct]]) -> list[dict[str, Any]]:
+    """Return the vectors for the messages `kinds`: all released ones of `stored`, followed by the new ones."""
+    released = [case for case in stored if case.get("after") != LAST_RELEASE]
+    released_fields = {case["tag"]: case["fields"] for case in released}
+    stored_fields = {case["tag"]: case["fields"] for case in stored}
+    added = []
+    for kind in kinds:
         tag = tag_of(kind)
-        fields = completed(kind, kept.get(tag, {}), count(1 if tag not in kept else 101))
+        fields = completed(kind, stored_fields.get(tag, {}), count(101 if tag in stored_fields else 1))
+        if fields == released_fields.get(tag):
+            continue
         message = msgspec.convert({"type": tag, **revived(fields)}, kind, builtin_types=(bytes,))
         encoded = {name: CODECS[name].encode(message).hex() for name in sorted(CODECS)}
-        cases.append({"tag": tag, "fields": fields, **encoded})
-    vectors["messages"] = cases
-    PLACE.write_text(json.dumps(vectors, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")
+        added.append({"tag": tag, "after": LAST_RELEASE, "fields": fields, **encoded})
+    return released + added
 
 
-if __name__ == "__main__":
-    main()
+def files() -> dict[Path, str]:
+    """Return the current text of messages.json, by path."""
+    vectors = json.loads(PLACE.read_text(encoding="utf-8"))
+    vectors["messages"] = updated(vectors["messages"], ALL_MESSAGES)
+    return {PLACE: json.dumps(vectors, indent=1, ensure_ascii=False) + "\n"}

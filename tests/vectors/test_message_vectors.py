@@ -10,7 +10,7 @@ import pytest
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.messages import ALL_MESSAGES, BY_TAG, tag_of
 from dfs_core.errors import RemoteProtocolError
-from tests.vectors.make_messages import revived
+from tests.vectors.make_messages import revived, updated
 
 VECTORS = json.loads(Path(__file__).with_name("messages.json").read_text(encoding="utf-8"))
 
@@ -22,14 +22,38 @@ def message_of(case: dict[str, Any]) -> msgspec.Struct:
 
 @pytest.mark.parametrize("codec", sorted(CODECS))
 def test_every_message_is_the_recorded_bytes(codec):
+    newest = {case["tag"]: case for case in VECTORS["messages"]}
     for case in VECTORS["messages"]:
         message, wire = message_of(case), bytes.fromhex(case[codec])
-        assert CODECS[codec].encode(message) == wire, case["tag"]
+        if case is newest[case["tag"]]:  # the earlier ones lack fields that are sent today
+            assert CODECS[codec].encode(message) == wire, f"{case['tag']}: for a new field, run `make refresh`"
         assert CODECS[codec].decode(wire) == message, case["tag"]
 
 
 def test_every_message_has_a_vector():
-    assert {case["tag"] for case in VECTORS["messages"]} == {tag_of(kind) for kind in ALL_MESSAGES}
+    tags = {case["tag"] for case in VECTORS["messages"]}
+    assert tags == {tag_of(kind) for kind in ALL_MESSAGES}, "for a new message, run `make refresh`"
+
+
+@pytest.mark.slow
+def test_every_field_has_a_value_in_a_vector():
+    assert updated(VECTORS["messages"], ALL_MESSAGES) == VECTORS["messages"], "run `make refresh`"
+
+
+def test_a_refresh_changes_no_released_vector():
+    stored = BY_TAG["stored"]
+    other_bytes = {"tag": "stored", "fields": {"had": True, "durable": True}, "compact": "00", "msgpack": "00"}
+    assert updated([other_bytes], [stored]) == [other_bytes]
+    assert updated([other_bytes], []) == [other_bytes]
+
+    one_field = other_bytes | {"fields": {"had": True}}
+    kept, added = updated([one_field], [stored])
+    assert kept == one_field
+    assert list(added["fields"]) == ["had", "durable"]
+
+    assert updated([added | {"compact": "00"}], [stored]) == [added], "an unreleased vector follows its message"
+    released_since = added | {"compact": "00", "after": "0.1.0"}
+    assert updated([released_since], [stored]) == [released_since]
 
 
 @pytest.mark.parametrize("case", VECTORS["accepted"], ids=lambda case: f"{case['codec']}: {case['why']}")

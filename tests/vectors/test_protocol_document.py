@@ -34,7 +34,7 @@ LIFE = rows("State")
 
 
 def test_the_tables_of_messages_are_those_of_the_classes():
-    assert document() == DOCUMENT, "run `make docs`"
+    assert document() == DOCUMENT, "run `make refresh`"
     assert set(rows("Tag")) == {f"`{tag_of(kind)}`" for kind in ALL_MESSAGES}
 
 

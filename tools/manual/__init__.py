@@ -1,1 +1,1 @@
-"""Generators for the parts of the manual that are derived from the code. `make docs` runs them."""
+"""Generators for the parts of the manual that are derived from the code. `make refresh` runs them."""

@@ -1,4 +1,4 @@
-"""Generate dfs_core/client/api/blocking_client.pyi from `Client`: `make docs`. A test fails if it is
+"""Generate dfs_core/client/api/blocking_client.pyi from `Client`: `make refresh`. A test fails if it is
 outdated.
 """
 
@@ -103,7 +103,3 @@ def stub() -> str:
     body = OWN + "".join(text for tree in found.values() for text in methods(tree, names))
     needed = {line for name, tree in found.items() for line in imports(name, tree, body)}
     return formatted(HEAD + "".join(sorted(needed | set(ALSO))) + body)
-
-
-if __name__ == "__main__":
-    PLACE.write_text(stub(), encoding="utf-8")

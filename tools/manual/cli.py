@@ -1,4 +1,4 @@
-"""Generate docs/reference/cli.md: `make docs`. A test fails if it is out of date.
+"""Generate docs/reference/cli.md: `make refresh`. A test fails if it is out of date.
 
 Commands, options and exit codes come from the code. The rules that all commands share are written here.
 """
@@ -336,7 +336,3 @@ def _exit_codes() -> Iterator[str]:
     for code, meaning in MEANINGS.items():
         kinds = ", ".join(f"`{kind}`" for kind, its_code in EXIT_CODES.items() if its_code == code)
         yield f"| {code} | {meaning} | {kinds} |\n"
-
-
-if __name__ == "__main__":
-    PLACE.write_text(document(), encoding="utf-8")

@@ -1,4 +1,4 @@
-"""Generate docs/reference/json.md: `make docs`. A test fails if it is out of date.
+"""Generate docs/reference/json.md: `make refresh`. A test fails if it is out of date.
 
 The names of the fields come from the code, and their meanings from json_fields.py.
 """
@@ -297,7 +297,3 @@ def document() -> str:
         text += f"\n## {title}\n\n| Field | Meaning |\n|---|---|\n"
         text += "".join(f"| `{name}` | {meaning} |\n" for name, meaning in meanings.items())
     return text
-
-
-if __name__ == "__main__":
-    PLACE.write_text(document(), encoding="utf-8")

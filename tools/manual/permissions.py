@@ -1,4 +1,4 @@
-"""Generate docs/reference/permissions.md from the code: `make docs`. A test fails if it is out of date."""
+"""Generate docs/reference/permissions.md from the code: `make refresh`. A test fails if it is out of date."""
 
 from __future__ import annotations
 
@@ -134,7 +134,3 @@ def document() -> str:
     groups = [*first, *sorted(senders.keys() - set(first))]
     rows = [f"| {who} | {', '.join(f'`{tag}`' for tag in sorted(senders[who]))} |\n" for who in groups]
     return INTRODUCTION + "".join(rows_of(*each) for each in ACTIONS) + MESSAGES + "".join(rows)
-
-
-if __name__ == "__main__":
-    PLACE.write_text(document(), encoding="utf-8")

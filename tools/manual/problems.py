@@ -1,4 +1,4 @@
-"""Generate docs/reference/problems.md from the table of kinds: `make docs`. A test fails if it is out of date."""
+"""Generate docs/reference/problems.md from the table of kinds: `make refresh`. A test fails if it is out of date."""
 
 from __future__ import annotations
 
@@ -79,7 +79,3 @@ def document() -> str:
         for title, text, table, with_alerts in SECTIONS
     ]
     return INTRODUCTION + "".join(sections)
-
-
-if __name__ == "__main__":
-    PLACE.write_text(document(), encoding="utf-8")

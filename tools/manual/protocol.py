@@ -1,4 +1,4 @@
-"""Generate the tables in docs/internals/protocol.md: `make docs`. A test fails if they are out of date.
+"""Generate the tables in docs/internals/protocol.md: `make refresh`. A test fails if they are out of date.
 
 The tables of messages and of structures come from the message classes. All other text is written in the document.
 """
@@ -115,7 +115,3 @@ def document() -> str:
     """Return the text of docs/internals/protocol.md."""
     written = PLACE.read_text(encoding="utf-8")
     return re.sub(f"(?<={re.escape(BEGIN)}).*(?={re.escape(END)})", lambda _: tables(), written, flags=re.DOTALL)
-
-
-if __name__ == "__main__":
-    PLACE.write_text(document(), encoding="utf-8")

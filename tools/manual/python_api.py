@@ -1,4 +1,4 @@
-"""Write the generated part of docs/reference/python.md: `make docs`. A test fails if it is out of date.
+"""Write the generated part of docs/reference/python.md: `make refresh`. A test fails if it is out of date.
 
 Signatures and descriptions come from the code of the three public packages.
 The rules at the top of the document are written by hand.
@@ -203,7 +203,3 @@ def document() -> str:
     """Return the text of docs/reference/python.md."""
     written = PLACE.read_text(encoding="utf-8")
     return re.sub(f"(?<={re.escape(BEGIN)}).*(?={re.escape(END)})", lambda _: generated(), written, flags=re.DOTALL)
-
-
-if __name__ == "__main__":
-    PLACE.write_text(document(), encoding="utf-8")

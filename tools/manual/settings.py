@@ -1,4 +1,4 @@
-"""Generate docs/reference/settings.md from the code: `make docs`. A test fails if it is out of date."""
+"""Generate docs/reference/settings.md from the code: `make refresh`. A test fails if it is out of date."""
 
 from __future__ import annotations
 
@@ -70,7 +70,3 @@ def document() -> str:
         )
         text += f" {setting.means} |\n"
     return text
-
-
-if __name__ == "__main__":
-    PLACE.write_text(document(), encoding="utf-8")

@@ -1,6 +1,6 @@
 """Regenerate `transcripts/*.txt`, which record the output of commands as a user sees it.
 
-`python -m tests.unit.cli.make_transcripts` reruns the commands in these files and writes their current output. To test
+`make refresh` reruns the commands in these files and writes their current output. To test
 a command, add it to one of the files and run this. Review the diff before you commit it.
 
 Each file has its own node, working directory and shell. Lines that begin with "$" are run; "# types: y" after a command
@@ -20,7 +20,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from dfs_core.local import folder_service
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, virtual_time
 from tests.world import World
 
 from .command import session
@@ -93,6 +93,7 @@ async def regenerate(path: Path) -> str:
             return await transcript(path.read_text(encoding="utf-8"), world)
 
 
-if __name__ == "__main__":
-    for path in sorted(FOLDER.glob("*.txt")):
-        path.write_text(asyncio.run(regenerate(path)), encoding="utf-8")
+def files() -> dict[Path, str]:
+    """Return the current text of each transcript, by path."""
+    with virtual_time():
+        return {path: asyncio.run(regenerate(path)) for path in sorted(FOLDER.glob("*.txt"))}

@@ -14,4 +14,4 @@ async def test_commands_print_what_the_transcript_shows(name, tmp_path):
     async with surroundings(tmp_path) as world:
         now = await transcript(kept, world)
     changes = "\n".join(unified_diff(kept.splitlines(), now.splitlines(), "the transcript", "printed", lineterm=""))
-    assert not changes, f"{changes}\nif this is intended: python -m tests.unit.cli.make_transcripts"
+    assert not changes, f"{changes}\nif this is intended, run `make refresh`"

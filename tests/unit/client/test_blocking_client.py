@@ -117,4 +117,4 @@ def test_every_method_of_the_client_exists_with_current_types():
             made = getattr(SyncClient, name)
             assert inspect.signature(made) == inspect.signature(method)
             assert not asyncio.iscoroutinefunction(made)
-    assert blocking_client_stub.PLACE.read_text(encoding="utf-8") == blocking_client_stub.stub(), "run: make docs"
+    assert blocking_client_stub.PLACE.read_text(encoding="utf-8") == blocking_client_stub.stub(), "run `make refresh`"
