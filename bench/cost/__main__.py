@@ -34,7 +34,7 @@ from tests.released.program import LAST_RELEASE, RELEASES, ROOT, extract
 Rows = dict[str, Counter[str]]  # for each row, the calls by "caller > callee"
 
 COUNTING = Path(__file__).with_name("counting.py")
-NOISE = 0.01  # the share by which a row can differ between two runs of the same code
+NOISE = 0.01  # most rows differ by less between two runs of the same code
 NAMED_MAX = 8
 KINDS = {
     "OS calls": ("posix:",),
