@@ -53,6 +53,7 @@ CHANGE_NO_VERSION = {
     *("SettleStore", "FindBases", "SignVersions", "MendFile", "LockKeyVersion", "GiveUpVersions", "DeleteAccess"),
     *("PrepareFolderCopy", "AnnounceFolderMove", "EndFolderMove", "ExpectBackup", "RemoveExpectedBackup"),
     "CheckQuota",
+    "ListPausedLinks",
     "PauseLinks",
     "ReportFolder",
 }

@@ -17,6 +17,8 @@ from tests.support.rights_model import signed
 from tests.support.virtual_time import settle
 from tests.unit.gateway.conftest import policy
 
+pytestmark = pytest.mark.slow
+
 OLD, MINE, THEIRS = b"monday", b"my edit", b"their edit"
 LARGE = Random(0).randbytes(700_000)
 
@@ -127,7 +129,6 @@ async def test_the_answer_is_412_whatever_becomes_of_the_copy(world, visitor, do
     assert await doc.save() == ([MINE] if case == "name is a folder" else [])
 
 
-@pytest.mark.slow
 async def test_an_unchanged_document_is_no_refused_upload_in_a_full_quota(world, doc, box):
     await doc.overtaken(content=LARGE)
     await world.client.set_quota(box, 1)
@@ -136,7 +137,6 @@ async def test_an_unchanged_document_is_no_refused_upload_in_a_full_quota(world,
     assert box not in (await world.run("health"))[1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("recorded_max", "copies"), [(len(LARGE), [LARGE]), (len(LARGE) - 1, [])], ids=["fits", "more"]
 )
