@@ -7,6 +7,7 @@ import secrets
 from typing import TYPE_CHECKING
 
 from dfs_core.client.connections.connection import naming_unanswered, with_reconnect
+from dfs_core.client.connections.paged_history import history_rows
 from dfs_core.client.connections.read_scope import confirmed_if
 from dfs_core.errors import DfsError, KeyNotFound, NotFound, Refused, VersionChanged
 from dfs_core.model.ids import UPLOADS
@@ -14,7 +15,6 @@ from dfs_core.problems.advice import Explanation
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
-    from dfs_core.encoding.control_messages import KeyEntry
 
 _TOO_OLD = ("level", "version")
 _NOT_CURRENT = ("changed", "moved", "source")
@@ -73,7 +73,8 @@ async def removal_obstacle(client: Client, key: str, version: int, *, purge: boo
     That a key has another version, or none, proves nothing: another client may have edited or renamed the file before
     the removal, or stored a new one after it. Only the history tells these apart.
     """
-    rows = await _rows_from(client, key, version)
+    with confirmed_if(True):
+        rows = [row async for row in history_rows(client, key, first=version, latest_keys=True)]
     if purge:
         rows = rows if any(row.version == version for row in rows) else []
     elif any(row.removed and not row.renamed_to for row in rows):
@@ -84,17 +85,3 @@ async def removal_obstacle(client: Client, key: str, version: int, *, purge: boo
     if new_key := rows[-1].renamed_to:
         return KeyNotFound(key).reword(Explanation(f"{key!r} was renamed to {new_key!r} {result}"))
     return VersionChanged(f"{key!r} was changed {result}")
-
-
-async def _rows_from(client: Client, key: str, version: int) -> list[KeyEntry]:
-    """Return the versions and tombstones of `key` from the number `version` on, newest first."""
-    rows: list[KeyEntry] = []
-    before = 0
-    with confirmed_if(True), contextlib.suppress(KeyNotFound):
-        while True:
-            page = await client.page_history(key, before, latest_keys=True)
-            rows += [row for row in page.entries if row.version >= version]
-            before = page.before
-            if before <= version:
-                break
-    return rows

@@ -10,14 +10,17 @@ The answer stays 412: after a success, davfs2 would go on showing its own conten
 from __future__ import annotations
 
 import hashlib
+import operator
 import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
+from functools import reduce
 from pathlib import Path
 
 from blake3 import blake3
 
-from dfs_core.client import DfsError, KeyEntry, KeyNotFound
+from dfs_core.client import DfsError, KeyEntry
+from dfs_core.client.connections.paged_history import history_rows
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, original_name
 from dfs_core.client.local_files.conflict_names import conflict_name
 from dfs_core.client.local_files.safe_renames import numbered
@@ -131,7 +134,8 @@ async def _try_copy(request: DriveRequest, recording: _Recording) -> str:
 async def _store_copy(request: DriveRequest, recording: _Recording) -> str:
     files = request.files
     path = await files.new_path(request.path)
-    versions = await _versions(files, path)
+    rows = history_rows(files.client, path, hashes=True, latest_keys=True)
+    versions = [row async for row in rows if is_file(row)]
     etags = request.expected_etags
     named = [version for version in versions if etag_of(version).strip('"') in etags]
     if not named and not all(map(_COMPARABLE_ETAG.fullmatch, etags)):
@@ -164,19 +168,6 @@ async def _store_copy(request: DriveRequest, recording: _Recording) -> str:
     return name_of(copy)
 
 
-async def _versions(files: Files, path: str) -> list[KeyEntry]:
-    """Return the kept versions of a name, newest first."""
-    versions: list[KeyEntry] = []
-    before = 0
-    with suppress(KeyNotFound):
-        while True:
-            page = await files.client.page_history(path, before, hashes=True, latest_keys=True)
-            versions += filter(is_file, page.entries)
-            if not (before := page.before):
-                break
-    return versions
-
-
 async def _conflict_copies(files: Files, copy: str) -> list[KeyEntry]:
     """Return the current conflict copies that have the same original as the path `copy`."""
     stem = name_of(copy).partition(CONFLICT_MARK)[0]
@@ -188,11 +179,8 @@ def _mode_of_copy(originals: Sequence[KeyEntry]) -> int:
     """Return the strictest of the modes, or 0 for none. Of a purged file, nobody knows who could read it."""
     if not originals:
         return _PRIVATE_MODE
-    mode = 0
-    for each in originals:
-        if each.mode:
-            mode = each.mode & (mode or each.mode)
-    return mode
+    modes = [each.mode for each in originals if each.mode]
+    return reduce(operator.and_, modes) if modes else 0
 
 
 def _attributes_of_copy(originals: Sequence[KeyEntry]) -> dict[str, str]:
