@@ -21,7 +21,10 @@ PYTEST_WORKERS ?= $(shell wanted=$$(($(CORES) * $(WORKERS_PER_CORE))); echo $$((
 # With `make test JUNIT=FILE`, pytest writes the result and the duration of each test to that file.
 JUNIT =
 JUNIT_OPTION = $(if $(JUNIT),--junitxml="$(JUNIT)")
-PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-worker-restart 0 -o cache_dir=$(VENV)/pytest $(JUNIT_OPTION)
+# With `make scenarios WHOLE=1`, the tests that are marked `pairwise` run all their cases.
+WHOLE =
+PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-worker-restart 0 -o cache_dir=$(VENV)/pytest \
+	$(JUNIT_OPTION) $(if $(WHOLE),--whole)
 # These would change pytest before tests/support/isolation.py can replace the environment.
 unexport PYTEST_ADDOPTS PYTEST_PLUGINS PYTEST_DISABLE_PLUGIN_AUTOLOAD PYTHONPATH PYTHONOPTIMIZE PYTHONWARNINGS
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.

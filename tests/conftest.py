@@ -20,7 +20,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from tests import ablations
-from tests.support import isolation
+from tests.support import isolation, pairwise
 from tests.support.autolock import autolock, encrypted_databases, encrypted_nodes
 from tests.support.programs import MISSING, needs_of, require
 from tests.support.virtual_time import VirtualTimeLoop, begin_file, virtual_time
@@ -52,6 +52,10 @@ _LAST_FILE = pytest.StashKey[Path]()
 _HAS_FAILED = pytest.StashKey[bool]()
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--whole", action="store_true", help="run all cases of the tests that are marked `pairwise`")
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
     """Set up the environment, the temporary directory, and SIGINT handling. xdist workers inherit the first two."""
@@ -60,6 +64,8 @@ def pytest_configure(config: pytest.Config) -> None:
         # The default is longer and depends on the user's name, but the path of a socket has at most 107 bytes.
         config.option.basetemp = config.option.basetemp or str(place / "test-files")
         config.add_cleanup(lambda: config.stash.get(_HAS_FAILED, False) or isolation.remove(place))
+    if not config.option.whole:
+        config.pluginmanager.register(pairwise)
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # a shell's background jobs inherit an ignored SIGINT
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if sys.version_info < (3, 11, 5):

@@ -1,0 +1,52 @@
+"""Reduce the cases of a test marked `pairwise` to a fixed sample that has every pair of its parameters' values.
+
+Most faults depend on one or two parameters, and such a sample of three or more is much smaller than their cross
+product. It also has the cases that the mark names because they once failed, and those that detect a recorded mutant.
+"""
+
+import json
+from collections import defaultdict
+from itertools import combinations
+
+import pytest
+
+MUTANTS = "tests/mutants.json"
+
+
+@pytest.hookimpl(tryfirst=True)  # before `-k` and `-m`, so that they do not change the sample
+def pytest_collection_modifyitems(config, items):
+    recorded = json.loads((config.rootpath / MUTANTS).read_text(encoding="utf-8"))
+    detectors = {mutant["test"] for mutant in recorded["noticed"]}
+    tests = defaultdict(list)
+    for item in items:
+        if item.get_closest_marker("pairwise"):
+            tests[item.parent, item.originalname].append(item)
+    left_out = {item for cases in tests.values() for item in set(cases) - _sample(cases, detectors)}
+    config.hook.pytest_deselected(items=list(left_out))
+    items[:] = [item for item in items if item not in left_out]
+
+
+def _sample(cases, detectors):
+    failed = cases[0].get_closest_marker("pairwise").kwargs.get("once_failed", ())
+    pairs = dict(zip(cases, _pairs(cases), strict=True))
+    chosen = {case for case in cases if case.nodeid in detectors or case.callspec.id in failed}
+    missing = set().union(*pairs.values()).difference(*(pairs[case] for case in chosen))
+    while missing:
+        best = max(cases, key=lambda case: len(pairs[case] & missing))
+        chosen.add(best)
+        missing -= pairs[best]
+    return chosen
+
+
+def _pairs(cases):
+    """Yield the pairs of values of each case. Values are numbered, because not all can be hashed."""
+    known = defaultdict(list)
+    for case in cases:
+        numbered = []
+        for name, value in case.callspec.params.items():
+            if value not in known[name]:
+                known[name].append(value)
+            numbered.append((name, known[name].index(value)))
+        if len(numbered) < 3:
+            raise pytest.UsageError(f"{case.nodeid}: `pairwise` needs at least three parameters")
+        yield set(combinations(numbered, 2))
