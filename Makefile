@@ -60,7 +60,7 @@ help:
 	@echo "More tests (tests/README.md):"
 	@echo "make scenarios    run the tests outside the core that need only Python"
 	@echo "make integration  run the tests that need real processes, other programs, root or the git history"
-	@echo "make models       run the simulations and model tests with their fixed seeds, and the ablations"
+	@echo "make models       run the simulations and model tests with their fixed seeds"
 	@echo "make newest       run a selection of tests on the newest Python; WITH=3.13 picks one, and TESTS=tests runs all"
 	@echo "make lowest       run the same tests with the oldest Python and dependencies that pyproject.toml allows"
 	@echo "make moving       test importing and verifying buckets from real MinIO, Garage and SeaweedFS servers;"
@@ -85,7 +85,7 @@ help:
 	@echo "make thrash       kill, pause, disconnect and fill up NODES=5 real nodes for SECONDS=300"
 	@echo "make thrash-long  upgrade, encrypt, reboot, damage and restore NODES=10 real nodes and a vault that are in use"
 	@echo "                  for MINUTES=60; they hold GB=12 of the files in SOURCES='/usr /opt'"
-	@echo "make ablation     disable each safeguard in turn, and find a simulation seed that fails without it"
+	@echo "make ablation     disable each safeguard in turn, check that a test fails without it, and find new seeds"
 	@echo "make mutants      check that the tests catch small changes to the source; ONLY=dfs_core/store runs a subset"
 
 # While $(VENV) is being set up, $(SETTING_UP) holds the id of the process that does it. If that process is gone
@@ -170,7 +170,7 @@ integration: $(INSTALLED_DEV)
 	$(PYTEST) -m 'integration and not model and not autolock'
 
 models: $(INSTALLED_DEV)
-	$(PYTEST) -m 'model and not autolock'
+	$(PYTEST) -m 'model and not autolock and not ablation'
 
 search: $(INSTALLED_DEV)
 	DFS_TEST_SEARCH=1 $(PYTEST) --timeout 600 -m hypothesis
@@ -253,6 +253,7 @@ thrash-long: $(INSTALLED_DEV)
 
 ablation: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.ablations --search
+	$(PYTEST) -m ablation
 	$(BIN)/python -m tests.simulation.recovery_ablations
 	$(BIN)/python -m tests.simulation.alert_ablations
 

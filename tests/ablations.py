@@ -3,20 +3,28 @@
     python -m tests.ablations             print the list
     python -m tests.ablations --search    first find new seeds and record them in ablation_seeds.json (`make ablation`)
 
-`make models` runs these tests. Each removes one safeguard and provokes the failure with a recorded
-seed, a crash point or a scripted scenario. It names the expected failure, and also runs with the safeguard in place. A
-safeguard that can be removed without failing a test is untested.
+Each test removes one safeguard, provokes the failure with a recorded seed, a crash point or a scripted scenario, and
+names the expected failure. A safeguard that can be removed without failing a test is untested. `make ablation` runs the
+cases that are marked `ablation`, and `make models` the others: those that check the product.
 """
 
 import json
 import logging
 import sys
+from contextlib import AbstractContextManager, nullcontext
 from itertools import islice
 from pathlib import Path
+
+import pytest
 
 ROOT = Path(__file__).parent.parent
 SEEDS_FILE = ROOT / "tests/ablation_seeds.json"
 SEARCH_SEEDS = 1500
+
+with_and_without_rule = pytest.mark.parametrize(
+    "has_rule",
+    [pytest.param(True, id="with the rule"), pytest.param(False, id="without it", marks=pytest.mark.ablation)],
+)
 
 RAFT, GC = "raft", "garbage collection"
 BY_SEED = {
@@ -183,6 +191,11 @@ tests/unit/client/test_folder_sync.py::test_without_each_safeguard_sync_loses_wh
 tests/unit/crypto/test_seal.py::test_without_associated_data_one_version_opens_in_the_place_of_another
     associated data binds sealed data to its version
 """
+
+
+def raises_unless(has_rule: bool, error: type[Exception], match: str | None = None) -> AbstractContextManager:
+    """Expect `error` in the case of `with_and_without_rule` that removes the rule."""
+    return nullcontext() if has_rule else pytest.raises(error, match=match)
 
 
 def seeds(group: str) -> dict[str, list[int]]:

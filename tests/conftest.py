@@ -108,7 +108,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     """
     if any(node.nodeid in CORE for node in item.listchain()) and not item.get_closest_marker("slow"):
         item.add_marker(pytest.mark.core)
-    if item.nodeid.partition("[")[0] in ABLATIONS:
+    if item.nodeid.partition("[")[0] in ABLATIONS or item.get_closest_marker("ablation"):
         item.add_marker(pytest.mark.model)
     has_processes = _directory(item) in WITH_PROCESSES and not item.get_closest_marker("smoke")
     if has_processes or needs_of(item) - {"linux"}:

@@ -58,6 +58,7 @@ PYTEST = "-m pytest -p tests.mutants -p no:cacheprovider --hypothesis-seed=0"
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    items[:] = [item for item in items if not item.get_closest_marker("ablation")]  # CI does not run them
     if reached := os.environ.get("MUTANTS_REACHED"):
         known = {note["test"] for note in lines(Path(reached))}
         items[:] = [item for item in items if item.nodeid not in known]

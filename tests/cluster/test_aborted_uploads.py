@@ -13,6 +13,7 @@ from dfs_core.replication.chunks import condemnation
 from dfs_core.replication.chunks.pins import ChunkPins
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from dfs_core.replication.workers import gc
+from tests.ablations import raises_unless, with_and_without_rule
 from tests.cluster.gc_scenarios import CONTENT, ProposalGate, RaceSteps, run_race
 from tests.simulation.cluster import SimNode
 
@@ -45,10 +46,11 @@ async def fail_during_another_upload(steps: RaceSteps) -> None:
     assert await steps.cluster.ask(third, third.ready.retrieve("key")) == NEW
 
 
-def test_without_checking_pins_the_cleanup_fails_a_concurrent_upload(monkeypatch):
-    run_race(fail_during_another_upload)
-    monkeypatch.setattr(ChunkPins, "approve_deletion", lambda self, addresses: [True] * len(addresses))
-    with pytest.raises(ChunksCondemned):
+@with_and_without_rule
+def test_without_checking_pins_the_cleanup_fails_a_concurrent_upload(monkeypatch, has_rule):
+    if not has_rule:
+        monkeypatch.setattr(ChunkPins, "approve_deletion", lambda self, addresses: [True] * len(addresses))
+    with raises_unless(has_rule, ChunksCondemned):
         run_race(fail_during_another_upload)
 
 
@@ -82,13 +84,14 @@ async def upload_during_the_cleanup(steps: RaceSteps) -> None:
     assert await steps.cluster.ask(third, third.ready.retrieve("key")) == NEW
 
 
-def test_without_waiting_for_an_approved_deletion_a_new_upload_fails(monkeypatch):
+@with_and_without_rule
+def test_without_waiting_for_an_approved_deletion_a_new_upload_fails(monkeypatch, has_rule):
     async def do_not_wait(self: ChunkPins, addresses: object) -> None:
         return
 
-    run_race(upload_during_the_cleanup)
-    monkeypatch.setattr(ChunkPins, "wait_for_deletion", do_not_wait)
-    with pytest.raises(ChunksCondemned):
+    if not has_rule:
+        monkeypatch.setattr(ChunkPins, "wait_for_deletion", do_not_wait)
+    with raises_unless(has_rule, ChunksCondemned):
         run_race(upload_during_the_cleanup)
 
 

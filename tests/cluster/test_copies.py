@@ -13,6 +13,7 @@ from dfs_core.model.layout import LEVEL_FOLDER_COPIES
 from dfs_core.replication.files.previous_version import CopyCounter
 from dfs_core.replication.workers import resync
 from dfs_core.replication.workers.repair_requests import Schedule
+from tests.ablations import raises_unless, with_and_without_rule
 from tests.cluster.gc_scenarios import ProposalGate, RaceSteps, run_race
 from tests.simulation.gc_simulation import ChunkLost, run
 
@@ -127,21 +128,23 @@ def test_uploads_keep_their_write_quorum_under_random_faults(seed):
 
 
 @pytest.mark.parametrize("race", [upload_that_reuses_a_surplus_copy, raise_the_number_again])
-def test_without_approval_by_all_full_nodes_a_needed_copy_is_deleted(race, monkeypatch):
+@with_and_without_rule
+def test_without_approval_by_all_full_nodes_a_needed_copy_is_deleted(race, monkeypatch, has_rule):
     async def approve_everything(_: object, request: resync.AskRelied, **__: object) -> list[bool]:
         return [True] * len(request.copies)
 
-    run_race(race)
-    monkeypatch.setattr(resync, "approve_on_all_nodes", approve_everything)
-    with pytest.raises(ChunkLost):
+    if not has_rule:
+        monkeypatch.setattr(resync, "approve_on_all_nodes", approve_everything)
+    with raises_unless(has_rule, ChunkLost):
         run_race(race)
 
 
-def test_if_reused_chunks_were_pinned_after_the_count_an_upload_would_miss_its_write_quorum(monkeypatch):
+@with_and_without_rule
+def test_if_reused_chunks_were_pinned_after_the_count_an_upload_would_miss_its_write_quorum(monkeypatch, has_rule):
     async def count_without_pinning(self: CopyCounter, owner: object, addresses: list[Address]):
         return await self._counts.submit(addresses)
 
-    run_race(edit_that_reuses_surplus_copies)
-    monkeypatch.setattr(CopyCounter, "count", count_without_pinning)
-    with pytest.raises(ChunkLost):
+    if not has_rule:
+        monkeypatch.setattr(CopyCounter, "count", count_without_pinning)
+    with raises_unless(has_rule, ChunkLost):
         run_race(edit_that_reuses_surplus_copies)

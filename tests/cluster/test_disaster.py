@@ -14,6 +14,7 @@ from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES
 from dfs_core.replication.log.voters import VoterManager
 from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.quorum_recovery.force_quorum import NEXT_LOG_NAME, force_quorum
+from tests.ablations import with_and_without_rule
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
 from tests.simulation.simulation import restore_from, snapshot_catalog, storing_vaults
@@ -353,7 +354,7 @@ def test_a_single_voter_rebuilds_its_catalog_from_a_stored_snapshot(tmp_path, la
     run_scenario(5, tmp_path, work, nodes=1, intermittent=laptops)
 
 
-@pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
+@with_and_without_rule
 def test_a_replacement_that_joins_at_once_does_not_make_a_dead_learner_a_voter(tmp_path, monkeypatch, has_rule):
     async def work(cluster: SimCluster) -> None:
         first, _, *dead = cluster.nodes

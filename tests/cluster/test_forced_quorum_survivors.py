@@ -24,6 +24,7 @@ from dfs_core.server.quorum_recovery.quorum_survey import QuorumSurvey
 from dfs_core.server.recovery.directory_catalogs import catalogs_in, copy_catalog
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.store.data_dir import ReadOnlyDataDir, marker_of
+from tests.ablations import with_and_without_rule
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
 from tests.support.autolock import also_with_encrypted_nodes
@@ -117,6 +118,7 @@ def test_survivors_rejoin_with_their_chunks_and_the_newest_catalog_continues(tmp
     ("owner", "rule", "failure"),
     [(abandoned_log.LogAbandoned, "prepare", "all follow the new log"), (QuorumSurvey, "most_advanced", "late")],
 )
+@pytest.mark.ablation
 def test_without_each_rule_a_forced_quorum_loses_files(tmp_path, monkeypatch, owner, rule, failure):
     monkeypatch.setattr(owner, rule, lambda *_: None)
     with pytest.raises((AssertionError, DfsError), match=failure):
@@ -155,10 +157,8 @@ def applied_index(node: SimNode) -> int:
         catalog.close()
 
 
-@pytest.mark.parametrize("awaits_voters", [True, False])
-def test_a_surviving_voter_forms_no_majority_with_lost_voters_that_return(tmp_path, monkeypatch, awaits_voters):
-    """The second case is the ablation."""
-
+@with_and_without_rule
+def test_a_surviving_voter_forms_no_majority_with_lost_voters_that_return(tmp_path, monkeypatch, has_rule):
     async def scenario(cluster: SimCluster) -> None:
         (left, other, *dead), _ = await filled(cluster)
         await kill(cluster, left, other, *dead)
@@ -169,9 +169,9 @@ def test_a_surviving_voter_forms_no_majority_with_lost_voters_that_return(tmp_pa
         for node in dead[:2]:
             await cluster.start(node)
         await asyncio.sleep(10.0)
-        assert any(node.ready.full.consensus.leader for node in dead[:2]) != awaits_voters
+        assert any(node.ready.full.consensus.leader for node in dead[:2]) != has_rule
 
-    if not awaits_voters:
+    if not has_rule:
         monkeypatch.setattr(force_quorum, "await_voters", lambda *_: asyncio.sleep(0))
     run_scenario(3, tmp_path, scenario, nodes=5)
 
@@ -381,14 +381,15 @@ def test_a_survivor_keeps_its_files_and_can_be_forced_if_the_forced_node_dies(tm
     run_scenario(7, tmp_path, lambda cluster: forced_node_dies(cluster, has_fetched), **WITH_LAPTOP_AND_VAULT)
 
 
+@pytest.mark.ablation
 def test_without_postponing_its_rejoin_a_survivor_has_no_catalog(tmp_path, monkeypatch):
     monkeypatch.setattr(abandoned_log, "SOURCE_WAIT_S", float("inf"))
     with pytest.raises(AssertionError, match="the survivor has a catalog"):
         run_scenario(7, tmp_path, lambda cluster: forced_node_dies(cluster, False), **WITH_LAPTOP_AND_VAULT)
 
 
-@pytest.mark.parametrize("skips", [True, False], ids=["with the rule", "without it"])
-def test_a_forced_quorum_skips_a_lost_generation_that_only_a_vault_knows(tmp_path, monkeypatch, skips):
+@with_and_without_rule
+def test_a_forced_quorum_skips_a_lost_generation_that_only_a_vault_knows(tmp_path, monkeypatch, has_rule):
     async def scenario(cluster: SimCluster) -> None:
         first, second, vault = cluster.nodes
         await cluster.until(lambda: second.node_id in second.ready.voters, "both nodes vote", 20.0)
@@ -398,9 +399,9 @@ def test_a_forced_quorum_skips_a_lost_generation_that_only_a_vault_knows(tmp_pat
         await cluster.start(first)
         await cluster.until(lambda: vault.ready.context.members.known.generation == 1, "the vault follows", 20.0)
         await kill(cluster, first)
-        assert (await cluster.force_quorum(second, [first])).generation == 1 + skips
+        assert (await cluster.force_quorum(second, [first])).generation == 1 + has_rule
 
-    if not skips:
+    if not has_rule:
         monkeypatch.setattr(quorum_survey, "GENERATIONS_MAX", 0)
     run_scenario(8, tmp_path, scenario, nodes=2, vaults=1)
 

@@ -13,7 +13,7 @@ from dfs_core.catalog.apply_files import new_pages
 from dfs_core.errors import DfsError
 from dfs_core.replication.chunks.gc_fence import FENCE_NAME, GcFence
 from dfs_core.store.node_state import NodeState
-from tests.ablations import GC, seeds
+from tests.ablations import GC, raises_unless, seeds, with_and_without_rule
 from tests.cluster.gc_scenarios import CONTENT, OTHER, RaceSteps, retried, run_race
 from tests.simulation import gc_simulation
 from tests.simulation.gc_simulation import ChunkLost, GcSimulation, run
@@ -164,6 +164,12 @@ def loses_nothing(seed: int) -> bool:
 
 
 @pytest.mark.model
+@pytest.mark.parametrize("seed", sorted({recorded[0] for recorded in seeds(GC).values()}))
+def test_the_seeds_that_need_a_safeguard_lose_nothing(seed):
+    assert loses_nothing(seed)
+
+
+@pytest.mark.ablation
 @pytest.mark.timeout(300)
 @pytest.mark.xdist_group("collecting without a safeguard")  # they share the cache of `loses_nothing`
 @pytest.mark.parametrize("name", NAMES)
@@ -174,12 +180,12 @@ def test_a_chunk_is_lost_without_the_safeguard(name):
 
 
 @pytest.mark.parametrize("safeguard", SAFEGUARDS, ids=lambda safeguard: safeguard.name)
-def test_the_scenario_loses_data_without_the_safeguard(safeguard):
-    safeguard.scenario()
-    with pytest.MonkeyPatch.context() as patch:
-        safeguard.disable(patch)
-        with pytest.raises(ChunkLost, match="no copy is left"):
-            safeguard.scenario()
+@with_and_without_rule
+def test_the_scenario_loses_data_without_the_safeguard(safeguard, monkeypatch, has_rule):
+    if not has_rule:
+        safeguard.disable(monkeypatch)
+    with raises_unless(has_rule, ChunkLost, match="no copy is left"):
+        safeguard.scenario()
 
 
 def test_pending_repairs_of_a_damaged_chunk_in_a_deletion_hold_are_dropped():

@@ -12,6 +12,7 @@ from dfs_core.model.layout import Layout
 from dfs_core.model.liveness import OutDecision, decide_out
 from dfs_core.model.member import Member
 from dfs_core.replication.workers import mark_out
+from tests.ablations import with_and_without_rule
 from tests.cluster.gc_scenarios import RaceSteps
 from tests.simulation.cluster import SimCluster
 from tests.simulation.scenarios import run_scenario
@@ -37,7 +38,8 @@ async def store_alone(cluster: SimCluster, min_copies: int = 0) -> None:
     await RaceSteps(cluster).store(first, "key", DATA, min_copies=min_copies)
 
 
-def test_if_intermittent_nodes_voted_nothing_could_be_stored_while_they_are_offline(tmp_path, monkeypatch):
+@with_and_without_rule
+def test_if_intermittent_nodes_voted_nothing_could_be_stored_while_they_are_offline(tmp_path, monkeypatch, has_rule):
     def all_full(members: Sequence[Member], now: object) -> list[Member]:
         return [member for member in members if member.holds_secrets]
 
@@ -47,8 +49,7 @@ def test_if_intermittent_nodes_voted_nothing_could_be_stored_while_they_are_offl
         with pytest.raises(AssertionError, match="it leads"):
             await store_alone(cluster)
 
-    simulated(tmp_path / "with the rule", store_alone, nodes=1, intermittent=2)
-    simulated(tmp_path / "without the rule", scenario, nodes=1, intermittent=2)
+    simulated(tmp_path, store_alone if has_rule else scenario, nodes=1, intermittent=2)
 
 
 async def sleep_and_return(cluster: SimCluster) -> None:
@@ -73,12 +74,14 @@ def test_nothing_is_copied_while_an_intermittent_node_is_offline(tmp_path):
     simulated(tmp_path, sleep_and_return, nodes=3, intermittent=1)
 
 
+@pytest.mark.ablation
 def test_if_copies_on_intermittent_nodes_counted_the_cluster_would_be_degraded(tmp_path, monkeypatch):
     monkeypatch.setattr(Layout, "intermittent", frozenset())
     with pytest.raises(AssertionError, match="DEGRADED"):
         simulated(tmp_path, sleep_and_return, nodes=3, intermittent=1)
 
 
+@pytest.mark.ablation
 def test_without_its_own_timeout_an_intermittent_node_would_be_marked_out(tmp_path, monkeypatch):
     def ignore_away_ms(members: Sequence[Member], *args: object, **more: object) -> OutDecision:
         return decide_out([replace(member, away_ms=0) for member in members], *args, **more)

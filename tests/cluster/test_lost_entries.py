@@ -15,6 +15,7 @@ from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
 from dfs_core.server.maintenance.catalog_check import CatalogComparison
 from dfs_core.server.status import status_source
+from tests.ablations import with_and_without_rule
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.rollback import restore_files
 from tests.simulation.scenarios import run_scenario
@@ -103,6 +104,7 @@ def test_version_numbers_jump_if_a_majority_of_the_voters_was_restored(tmp_path,
         ("the only voter", NumberSkip, "run", lambda _: asyncio.sleep(0)),
     ],
 )
+@pytest.mark.ablation
 def test_without_each_rule_a_version_number_is_used_twice(tmp_path, monkeypatch, kind, owner, rule, replacement):
     monkeypatch.setattr(owner, rule, replacement)
     restored, options = CLUSTERS[kind]
@@ -127,9 +129,9 @@ def test_nothing_jumps_if_a_minority_was_restored_or_a_full_node_is_too_old(
     run_scenario(1, tmp_path, scenario, nodes=nodes, copies=nodes)
 
 
-@pytest.mark.parametrize("has_rules", [True, False], ids=["with the rules", "without them"])
-def test_a_vault_prefers_the_snapshots_and_members_from_after_a_rollback(tmp_path, monkeypatch, has_rules):
-    if not has_rules:
+@with_and_without_rule
+def test_a_vault_prefers_the_snapshots_and_members_from_after_a_rollback(tmp_path, monkeypatch, has_rule):
+    if not has_rule:
         monkeypatch.setattr(SnapshotWorker, "_highest_known", lambda _: 0)
         monkeypatch.setattr(lost_member_lists, "ENTRIES_MAX", 0)
 
@@ -144,8 +146,8 @@ def test_a_vault_prefers_the_snapshots_and_members_from_after_a_rollback(tmp_pat
         await restore(cluster, [one])
         await asyncio.sleep(30.0)
         newest = one.ready.full.catalog.snapshots()[-1]
-        assert (vault.ready.pointers.pointers[-1].root.digest == newest.root) == has_rules
-        assert (vault.ready.context.members.layout == one.ready.context.members.layout) == has_rules
+        assert (vault.ready.pointers.pointers[-1].root.digest == newest.root) == has_rule
+        assert (vault.ready.context.members.layout == one.ready.context.members.layout) == has_rule
 
     run_scenario(1, tmp_path, scenario, nodes=1, vaults=1, copies=2)
 
@@ -194,7 +196,7 @@ def test_a_refused_voter_first_advises_to_start_the_offline_one(tmp_path):
     run_scenario(1, tmp_path, scenario)
 
 
-@pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
+@with_and_without_rule
 def test_a_restored_voter_is_not_rejected_when_it_restarts_with_a_log_that_is_still_shorter(
     tmp_path, monkeypatch, has_rule
 ):
@@ -217,7 +219,7 @@ def test_a_restored_voter_is_not_rejected_when_it_restarts_with_a_log_that_is_st
     run_scenario(1, tmp_path, scenario, nodes=1, vaults=1, copies=1)
 
 
-@pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
+@with_and_without_rule
 def test_a_node_that_was_ahead_keeps_its_catalog_when_a_snapshot_replaces_it(tmp_path, monkeypatch, has_rule):
     """The restored voter has compacted the entries that contradict the laptop's."""
     if not has_rule:
@@ -260,7 +262,7 @@ async def outvote_the_laptop(cluster: SimCluster, *, same_term: bool) -> None:
     await cluster.start(laptop)
 
 
-@pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
+@with_and_without_rule
 def test_a_node_that_was_ahead_keeps_its_catalog_when_it_is_outvoted(tmp_path, monkeypatch, has_rule):
     """The laptop's digest differs from the two others, but so does its log, so it does not rebuild its catalog."""
     if not has_rule:
@@ -277,7 +279,7 @@ def test_a_node_that_was_ahead_keeps_its_catalog_when_it_is_outvoted(tmp_path, m
     run_scenario(1, tmp_path, scenario, nodes=2, intermittent=1, copies=2)
 
 
-@pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
+@with_and_without_rule
 def test_an_outvoted_node_keeps_a_copy_of_its_catalog_if_the_logs_seem_to_match(tmp_path, monkeypatch, has_rule):
     """Both histories end with the same index and term, so the laptop sees only that its digest differs."""
     monkeypatch.setattr(rollback_detection, "stamp_of", lambda _: None)  # a disk image cannot be recognized as a copy

@@ -67,6 +67,7 @@ def test_a_site_that_the_leader_cannot_reach_uses_a_relay_until_a_direct_link_wo
     run_with_blocked_sites(tmp_path, store_from_both)
 
 
+@pytest.mark.ablation
 def test_without_relays_a_site_that_the_leader_cannot_reach_stores_nothing(tmp_path, monkeypatch):
     monkeypatch.setattr(leader_transfer, "BETTER_FOR_S", 600.0)  # otherwise the upload waits for a better leader
     monkeypatch.setattr(mesh, "supports_relay", lambda link: False)
@@ -95,6 +96,7 @@ def test_leadership_moves_to_the_node_that_reaches_all_others(tmp_path):
 
 
 @pytest.mark.usefixtures("fast_leader_transfer")
+@pytest.mark.ablation
 def test_without_leadership_transfer_a_leader_that_needs_a_relay_stays(tmp_path, monkeypatch):
     monkeypatch.setattr(leader_transfer.LeaderTransfer, "check", lambda self: None)
 
@@ -155,6 +157,7 @@ def test_small_files_leave_the_leader_once_for_all_distant_members(tmp_path, wit
     run_with_distant_sites(tmp_path, witness=witness, scenario=scenario)
 
 
+@pytest.mark.ablation
 def test_without_forwarding_small_files_leave_the_leader_once_for_each_distant_member(tmp_path, monkeypatch):
     monkeypatch.setattr(EntryForwarder, "chain", lambda self, nodes, voters: ())
 

@@ -25,7 +25,7 @@ from dfs_core.model.raft_types import (
     RequestVote,
     Role,
 )
-from tests.ablations import RAFT, seeds
+from tests.ablations import RAFT, raises_unless, seeds, with_and_without_rule
 from tests.simulation.raft_chaos import run
 
 UNSYNCED_SEED = 15
@@ -214,19 +214,22 @@ def test_every_rule_has_a_seed():
 
 @pytest.mark.model
 @pytest.mark.parametrize("rule", BY_RULE)
-def test_a_guarantee_breaks_without_the_rule(rule):
+@with_and_without_rule
+def test_a_guarantee_breaks_without_the_rule(rule, has_rule):
     (seed,) = seeds(RAFT)[rule]
     raft = BY_RULE[rule]
     damages = raft in DAMAGED
-    assert not violation(seed, Raft, damages=damages), f"seed {seed} fails with the unmodified core"
+    if has_rule:
+        assert not violation(seed, Raft, damages=damages), f"seed {seed} fails with the unmodified core"
+        return
     assert re.search(RULES[raft], violation(seed, raft, damages=damages)), (
         f"seed {seed} no longer needs the rule: find another with `make ablation`"
     )
 
 
 @pytest.mark.model
-def test_a_log_compacted_beyond_the_durable_catalog_cannot_be_replayed():
+@with_and_without_rule
+def test_a_log_compacted_beyond_the_durable_catalog_cannot_be_replayed(has_rule):
     """A node may compact its log only up to the index that the catalog has on disk."""
-    run(UNSYNCED_SEED)
-    with pytest.raises(AssertionError, match="was applied"):
-        run(UNSYNCED_SEED, compacts_unsynced=True)
+    with raises_unless(has_rule, AssertionError, match="was applied"):
+        run(UNSYNCED_SEED, compacts_unsynced=not has_rule)

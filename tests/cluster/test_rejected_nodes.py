@@ -12,6 +12,7 @@ from dfs_core.replication.log import rollback_detection
 from dfs_core.server import node as node_module
 from dfs_core.server.members.peer_screening import PeerScreening
 from dfs_core.store.data_dir import DataDir
+from tests.ablations import with_and_without_rule
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
 
@@ -51,6 +52,7 @@ def test_a_clone_never_displaces_its_running_original_and_never_starts_again(tmp
     run_scenario(3, tmp_path / "nodes", scenario, **({"nodes": 2, "vaults": 1} if kind == "vault" else {}))
 
 
+@pytest.mark.ablation
 def test_without_screening_a_clone_displaces_its_original(tmp_path, monkeypatch):
     monkeypatch.setattr(PeerScreening, "_refuse_newcomer", lambda *_: "")
 
@@ -60,9 +62,9 @@ def test_without_screening_a_clone_displaces_its_original(tmp_path, monkeypatch)
     run_scenario(3, tmp_path / "nodes", scenario)
 
 
-@pytest.mark.parametrize("marked", [True, False], ids=["with the mark", "without the mark"])
-def test_only_the_mark_keeps_an_outdated_copy_from_displacing_a_stopped_original(tmp_path, monkeypatch, marked):
-    if not marked:
+@with_and_without_rule
+def test_only_the_mark_keeps_an_outdated_copy_from_displacing_a_stopped_original(tmp_path, monkeypatch, has_rule):
+    if not has_rule:
         monkeypatch.setattr(node_module, "mark_rejected", lambda *_: None)
 
     async def scenario(cluster: SimCluster) -> None:
@@ -79,13 +81,13 @@ def test_only_the_mark_keeps_an_outdated_copy_from_displacing_a_stopped_original
         await cluster.until(lambda: "is rejected" in str(first.ready.health.reasons), "health names it", 30.0)
         assert "start it" not in str(first.ready.health.reasons)
         await cluster.start(copy)
-        assert isinstance(copy.failure, Expelled) == marked
+        assert isinstance(copy.failure, Expelled) == has_rule
         copy.failure = None
         await asyncio.sleep(5.0)
         await cluster.start(original)
         await asyncio.sleep(15.0)
-        assert alive(original, first) == marked
-        assert not marked or first.ready.health.reasons == []
+        assert alive(original, first) == has_rule
+        assert not has_rule or first.ready.health.reasons == []
 
     run_scenario(1, tmp_path / "nodes", scenario)
 

@@ -9,6 +9,7 @@ import pytest
 from dfs_core.encoding.commands import SetSetting
 from dfs_core.errors import ChunkNotFound, NotEnoughCopies
 from dfs_core.model.placement import holders
+from tests.ablations import raises_unless, with_and_without_rule
 from tests.cluster.gc_scenarios import RaceSteps
 from tests.simulation.cluster import SimChunkStore, SimCluster
 from tests.simulation.scenarios import run_scenario
@@ -176,13 +177,14 @@ def store_with_slow_disks_and_lose_the_power_and_one_disk(folder: Path) -> bytes
     return run_scenario(1, folder, work)
 
 
-def test_an_upload_that_counts_copies_before_fsync_is_lost_with_the_power_and_one_disk(tmp_path, monkeypatch):
-    assert store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "with the rule") == FILE_CONTENT
+@with_and_without_rule
+def test_an_upload_that_counts_copies_before_fsync_is_lost_with_the_power_and_one_disk(tmp_path, monkeypatch, has_rule):
     put = SimChunkStore.put
 
     async def return_before_fsync(store: SimChunkStore, *chunk, **options) -> bool:
         return bool(store.slow_s) or await put(store, *chunk, **options)
 
-    monkeypatch.setattr(SimChunkStore, "put", return_before_fsync)
-    with pytest.raises(ChunkNotFound):
-        store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "without the rule")
+    if not has_rule:
+        monkeypatch.setattr(SimChunkStore, "put", return_before_fsync)
+    with raises_unless(has_rule, ChunkNotFound):
+        assert store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path) == FILE_CONTENT

@@ -18,6 +18,7 @@ from dfs_core.replication.files import chunk_batch, reader
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.previous_version import CopyCounter, PreviousVersion
 from dfs_core.replication.files.writer import FileWriter, UploadRequest
+from tests.ablations import with_and_without_rule
 from tests.cluster.gc_scenarios import CONTENT, ProposalGate, RaceSteps, run_race
 from tests.simulation.cluster import SimNode
 from tests.simulation.gc_simulation import ChunkLost
@@ -171,9 +172,13 @@ def no_quorum_for_bases(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(CountedCopies, "add", lambda *_: None)  # it would restore the quorum before the commit
 
 
-def check_needs(scenario: Callable[[RaceSteps], Awaitable[None]], *ablations: Callable[[pytest.MonkeyPatch], None]):
-    """Check that `scenario` passes, and that it loses a file after each one of `ablations`."""
-    run_race(scenario)
+def check_needs(
+    has_rule: bool, scenario: Callable[[RaceSteps], Awaitable[None]], *ablations: Callable[[pytest.MonkeyPatch], None]
+):
+    """Check that `scenario` passes, or that it loses a file after each one of `ablations`."""
+    if has_rule:
+        run_race(scenario)
+        return
     for disable in ablations:
         with pytest.MonkeyPatch.context() as patch:
             disable(patch)
@@ -181,19 +186,22 @@ def check_needs(scenario: Callable[[RaceSteps], Awaitable[None]], *ablations: Ca
                 run_race(scenario)
 
 
-def test_without_its_address_in_the_log_a_base_is_collected():
-    check_needs(purge_the_version_of_the_base, no_bases_in_addresses)
+@with_and_without_rule
+def test_without_its_address_in_the_log_a_base_is_collected(has_rule):
+    check_needs(has_rule, purge_the_version_of_the_base, no_bases_in_addresses)
 
 
 @pytest.mark.parametrize("content", [EDITED, APPENDED], ids=["base", "unchanged chunk"])
 @pytest.mark.parametrize("store", [as_stream, in_batch])
-def test_without_each_check_a_commit_refers_to_a_reused_chunk_that_was_deleted(store, content):
+@with_and_without_rule
+def test_without_each_check_a_commit_refers_to_a_reused_chunk_that_was_deleted(store, content, has_rule):
     scenario = partial(lose_the_reused_chunk, store, content)
-    check_needs(scenario, no_as_of_of_reused_chunks, no_recount_of_reused_chunks)
+    check_needs(has_rule, scenario, no_as_of_of_reused_chunks, no_recount_of_reused_chunks)
 
 
-def test_without_a_write_quorum_for_bases_an_edited_file_is_lost_with_one_disk():
-    check_needs(edit_a_file_with_one_copy_and_lose_that_disk, no_quorum_for_bases)
+@with_and_without_rule
+def test_without_a_write_quorum_for_bases_an_edited_file_is_lost_with_one_disk(has_rule):
+    check_needs(has_rule, edit_a_file_with_one_copy_and_lose_that_disk, no_quorum_for_bases)
 
 
 @pytest.mark.parametrize("store", [as_stream, in_batch])

@@ -12,6 +12,7 @@ from dfs_core.limits import MIB
 from dfs_core.model.ids import Address
 from dfs_core.store import deletion_hold_index
 from dfs_core.store.deletion_hold_index import DeletionHoldIndex
+from tests.ablations import with_and_without_rule
 from tests.simulation.attacker import INT64_MAX, compromise_node
 from tests.simulation.attacks import FILES, TAKE_EFFECT_S, Baseline, attack, run_attack, stolen_laptop
 from tests.simulation.cluster import SimCluster
@@ -57,13 +58,17 @@ async def lie_as_a_full_node(cluster: SimCluster, baseline: Baseline) -> None:
 
 
 @pytest.mark.parametrize("scenario", [steal_a_laptop, lie_as_a_full_node])
-def test_without_the_hold_files_are_lost(tmp_path, scenario, monkeypatch):
-    run_attack(1, tmp_path / "held", scenario)  # the original recovery sheet restores every file
+@with_and_without_rule
+def test_without_the_hold_files_are_lost(tmp_path, scenario, monkeypatch, has_rule):
+    if has_rule:
+        run_attack(1, tmp_path / "held", scenario)  # the original recovery sheet restores every file
+        return
     monkeypatch.setattr(deletion_hold_index, "IS_KEPT", "0")
     with pytest.raises((AssertionError, NotFound), match="has lost"):
         run_attack(1, tmp_path / "off", scenario, hold="off")
 
 
+@pytest.mark.ablation
 def test_if_a_vault_recorded_only_the_newest_snapshot_files_would_be_lost(tmp_path, monkeypatch):
     add = DeletionHoldIndex.add_root
 

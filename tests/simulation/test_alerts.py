@@ -27,6 +27,7 @@ def test_every_lasting_problem_gives_one_true_alert(seed):
 
 @pytest.mark.timeout(600)  # for a search through OTHER_SEEDS
 @pytest.mark.parametrize("rule", ABLATIONS)
+@pytest.mark.ablation
 def test_without_each_rule_an_alert_is_missing_false_or_repeated(rule, monkeypatch):
     replacement, recorded_seed, fault = ABLATIONS[rule]
     monkeypatch.setattr(*replacement)

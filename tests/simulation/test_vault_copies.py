@@ -25,6 +25,7 @@ def test_each_copy_of_a_vault_restores_the_files_of_its_receipt(seed, script):
 
 
 @pytest.mark.parametrize("rule", ABLATIONS)
+@pytest.mark.ablation
 def test_without_each_rule_a_restore_point_is_incomplete(rule, monkeypatch):
     monkeypatch.setattr(*ABLATIONS[rule])
     with pytest.raises((AssertionError, NotFound), match=r"cannot (be )?restore|no catalog snapshot can be used"):

@@ -19,7 +19,7 @@ def test_nothing_acknowledged_is_lost_with_one_of_two_full_nodes():
 
 
 @pytest.mark.parametrize("rule", [rule for rule in RULES if rule != ONLY_COMMITTED])
-@pytest.mark.model
+@pytest.mark.ablation
 def test_without_each_rule_of_the_witness_some_seed_loses_a_command_or_stops(rule):
     with pytest.raises((RaftViolation, AssertionError)):
         for seed in SEEDS:

@@ -148,6 +148,7 @@ def test_a_part_opens_for_its_own_cluster_key_version_and_place_only():
             opened_part(sealed, **change)
 
 
+@pytest.mark.ablation
 def test_without_associated_data_one_version_opens_in_the_place_of_another(monkeypatch):
     """Ablation: the catalog of a node that lies, or a disk that mixes up two rows, would pass."""
     monkeypatch.setattr(seal_module, "_part_context", lambda *_: b"")

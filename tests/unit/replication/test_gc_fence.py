@@ -19,6 +19,7 @@ from dfs_core.store.durable_io import Disk
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.mesh import Mesh
+from tests.ablations import with_and_without_rule
 from tests.support.damaged_files import damage
 from tests.support.virtual_time import advance, advance_until
 
@@ -224,7 +225,7 @@ async def test_a_full_node_reads_deletion_records_from_its_catalog(files):
     assert await source.condemned([Address(TEA_ADDRESS), Address(MILK_ADDRESS)]) == {TEA_ADDRESS: index}
 
 
-@pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
+@with_and_without_rule
 async def test_a_new_member_gets_no_deletion_record_that_is_applied_during_its_first_query(
     files, monkeypatch, has_rule
 ):

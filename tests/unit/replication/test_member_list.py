@@ -232,6 +232,7 @@ def test_no_change_of_voters_stops_a_cluster_that_works():
     assert first_stop() == ""
 
 
+@pytest.mark.ablation
 def test_without_the_liveness_check_a_change_of_voters_stops_the_cluster(monkeypatch):
     monkeypatch.setattr(voter_choice, "is_majority", lambda alive, voters: True)
     monkeypatch.setattr(voter_choice, "checked", lambda wanted, *_: wanted)

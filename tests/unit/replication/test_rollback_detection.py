@@ -17,6 +17,7 @@ from dfs_core.replication.log.rollback_detection import STAMP_INTERVAL_S, StartC
 from dfs_core.replication.log.stamp_file import REPLACEMENTS_MAX, STAMP_NAME, StampFile
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.changes import Changes
+from tests.ablations import with_and_without_rule
 from tests.simulation.cluster import SimClock, run_simulated
 
 ME = NodeId(b"m" * 32)
@@ -132,8 +133,13 @@ def test_a_restore_is_detected(tmp_path, tool, scenario):
         ("position", restore_with_a_stamp_that_was_copied_last),
     ],
 )
-def test_without_each_rule_of_the_stamp_a_restore_goes_unnoticed(tmp_path_factory, monkeypatch, rule, scenario):
-    assert simulated(scenario, tmp_path_factory.mktemp("with"))
+@with_and_without_rule
+def test_without_each_rule_of_the_stamp_a_restore_goes_unnoticed(
+    tmp_path_factory, monkeypatch, rule, scenario, has_rule
+):
+    if has_rule:
+        assert simulated(scenario, tmp_path_factory.mktemp("with"))
+        return
     if rule == "write":
         monkeypatch.setattr(stamp_file, "REPLACEMENTS_MAX", 0)
     elif rule == "position":

@@ -217,6 +217,7 @@ async def test_a_chunk_that_is_stored_while_it_is_freed_stays(vault, store):
     assert await store_while_freeing(vault, store)
 
 
+@pytest.mark.ablation
 async def test_without_waiting_for_the_freeing_a_stored_chunk_is_lost(vault):
     with patch.object(asyncio, "Lock", nullcontext):
         store = vault.start()

@@ -113,6 +113,7 @@ ABLATIONS: list[tuple[str, Callable[[], RecordingDisk], Story, str]] = [
 
 
 @pytest.mark.parametrize(("what", "disk", "story", "breach"), ABLATIONS, ids=[what for what, *_ in ABLATIONS])
+@pytest.mark.ablation
 async def test_without_each_safeguard_some_crash_breaks_a_promise(tmp_path, what, disk, story, breach):
     found = await breaches(tmp_path, story, disk(), FILES, enough=breach)
     assert any(breach in each for each in found), f"a crash should need {what}; found {found}"

@@ -214,6 +214,7 @@ ABLATIONS: list[tuple[str, Callable[[], RecordingDisk], tuple[Any, str, Any] | N
 
 
 @pytest.mark.parametrize(("what", "disk", "patch", "story", "breach"), ABLATIONS, ids=[what for what, *_ in ABLATIONS])
+@pytest.mark.ablation
 async def test_without_each_safeguard_some_crash_breaks_a_promise(
     tmp_path, monkeypatch, what, disk, patch, story, breach
 ):

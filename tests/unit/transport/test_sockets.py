@@ -197,6 +197,7 @@ async def test_a_heartbeat_waits_for_little_data(monkeypatch):
     assert await before_a_heartbeat(monkeypatch) <= 128 * 1024
 
 
+@pytest.mark.ablation
 async def test_without_small_buffers_a_heartbeat_waits_for_a_chunk(monkeypatch):
     monkeypatch.setattr(dial, "PEER_BUFFER_BYTES", MIB)
     assert await before_a_heartbeat(monkeypatch) >= MIB

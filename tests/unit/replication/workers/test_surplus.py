@@ -165,12 +165,14 @@ async def test_a_layout_change_that_swaps_holders_leaves_a_copy():
     assert await copies_left_when_each_of_two_holds_the_other_ones_copy_for_the_one_that_stays() == 1
 
 
+@pytest.mark.ablation
 async def test_without_checking_the_own_revision_the_last_two_copies_are_deleted(monkeypatch):
     """Ablation: a copy is confirmed and deleted under one layout."""
     monkeypatch.setattr(resync, "check_revision", lambda asked, own: None)
     assert await copies_left_when_each_of_two_holds_the_other_ones_copy_for_the_one_that_stays() == 0
 
 
+@pytest.mark.ablation
 async def test_without_confirmation_the_last_copy_is_deleted(bench, monkeypatch):
     """Ablation: the audit, which says what is surplus, knows what holders reported, not what they have."""
     monkeypatch.setattr(peer_api, "reread", AsyncMock(return_value=ChunkChecked(held=True, damaged=False)))
@@ -180,6 +182,7 @@ async def test_without_confirmation_the_last_copy_is_deleted(bench, monkeypatch)
     assert not any(TEA in node.store.chunks for node in bench.cluster.nodes.values())
 
 
+@pytest.mark.ablation
 async def test_without_reading_the_copies_again_the_last_intact_one_is_deleted(bench, monkeypatch):
     """Ablation: a holder that says what it has, and has not re-read it."""
 
@@ -267,6 +270,7 @@ async def test_nodes_with_different_numbers_leave_a_copy():
     assert await copies_left_when_all_delete_what_is_too_many() > 0
 
 
+@pytest.mark.ablation
 async def test_without_one_order_for_all_numbers_they_delete_the_last_copy(monkeypatch):
     """Ablation: each number has an order of its own."""
 
