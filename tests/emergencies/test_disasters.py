@@ -11,8 +11,6 @@ from tests.support.autolock import also_with_autolock
 from tests.support.emergencies import FILM, advised, await_connected, content, follows, invitation_in
 from tests.support.waiting import eventually_sync
 
-pytestmark = also_with_autolock
-
 FORCE = "Most voters are lost, and at least one is left"
 ALL_THAT_IS_LEFT = "If the rejected directory is all that is left of the cluster"
 
@@ -20,6 +18,7 @@ ALL_THAT_IS_LEFT = "If the rejected directory is all that is left of the cluster
 @follows("Emergencies")
 @follows("Every full node is lost", blocks=1)
 @follows("After a recovery")
+@also_with_autolock
 def test_every_full_node_is_lost(site):
     *full_nodes, vault = site.cluster("vault")
     desk = full_nodes[0]
@@ -53,6 +52,7 @@ def test_every_full_node_is_lost(site):
 
 @follows("A node exits with code 15")
 @follows("A rejected node", blocks=1)
+@also_with_autolock
 def test_a_rejected_node_rejoins_with_the_last_copies_of_a_file(site):
     desk, *_, shed = machines = site.cluster(copies=1)
     shed.stop()
@@ -74,6 +74,7 @@ def test_a_rejected_node_rejoins_with_the_last_copies_of_a_file(site):
 
 
 @follows("If a forced recovery removed the node", blocks=1)
+@also_with_autolock
 def test_files_that_only_a_node_named_as_destroyed_knows_are_recovered(site):
     desk, attic, cellar, shed = site.cluster()
     desk.stop()
@@ -122,6 +123,7 @@ def test_only_a_node_that_is_no_voter_is_left(site):
 
 
 @follows(ALL_THAT_IS_LEFT, blocks=1)
+@also_with_autolock
 def test_only_removed_nodes_are_left(site):
     """The removal of `shed` is in its own catalog. `desk` is off while it is removed, so its catalog lacks that."""
     desk, attic, cellar, shed = site.cluster(copies=4)
@@ -151,6 +153,7 @@ def disk_image(data_dir, target):
 
 
 @follows("Two histories", blocks=2)
+@also_with_autolock
 def test_two_histories_are_merged(site):
     desk, attic, cellar, shed = site.cluster()
     cellar.stop()

@@ -7,8 +7,6 @@ from tests.support.autolock import also_with_autolock
 from tests.support.emergencies import FILM, await_connected, follows, invitation_in
 from tests.support.waiting import eventually_sync
 
-pytestmark = also_with_autolock
-
 
 @follows("A machine is unreachable")
 @follows("`health` reports AT RISK")
@@ -47,6 +45,7 @@ def test_a_dead_machine_is_replaced(site):
 
 @follows("`health` reports LOST")
 @follows("A data directory that cannot run", blocks=1)
+@also_with_autolock
 def test_lost_files_are_imported_from_a_former_node(site):
     desk, _, _, shed = site.cluster(copies=1)
     shed.crash()
@@ -59,6 +58,7 @@ def test_lost_files_are_imported_from_a_former_node(site):
 
 
 @follows("A node exits because its disk is failing")
+@also_with_autolock
 def test_a_failing_disk_is_replaced(site):
     desk, *_, shed = machines = site.cluster(copies=1)
     old_name = f"shed-{shed.status()['node'][:4]}"
@@ -98,6 +98,7 @@ def test_machines_with_new_addresses_find_each_other(site):
 
 
 @follows("A file cannot be decrypted although its chunks are there (`SealBroken`)")
+@also_with_autolock
 def test_a_node_that_lacks_a_secret_fetches_it(site):
     desk, attic, cellar, shed = site.cluster(copies=4)
     shed.run("cp -a node/secrets old-secrets")

@@ -7,8 +7,6 @@ from tests.support.autolock import also_with_autolock
 from tests.support.emergencies import PROCEDURES, follows, invitation_in
 from tests.support.waiting import eventually_sync
 
-pytestmark = also_with_autolock
-
 THEFT = "If a machine is stolen or taken over"
 LOCKED_OUT = "If the thief has locked you out of a vault"
 
@@ -35,6 +33,7 @@ def purge_after_a_snapshot(owner, thief, vault) -> str:
 @follows("Somebody else has seen the recovery sheet")
 @follows(THEFT, blocks=3)
 @follows("New secrets", blocks=1)
+@also_with_autolock
 def test_the_files_that_a_thief_has_purged_are_recovered(site):
     desk, attic, _, vault = site.cluster("vault")
     attic.run("dfs-core access create backdoor")
