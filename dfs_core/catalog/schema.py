@@ -112,6 +112,7 @@ MEMBER = _table(
 )
 
 SPENT = _table("spent", 1, "secret_hash BLOB, node BLOB, log_index INTEGER")
+END_OF_INVITATIONS = b"end of all invitations "  # the start of a `secret_hash` that records the report of a theft
 
 CURRENT = _table("current", 1, "key TEXT, number INTEGER")
 

@@ -318,7 +318,7 @@ class Node:
     async def invite(self, role: str, expires_s: float) -> str:
         """Create an invitation for a node or an operator, and return it as `dfs-core invite` prints it."""
         admission = self.full.admission
-        admission.tick()
+        await admission.prepare_to_invite()
         return await asyncio.to_thread(admission.invite, role, expires_s)
 
     @property

@@ -32,8 +32,8 @@ _NEXT = "C shows the next step"
 _NEW_SECRETS = (
     "Do this if somebody else has seen the recovery sheet, or may have a full node that is no longer a member.",
     "",
-    "To do then leads you through a check of the cluster, a new secret, a new sheet and new access keys. Each step says"
-    " whom it locks out, and nothing changes before you confirm it.",
+    "Open invitations end now. To do then leads you through a check of the cluster, a new secret, a new sheet and new"
+    " access keys. Each step says whom it locks out, and changes nothing before you confirm it.",
 )
 _LIFT = (
     "The cluster has deleted nothing since the recovery. Afterwards it does again, also the remains of files that it no"

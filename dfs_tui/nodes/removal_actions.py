@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import LayoutPreviewed, MemberChange
+from dfs_core.client.texts.lasting_invitations import lasting_after_theft
 from dfs_core.client.texts.removal_preview import STEPS_NOT_REMEMBERED, RemovalPreview, preview_removal, remove_stolen
 from dfs_core.problems.released_texts import decode_message
 from dfs_tui.cluster.controller_base import Controller
@@ -246,6 +247,9 @@ async def remove_node(bridge: Bridge, row: NodeRow, found: RemovalPreview, *, st
                 lambda client: remove_stolen(client, row.node, force), link, wait_s=None
             )
             action.message += ". C shows the next step" if is_noted else f"; {STEPS_NOT_REMEMBERED}"
+            report = bridge.view.reference
+            remaining = [peer for peer in report.peers if peer.node != row.node] if report else []
+            action.message = ". ".join((action.message, *lasting_after_theft(remaining)))
             action.level = Level.WARNING
         else:
             link = _link_besides(bridge.view, row)

@@ -56,10 +56,10 @@ def running(home: Path) -> Iterator[LocalCluster]:
 
 
 @contextmanager
-def node_running(cli: Cli, folder: Path, *addresses: str) -> Iterator[dict[str, Any]]:
+def node_running(cli: Cli, folder: Path, *addresses: str, listen: str = "127.0.0.1:0") -> Iterator[dict[str, Any]]:
     """Run an additional node from `folder` that connects to `addresses`, and yield its parsed ready line."""
     bootstrap = [word for address in addresses for word in ("--bootstrap", address)]
-    process = cli.start("node", "--data-dir", folder, "--listen", "127.0.0.1:0", *bootstrap)
+    process = cli.start("node", "--data-dir", folder, "--listen", listen, *bootstrap)
     try:
         assert process.stdout is not None
         line = process.stdout.readline()

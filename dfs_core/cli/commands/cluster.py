@@ -724,8 +724,8 @@ def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector)
     Shows which data will move and which files would lose their last reachable copy, and then asks for confirmation.
     NODE may also be an operator. If the name is unknown, the error lists the operators.
 
-    With --stolen, 'dfs-core health' leads through the steps that must follow, until they are done or you run 'dfs-core
-    dismiss theft'. NODE may then also be a machine that is already removed.
+    With --stolen, all earlier invitations end, and 'dfs-core health' leads through the steps that must follow, until
+    they are done or you run 'dfs-core dismiss theft'. NODE may then also be a machine that is already removed.
     """
 
     from dfs_core.client.texts.removal_preview import preview_removal, remove_stolen
@@ -748,7 +748,7 @@ def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector)
         if stolen and node and not matching and not sharing_name(node, labels):
             await with_wait_notice(client, client.report_theft(node))
             out(f"{node} was already removed")
-            await _show_theft_steps(client, is_remembered=True)
+            await _show_theft_steps(client, peers, is_remembered=True)
             return 0
         if not matching and len(node) != 2 * NodeId.size:  # report this before asking for a confirmation
             why = no_match_error(node, labels)
@@ -776,7 +776,8 @@ def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector)
         if stolen:
             is_remembered = await with_wait_notice(client, remove_stolen(client, member, force, say))
             out(f"removed {label}; all nodes now reject it")
-            await _show_theft_steps(client, is_remembered=is_remembered)
+            remaining = [peer for peer in peers if peer is not chosen]
+            await _show_theft_steps(client, remaining, is_remembered=is_remembered)
             return 0
         await with_wait_notice(client, client.remove_member(member, force, on_progress=say))
         out(f"removed {label}; {aftermath}")
@@ -787,9 +788,12 @@ def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector)
     return with_client(where, run)
 
 
-async def _show_theft_steps(client: Client, *, is_remembered: bool) -> None:
+async def _show_theft_steps(client: Client, remaining: Sequence[PeerStatus], *, is_remembered: bool) -> None:
+    from dfs_core.client.texts.lasting_invitations import lasting_after_theft
     from dfs_core.client.texts.removal_preview import STEPS_NOT_REMEMBERED
 
+    for warning in lasting_after_theft(remaining):
+        say(f"warning: {warning}")
     if not is_remembered:
         say(f"warning: {STEPS_NOT_REMEMBERED}")
         return

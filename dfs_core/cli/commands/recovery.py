@@ -217,10 +217,14 @@ async def rotate(client: Client, as_json: bool) -> None:
     This starts a new secret epoch. Do it after removing a full node, or if someone else may have a disk or a recovery
     sheet. Nothing is encrypted again, so the files stored so far stay readable on an old disk, and with an old sheet.
     Existing recovery sheets cannot decrypt new files, so print a new one. An offline vault still accepts an older sheet
-    until it reconnects and learns of the rotation.
+    until it reconnects and learns of the rotation. All earlier invitations end.
     """
-    peers = [] if as_json else await client.peers()
+    from dfs_core.client.texts.lasting_invitations import lasting_invitations
+
+    peers = await client.peers()
     rotated = await with_wait_notice(client, client.rotate_secret())
+    for warning in lasting_invitations(peers):
+        say(f"warning: {warning}")
     if as_json:
         out_json(rotated)
         return

@@ -873,7 +873,8 @@ class AdministrationCalls(Calls):
     async def rotate_secret(self) -> SecretRotated:
         """Replace the cluster secret with a new one, which gets the next number ("epoch").
 
-        Raises NoMajority if too few voters could store the new secret; nothing is changed then.
+        All earlier invitations end. Raises NoMajority if too few voters could store the new secret; nothing is changed
+        then.
         """
         return await self._call(messages.RotateSecret(), messages.SecretRotated)
 

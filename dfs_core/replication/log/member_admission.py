@@ -1,4 +1,9 @@
-"""Cluster membership changes: create invitations, admit the nodes that redeem them, and remove members."""
+"""Cluster membership changes: create invitations, admit the nodes that redeem them, and remove members.
+
+A rotation of the secret and the report of a theft end all invitations. Only its inviter knows an invitation, and may be
+offline then. So the log records each such *end*, and an invitation is valid only while the end that preceded it is
+still the latest one. No clock is involved.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +13,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple, Self
 
+from dfs_core.catalog.schema import END_OF_INVITATIONS
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import Identity, node_id_of_certificate
 from dfs_core.crypto.invitation import (
@@ -23,7 +29,7 @@ from dfs_core.encoding.peer_messages import Admitted, MemberRecord, Redeem
 from dfs_core.errors import InvalidInput, NotAllowed, Refused, StoreFull
 from dfs_core.limits import INVITATION_EXPIRES_S_MAX, UPTIME_LOST_PART, UPTIME_SAVE_PERIOD_S
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES
+from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_INTERMITTENT_NODES
 from dfs_core.model.member import Member, Role, check_permission, check_role
 from dfs_core.problems.advice import GET_NEW_INVITATION, explained
 from dfs_core.replication.log.feature_level import FeatureLevels
@@ -114,23 +120,31 @@ class _InvitationTerms(NamedTuple):
     """What an invitation grants, as stored by the inviting node.
 
     `can` is the permission of an invited operator, and `asked_by` is the operator that requested the invitation.
+    `last_end` is the result of `CatalogReader.last_end_of_invitations` when it was created.
     """
 
     role: str
     can: str
     asked_by: NodeId | None
+    last_end: int
 
     def encode(self) -> str:
-        """Return the invitation's role, permission and requester as one string.
-
-        If it has only a role, the string is just that role, which is the format of older releases.
-        """
-        return f"{self.role} {self.can} {self.asked_by or ''}" if self.can or self.asked_by else self.role
+        """Return the terms as one string. Empty ones at its end are left out, which is the format of older releases."""
+        return f"{self.role} {self.can} {self.asked_by or ''} {self.last_end or ''}".rstrip()
 
     @classmethod
     def decode(cls, text: str) -> Self:
-        role, can, asked_by = (*text.split(" "), "", "")[:3]
-        return cls(role, can, NodeId.parse(asked_by) if asked_by else None)
+        role, can, asked_by, last_end = (*text.split(" "), "", "", "")[:4]
+        return cls(role, can, NodeId.parse(asked_by) if asked_by else None, int(last_end or 0))
+
+
+def _invalid() -> NotAllowed:
+    return NotAllowed(explained("this invitation is invalid or has expired", GET_NEW_INVITATION()))
+
+
+def _ended() -> NotAllowed:
+    problem = "this invitation is invalid, because the cluster has rotated its secret or had a theft since"
+    return NotAllowed(explained(problem, GET_NEW_INVITATION()))
 
 
 class Admission:
@@ -168,6 +182,11 @@ class Admission:
         """Update the clock against which invitations expire. Call it in the event loop before `invite` or `check`."""
         self._issued.tick()
 
+    async def prepare_to_invite(self) -> None:
+        """Catch up with the log if possible, or an end that this node has yet to apply would end the new invitation."""
+        await self._consensus.catch_up()
+        self.tick()
+
     def invite(
         self, role: str, expires_s: float, *, addresses: bool = True, can: str = "", asked_by: NodeId | None = None
     ) -> str:
@@ -188,14 +207,29 @@ class Admission:
             role=_node_role(role),
             secret=self._token(INVITATION_SECRET_BYTES - len(flag)) + flag,
         )
-        issued = _InvitationTerms(role, "" if can == "manage" else check_permission(can) if can else "", asked_by)
+        permission = "" if can in ("", "manage") else check_permission(can)
+        issued = _InvitationTerms(role, permission, asked_by, self._catalog.last_end_of_invitations())
         self._issued.issue_invitation(invitation.secret_hash, issued.encode(), expires_s)
         return invitation.to_line()
 
     def check_open(self, secret: bytes) -> None:
         """Raise NotAllowed unless `secret` is that of an open invitation of this node. Does blocking I/O."""
         if not self._issued.is_open(secret_hash(secret)):
-            raise NotAllowed(explained("this invitation is invalid or has expired", GET_NEW_INVITATION()))
+            raise _invalid()
+        self._valid_terms(secret_hash(secret))
+
+    def _valid_terms(self, spent: bytes) -> _InvitationTerms:
+        """Return the terms of the invitation with this hash. Raises NotAllowed if it is invalid. Does blocking I/O."""
+        text = self._issued.invitation_role(spent)
+        issued = _InvitationTerms.decode(text) if text is not None else None
+        if issued is None or (issued.asked_by is not None and not self._is_listed(issued.asked_by)):
+            raise _invalid()
+        if self._has_ended(issued):
+            raise _ended()
+        return issued
+
+    def _has_ended(self, issued: _InvitationTerms) -> bool:
+        return issued.last_end != self._catalog.last_end_of_invitations()
 
     def check(self, request: Redeem) -> tuple[MemberRecord, bytes]:
         """Validate a join request. Return the member to admit and the hash of the invitation secret. Does blocking I/O.
@@ -204,10 +238,7 @@ class Admission:
         wrong. The error is the same for unknown secrets, expired secrets and secrets that another node issued.
         """
         spent = secret_hash(request.secret)
-        text = self._issued.invitation_role(spent)
-        issued = _InvitationTerms.decode(text) if text is not None else None
-        if issued is None or (issued.asked_by is not None and not self._is_listed(issued.asked_by)):
-            raise NotAllowed(explained("this invitation is invalid or has expired", GET_NEW_INVITATION()))
+        issued = self._valid_terms(spent)
         if request.cluster not in (b"", self._cluster.digest):
             raise NotAllowed(
                 "this invitation is from another cluster than the data directory: ask a node of the directory's cluster"
@@ -248,9 +279,12 @@ class Admission:
         """Commit the new member to the log and refresh this node's member list. Idempotent.
 
         `spent` is the hash of the invitation secret, and `level` is the highest feature level that the new node
-        supports. Raises NotAllowed if the invitation was already used, or if the new node or a member runs too old a
-        release.
+        supports. Raises NotAllowed if the invitation was already used or has ended, or if the new node or a member runs
+        too old a release.
         """
+        if not await self._consensus.catch_up(patient=True):
+            raise self._consensus.no_majority()
+        issued = await asyncio.to_thread(self._valid_terms, spent)
         has_presence = record.away_ms > 0 or record.witness
         if has_presence:
             try:
@@ -265,6 +299,9 @@ class Admission:
             refusal = NotAllowed(outcome.text)
             refusal.is_removed = outcome.reason == "removed"
             raise refusal
+        if await asyncio.to_thread(self._has_ended, issued):  # an end has overtaken the admission in the log
+            await self.remove(NodeId(record.node))
+            raise _ended()
         if has_presence:
             await self._consensus.propose(SetPresence(self._token(16), record.node, record.away_ms, record.witness))
         await self._levels.place_groups_if_due()
@@ -290,6 +327,19 @@ class Admission:
             secrets=self._secrets().encode() if record.role == "full" else b"",
             confirmed_epoch=max((each.number for each in self._catalog.secret_epochs() if each.confirmed), default=0),
         )
+
+    async def end_invitations(self) -> None:
+        """End the invitations of all nodes, also of those that are offline.
+
+        The command admits this node again with a made-up invitation, which changes nothing but the list of spent ones.
+        Nodes of 0.15.0 apply that too, whereas a new command would have to wait until all members support it.
+        """
+        me = (await asyncio.to_thread(self._catalog.layout)).member(self._identity.node_id)
+        assert me is not None, "a node that has caught up is in its catalog"
+        end = Admit(self._token(16), END_OF_INVITATIONS + self._token(16), record_of(me), me.node.digest, FEATURE_LEVEL)
+        outcome = await self._consensus.propose(end)
+        if outcome.reason:
+            raise Refused(outcome.reason, outcome.text)
 
     async def remove(self, node: NodeId) -> None:
         """Remove a member from the cluster permanently. Raises Refused if there is no such member."""

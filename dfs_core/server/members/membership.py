@@ -184,7 +184,7 @@ class ClusterApi:
             await self._levels.require(LEVEL_PERMISSIONS)
         if request.role == WITNESS:
             await self._levels.require(LEVEL_INTERMITTENT_NODES)
-        self._admission.tick()
+        await self._admission.prepare_to_invite()
         invitation = await asyncio.to_thread(
             self._admission.invite,
             request.role,

@@ -1,4 +1,4 @@
-"""Handle the report of a theft: remove the member, and remember the steps that must follow."""
+"""Handle the report of a theft: end the invitations, remove the member, and remember the steps that must follow."""
 
 from __future__ import annotations
 
@@ -38,8 +38,10 @@ class TheftApi:
     async def _report(self, exchange: Exchange, request: ReportTheft) -> None:
         await catch_up_or_fail(self._context.consensus)
         if not request.node:
+            await self._admission.end_invitations()
             await self._follow_up.add_theft(None, "")
         elif removed := self._already_removed(request.node):
+            await self._admission.end_invitations()
             await self._remember(*removed)
         else:
             node = self._removal.resolve(request.node)
@@ -59,6 +61,7 @@ class TheftApi:
 
     async def _remove(self, node: NodeId) -> None:
         name = self._names.label(node)  # it is gone afterwards
+        await self._admission.end_invitations()
         await self._admission.remove(node)
         await self._remember(node, name)  # only now, because the machine would get a secret that is rotated earlier
 
