@@ -33,12 +33,15 @@ def purge_after_a_snapshot(owner, thief, vault) -> str:
 @follows("Somebody else has seen the recovery sheet")
 @follows(THEFT, blocks=3)
 @follows("New secrets", blocks=1)
+@follows("Invitations after a theft")
 @also_with_autolock
 def test_the_files_that_a_thief_has_purged_are_recovered(site):
     desk, attic, _, vault = site.cluster("vault")
     attic.run("dfs-core access create backdoor")
     before = purge_after_a_snapshot(desk, attic, vault)
+    unused = invitation_in(desk.run("dfs-core invite"))
     assert "backdoor" in desk.follow_block(THEFT, 0, STOLEN="attic")
+    assert "had a theft since" in site.machine("thief").attempt(f"dfs-core join {unused}")[1]
     attic.await_output("dfs-core status", "rejected")
     assert "look here" in desk.follow("recovery files", SHEET="sheet.txt", VAULT=vault.data_dir)
     assert "look here" in desk.follow_block(THEFT, 1, VAULT=vault.address)
