@@ -32,7 +32,7 @@ from dfs_core.model.ids import EMPTY_SUM, Address, before_partition
 from dfs_core.store.base import Buffer, ChunkStore, Summaries, Usage
 from dfs_core.store.deletion_hold_index import JUMP_S, DeletionHoldIndex
 from dfs_core.store.durable_io import using_reserve
-from dfs_core.store.snapshot_arrival_times import RootArrival
+from dfs_core.store.snapshot_arrival_times import RootArrival, ages_of
 from dfs_core.util.task_record import TaskRecord
 
 HELD_PAGE = 4096
@@ -127,20 +127,21 @@ class DeletionHoldStore(ChunkStore):
             await asyncio.to_thread(self.index.add_root, address, size_bytes, self.up_s, self._clock.wall())
 
     async def record_older_roots(self, arrivals: Mapping[Address, RootArrival]) -> None:
-        """Record snapshot roots that arrived in the past, with their original arrival times.
+        """Record snapshot roots that arrived in the past, with their original arrival times. The oldest is first.
 
         A root is the chunk that lists the other chunks of a catalog snapshot. Roots that this vault does not store are
         skipped.
         """
-        roots, now_s = list(arrivals), self._clock.wall()
+        roots, ages = list(arrivals), ages_of(arrivals, self._clock.wall())
         here = compress(roots, await self._store.which(roots))
-        arrived = [(root, self.up_s - max(0.0, now_s - arrivals[root].wall_s), arrivals[root]) for root in here]
+        arrived = [(root, self.up_s - ages[root], arrivals[root]) for root in here]
         await asyncio.to_thread(self.index.add_roots, arrived)
 
     async def import_arrival_files(self) -> None:
         """Restore missing snapshot roots to `held.sqlite` from the backup files in snapshots/ (`ArrivalFiles`)."""
         if arrivals := await asyncio.to_thread(self.index.reconcile_arrival_files):
             await self.record_older_roots(arrivals)
+        await asyncio.to_thread(self.index.back_up_order)
 
     async def settle(self, addresses: Sequence[Address]) -> None:
         await self._store.settle(addresses)

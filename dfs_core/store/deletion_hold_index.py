@@ -27,7 +27,7 @@ from dfs_core.db.connection import damaged_files, open_readonly, translate_error
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import FileDamaged
 from dfs_core.model.ids import Address, partition_of
-from dfs_core.store.snapshot_arrival_times import ArrivalFiles, RootArrival
+from dfs_core.store.snapshot_arrival_times import TICK_S, ArrivalFiles, RootArrival
 from dfs_core.store.thread_safe_db import SharedDatabase
 
 HELD_NAME = "held.sqlite"
@@ -281,30 +281,40 @@ class DeletionHoldIndex(SharedDatabase):
     def add_root(self, root: Address, size_bytes: int, up_s: float, wall_s: float) -> None:
         """Record that a snapshot root is here now, unless its arrival is known.
 
-        A lower `up_s` does not make this an earlier arrival, because a vault that is killed loses running time.
+        A vault that is killed loses running time, so `up_s` is raised above that of all earlier arrivals if necessary.
         """
         with self.reading() as connection:
-            is_known = connection.execute("SELECT 1 FROM root WHERE address = ?", (root.digest,)).fetchall()
-        if not is_known:
+            if connection.execute("SELECT 1 FROM root WHERE address = ?", (root.digest,)).fetchall():
+                return
+            (last_s,) = connection.execute("SELECT max(up_s) FROM root").fetchone()
+            up_s = up_s if last_s is None else max(up_s, last_s + TICK_S)
             self.add_roots([(root, up_s, RootArrival(size_bytes, wall_s))])
+            self.arrival_files.append_to_order(root)
 
     def add_roots(self, arrived: Iterable[tuple[Address, float, RootArrival]]) -> None:
         """Record when the root chunks of catalog snapshots arrived. The earliest time wins, even if reported later.
 
-        Each item is (the chunk's address, the vault's running time at its arrival, its size and wall clock time).
+        Each item is (the chunk's address, the vault's running time at its arrival, its size and wall clock time). An
+        arrival that is only reported again keeps its place, because that running time is estimated from the wall clock.
         """
         with self._changing():
             run = self._connection.execute
             for root, up_s, arrival in arrived:
-                known = run("SELECT up_s FROM root WHERE address = ?", (root.digest,)).fetchone()
-                if known is None or up_s < known[0]:
+                known = run("SELECT up_s, wall_s FROM root WHERE address = ?", (root.digest,)).fetchone()
+                if known is None or (up_s < known[0] and arrival.wall_s < known[1] - JUMP_S):
                     run("INSERT OR REPLACE INTO root VALUES (?, ?, ?, ?)", (root.digest, arrival[0], up_s, arrival[1]))
                     self.arrival_files.add(root, arrival)
+
+    def back_up_order(self) -> None:
+        """Write the order in which the snapshots arrived to the arrival files, in case this index is lost."""
+        with self.reading() as connection:
+            rows = connection.execute("SELECT address FROM root ORDER BY up_s, address DESC").fetchall()
+            self.arrival_files.replace_order(Address(digest) for (digest,) in rows)
 
     def reconcile_arrival_files(self) -> dict[Address, RootArrival]:
         """Write the missing arrival files. Each records when one catalog snapshot arrived, in case this index is lost.
 
-        Returns the arrivals that have a file but are not in the index, by the address of the snapshot's first chunk.
+        Returns the arrivals that have a file but are not in the index, oldest first.
         """
         on_disk = self.arrival_files.read()
         with self.reading():
@@ -312,7 +322,7 @@ class DeletionHoldIndex(SharedDatabase):
         known = {Address(digest): RootArrival(size_bytes, wall_s) for digest, size_bytes, wall_s in rows}
         for root in known.keys() - on_disk.keys():
             self.arrival_files.add(root, known[root])
-        return {root: on_disk[root] for root in on_disk.keys() - known.keys()}
+        return {root: arrival for root, arrival in on_disk.items() if root not in known}
 
     def oldest_root(self) -> float:
         """Return the wall clock time at which the oldest snapshot root arrived, or 0 if there is none."""

@@ -3,6 +3,7 @@
 A snapshot is stored as chunks, and its *root* is the chunk that lists the others. Recovery starts from a root.
 
     snapshots/<64 hex>    a sparse file with the size of the root; its mtime is the time of arrival
+    snapshots/order       a line with the 64 hex digits of each root, in the order of arrival
     snapshots/all         empty; exists once every root among the vault's chunks has such a file
 
 The primary record is in `held.sqlite`. If that database is lost, the record is rebuilt from these files. Unless `all`
@@ -13,6 +14,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -21,6 +23,7 @@ from dfs_core.disk import presence
 from dfs_core.model.ids import Address
 
 _ROOT = re.compile(r"[0-9a-f]{64}")
+TICK_S = 0.001  # the least running time between two arrivals, so that it also records their order
 
 
 class RootArrival(NamedTuple):
@@ -28,6 +31,16 @@ class RootArrival(NamedTuple):
 
     size_bytes: int
     wall_s: float
+
+
+def ages_of(arrivals: Mapping[Address, RootArrival], now_s: float) -> dict[Address, float]:
+    """Estimate the seconds since each of `arrivals`, which are oldest first. No clock can change their order."""
+    ages: dict[Address, float] = {}
+    least_s = 0.0
+    for root in reversed(list(arrivals)):
+        ages[root] = max(least_s, now_s - arrivals[root].wall_s)
+        least_s = ages[root] + TICK_S
+    return ages
 
 
 class ArrivalFiles:
@@ -39,6 +52,7 @@ class ArrivalFiles:
     def __init__(self, data_dir: Path) -> None:
         self._directory = data_dir / "snapshots"
         self._all = self._directory / "all"
+        self._order = self._directory / "order"
 
     @property
     def are_unfinished(self) -> bool:
@@ -54,14 +68,29 @@ class ArrivalFiles:
         return presence.is_file(self._all)
 
     def read(self) -> dict[Address, RootArrival]:
-        """Return all recorded arrivals by the address of the root."""
+        """Return all recorded arrivals by the address of the root, oldest first."""
         found: dict[Address, RootArrival] = {}
         with suppress(OSError), os.scandir(self._directory) as entries:
             for entry in entries:
                 if _ROOT.fullmatch(entry.name):
                     info = entry.stat()
                     found[Address.parse(entry.name)] = RootArrival(info.st_size, info.st_mtime)
-        return found
+        places: dict[str, int] = {}
+        with suppress(OSError):
+            places = {name: at for at, name in enumerate(_ROOT.findall(self._order.read_text("ascii", "replace")))}
+        return dict(sorted(found.items(), key=lambda item: (places.get(str(item[0]), -1), item[1].wall_s)))
+
+    def append_to_order(self, root: Address) -> None:
+        """Record that `root` has arrived after all others."""
+        with suppress(OSError), self._order.open("a", encoding="ascii") as file:
+            file.write(f"\n{root}")
+
+    def replace_order(self, roots: Iterable[Address]) -> None:
+        """Record the order of all `roots`, which are oldest first."""
+        with suppress(OSError):
+            new = self._order.with_suffix(".new")
+            new.write_text("\n".join(map(str, roots)), "ascii")
+            new.replace(self._order)
 
     def add(self, root: Address, arrival: RootArrival) -> None:
         """Record when the root chunk of a catalog snapshot arrived on this vault."""

@@ -36,7 +36,7 @@ from dfs_core.store.disk_list import store_directories
 from dfs_core.store.disk_reader import DiskReader, read_snapshot_copy
 from dfs_core.store.object_url import ObjectUrl
 from dfs_core.store.restore_point_index import read_receipts
-from dfs_core.store.snapshot_arrival_times import ArrivalFiles
+from dfs_core.store.snapshot_arrival_times import ArrivalFiles, ages_of
 
 _log = logging.getLogger(__name__)
 
@@ -169,10 +169,11 @@ class DirectoryVaultReader:
 
     def scan_for_roots(self) -> Iterator[SnapshotRoot | None]:
         now, arrivals = SystemClock().wall(), ArrivalFiles(self._data_dir).read()
+        ages = ages_of(arrivals, now)
 
         def root(address: Address, size_bytes: int, stored_s: float) -> SnapshotRoot:
             stored_s = arrivals[address].wall_s if address in arrivals else stored_s
-            return SnapshotRoot(address, size_bytes, max(0.0, now - stored_s), stored_s)
+            return SnapshotRoot(address, size_bytes, ages.get(address, max(0.0, now - stored_s)), stored_s)
 
         for disk in self._disks:
             yield from disk.scan_for_roots(root)

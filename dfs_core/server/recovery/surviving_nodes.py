@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Self
 
 from dfs_core.crypto.recovery import RecoverySheet, SnapshotPointer, recovery_authority
 from dfs_core.encoding.control_messages import Invite, Invited
-from dfs_core.encoding.peer_messages import Arrival as ArrivedRoot
 from dfs_core.encoding.peer_messages import (
     ArrivalsTold,
     AskArrivals,
@@ -33,7 +33,8 @@ from dfs_core.model.disk_report import DISKS_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.member import split_host_port
 from dfs_core.model.receipt import Receipt
-from dfs_core.server.recovery.vault_sources import Arrival, MissingDisk
+from dfs_core.server.recovery.arrival_order import Arrival, chained
+from dfs_core.server.recovery.vault_sources import MissingDisk
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.mesh import fetch_bytes
@@ -258,23 +259,9 @@ class Survivors:
         numbers = {pointer.root: pointer.number for pointer in self.pointers()}
         found = [Arrival(root, 0, number) for root, number in numbers.items()]
         for survivor in self.found:
-            page, skip = await self._arrivals_of(survivor, 0), 0
-            while page and skip < ROOTS_MAX:
-                found += [
-                    Arrival(root, each.wall_ms, numbers.get(root, 0))
-                    for each in page
-                    if (root := Address(each.address))
-                ]
-                skip += len(page)
-                page = await self._arrivals_of(survivor, skip)
+            if survivor.records_arrivals:
+                found += await arrivals_on(partial(survivor.link.call, timeout_s=REQUEST_TIMEOUT_S))
         return found
-
-    async def _arrivals_of(self, survivor: Survivor, skip: int) -> list[ArrivedRoot]:
-        if not survivor.records_arrivals:
-            return []
-        response = await survivor.link.call(AskArrivals(skip), timeout_s=REQUEST_TIMEOUT_S)
-        assert isinstance(response, ArrivalsTold)
-        return response.arrivals
 
     async def receipts(self) -> list[Receipt]:
         """Return the receipts of the restore points on these nodes. Vaults of older releases have none."""
@@ -368,6 +355,21 @@ class Survivors:
         invited = await survivor.link.call(Invite("full", INVITATION_S), timeout_s=REQUEST_TIMEOUT_S)
         assert isinstance(invited, Invited)
         return invited.line
+
+
+async def arrivals_on(ask: Callable[[AskArrivals], Awaitable[object]]) -> list[Arrival]:
+    """Return the arrivals on the vault to which `ask` sends a request, oldest first."""
+    found: dict[bytes, Arrival] = {}  # a root that arrives meanwhile makes the next page repeat another
+    skip = 0
+    while skip < ROOTS_MAX:
+        told = await ask(AskArrivals(skip))
+        assert isinstance(told, ArrivalsTold)
+        if not told.arrivals:
+            break
+        skip += len(told.arrivals)
+        for each in told.arrivals:
+            found.setdefault(each.address, Arrival(Address(each.address), each.wall_ms, age_s=each.age_s))
+    return chained(list(found.values()))
 
 
 def _decode_pointers(kept: RecoveryKept) -> list[SnapshotPointer]:

@@ -9,6 +9,9 @@ list, and never whether it existed at some time.
 Decrypting a root requires its snapshot number, which has to be found by trial. Numbers increase, so those just above
 the last known one are tried first. The oldest roots are processed first, because an attacker can add false roots but
 cannot backdate them.
+
+Which snapshot is newer follows from the order of arrival (`arrival_order.py`). A vault's wall clock only labels the
+snapshots, so that the owner can select one by a time.
 """
 
 from __future__ import annotations
@@ -27,13 +30,15 @@ from typing import NamedTuple
 
 from dfs_core.catalog.given_up import files_only_in
 from dfs_core.catalog.untrusted_snapshot import Difference, Totals, check_untrusted, delete_catalog, difference, totals
+from dfs_core.clock import SystemClock
 from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, SnapshotPointer, number_of_root
 from dfs_core.errors import ChunkNotFound, DfsError, IntegrityError, NotFound, StoreFull
 from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
 from dfs_core.replication.snapshot_content import FORMAT_SEGMENT, Root, open_snapshot_root, unpack_snapshot
+from dfs_core.server.recovery.arrival_order import Arrival, combined, in_order_of_arrival
 from dfs_core.server.recovery.directory_catalogs import copy_catalog
-from dfs_core.server.recovery.vault_sources import Arrival, DirectVaultSource, MissingDisk, VaultSource
+from dfs_core.server.recovery.vault_sources import DirectVaultSource, MissingDisk, VaultSource
 
 NUMBERS_NEAR = 500  # how many numbers above the last known one are tried first
 NUMBERS_MAX = 2_000_000  # a snapshot each minute for four years
@@ -45,6 +50,7 @@ MASS_CHANGE_FRACTION = (
 )
 CATALOG_READS_MAX = 60  # the most catalogs read for one overview
 CATALOGS_KEPT = 3  # unpacked catalogs cached on disk
+CLOCK_SKEW_MS = 600_000  # how far the clock of a node that takes snapshots may be ahead of this machine's
 SPARE_BYTES = 1 << 28  # disk space that must stay free after unpacking a catalog
 
 _EPOCH = struct.Struct(f">{len(ROOT_MARKER)}xI")
@@ -63,6 +69,7 @@ class VaultSnapshot:
     source: str = ""  # if it is a catalog in a data directory: its path. `since_ms` is then its newest version's time
     taken_at: int = 0  # log index
     is_restore_point: bool = False  # the vaults have issued receipts for it, and keep it without a time limit
+    is_dated: bool = True  # otherwise its own time is missing or impossible, and `taken_ms` is that of its arrival
 
     def __str__(self) -> str:
         return self.source or f"snapshot {self.number}"
@@ -148,14 +155,8 @@ class VaultSources:
         return {each.root for each in intact if parts[each.offer] >= len(each.vaults)}
 
     async def arrivals(self) -> list[Arrival]:
-        """Return the root chunks of all snapshots, oldest first, each with the time when it first reached any vault."""
-        found: dict[Address, Arrival] = {}
-        for source in self._sources:
-            for each in await source.arrivals():
-                before = found.get(each.root)
-                if before is None or 0 < each.arrived_ms < (before.arrived_ms or each.arrived_ms + 1):
-                    found[each.root] = each
-        return sorted(found.values(), key=lambda each: (each.arrived_ms, each.number))
+        """Return the root chunks of all snapshots, as `combined` does."""
+        return combined([each for source in self._sources for each in await source.arrivals()])
 
 
 class VaultSnapshots:
@@ -167,6 +168,7 @@ class VaultSnapshots:
         self._copied: dict[VaultSnapshot, Path] = {}  # catalogs from data directories
         self.snapshots: list[VaultSnapshot] = []  # oldest first
         self._unreadable: list[Arrival] = []  # the roots that are missing or damaged
+        self._places: dict[Address, int] = {}  # of all roots, in the order of arrival
         self.later = self.unopened = 0  # counts of roots from a later secret epoch, and of unreadable roots
 
     async def add_catalog(self, source: Path) -> None:
@@ -198,6 +200,8 @@ class VaultSnapshots:
         `progress(done, roots)` is called periodically. Raises NotFound, with the likely reason, if there are none.
         """
         arrivals = await self.sources.arrivals()
+        now_ms = int(SystemClock().wall() * 1000)
+        found: dict[Address, VaultSnapshot] = {}
         last = 0
         failed_searches = 0
         for at in range(0, len(arrivals), FETCH_CONCURRENCY):
@@ -221,16 +225,15 @@ class VaultSnapshots:
                     self.unopened, failed_searches = self.unopened + 1, failed_searches + 1
                     continue
                 last = number if number < NUMBERS_MAX else last
-                since_ms = arrival.arrived_ms or content.taken_ms
-                taken_ms = min(content.taken_ms or since_ms, since_ms)
-                self.snapshots.append(
-                    VaultSnapshot(arrival.root, number, epoch, content.size, since_ms, taken_ms, "", content.taken_at)
-                )
-        complete = await self.sources.complete_roots() if self.snapshots else set()
-        marked = (replace(state, is_restore_point=state.root.digest in complete) for state in self.snapshots)
-        arrived = _with_unique_times([*marked, *self._copied])
-        self._copied = {arrived[state]: path for state, path in self._copied.items()}
-        self.snapshots = _in_order_taken(arrived.values())
+                found[arrival.root] = _snapshot_of(arrival, number, epoch, content, now_ms)
+        order = in_order_of_arrival(arrivals, {root: state.taken_at for root, state in found.items()})
+        self._places = {root: place for place, root in enumerate(order)}
+        complete = await self.sources.complete_roots() if found else set()
+        marked = [replace(found[root], is_restore_point=root.digest in complete) for root in order if root in found]
+        unique = _with_unique_times([*marked, *self._copied])
+        self._copied = {unique[state]: path for state, path in self._copied.items()}
+        catalogs = sorted(self._copied, key=lambda state: state.since_ms)
+        self.snapshots = _in_order_taken([*catalogs, *(unique[state] for state in marked)])
         if not self.snapshots:
             raise NotFound(self._why_none())
 
@@ -333,12 +336,17 @@ class VaultSnapshots:
             return []
         found = []
         for each in reversed(self._unreadable):
-            is_older = each.arrived_ms < used.since_ms or 0 < each.number < used.number
+            is_older = self._arrived_before(each, used) or 0 < each.number < used.number
             is_too_late = at_ms is not None and each.arrived_ms > at_ms
             if not is_older and not is_too_late and each.root not in tried:
                 arrived = datetime.fromtimestamp(each.arrived_ms / 1000)
                 found.append(f"the snapshot of {arrived:%Y-%m-%d %H:%M:%S}: its root chunk is damaged or missing")
         return found
+
+    def _arrived_before(self, arrival: Arrival, state: VaultSnapshot) -> bool:
+        if state.source:  # it has not arrived anywhere
+            return arrival.arrived_ms < state.since_ms
+        return self._places[arrival.root] < self._places[state.root]
 
     def before(self, root: Address, at_ms: int | None) -> list[VaultSnapshot]:
         """Return a selection of the snapshots from before the one with this `root`, newest first.
@@ -399,9 +407,14 @@ class VaultSnapshots:
         """Return the snapshots that had arrived at `at_ms`, newest first.
 
         One that arrived in exactly that millisecond comes before all others, so that each snapshot can be selected.
+        The order is that of the vault's clock: after it was set back, later snapshots seem to have arrived in time too.
         """
-        arrived = [state for state in reversed(self.snapshots) if state.since_ms <= at_ms]
-        return sorted(arrived, key=lambda state: state.since_ms != at_ms)
+        arrived = {state.since_ms: state for state in self.snapshots if state.since_ms <= at_ms}
+        by_clock = (
+            replace(arrived[ms], taken_ms=min(arrived[ms].taken_ms, ms), is_dated=True) for ms in sorted(arrived)
+        )
+        newest_first = [arrived[state.since_ms] for state in reversed(_in_order_taken(by_clock))]
+        return sorted(newest_first, key=lambda state: state.since_ms != at_ms)
 
     async def newest_until(self, at_ms: int) -> tuple[VaultSnapshot, list[str]]:
         """Return the first usable snapshot of `until(at_ms)`, and the reasons why others were skipped.
@@ -424,8 +437,18 @@ class VaultSnapshots:
         )
 
 
+def _snapshot_of(arrival: Arrival, number: int, epoch: int, content: Root, now_ms: int) -> VaultSnapshot:
+    """Describe a snapshot. Its own time is impossible if the vault has run for longer since the snapshot arrived."""
+    since_ms = arrival.arrived_ms or content.taken_ms
+    is_dated = 0 < content.taken_ms <= now_ms - arrival.age_s * 1000 + CLOCK_SKEW_MS
+    taken_ms = content.taken_ms if is_dated else since_ms
+    return VaultSnapshot(
+        arrival.root, number, epoch, content.size, since_ms, taken_ms, taken_at=content.taken_at, is_dated=is_dated
+    )
+
+
 def _with_unique_times(states: Iterable[VaultSnapshot]) -> dict[VaultSnapshot, VaultSnapshot]:
-    """Map each snapshot, in order of arrival, to a copy whose `since_ms` is unique. No time becomes earlier.
+    """Map each snapshot to a copy whose `since_ms` is unique. No time becomes earlier.
 
     Whole seconds are avoided, because --at takes such a time to mean the end of that second.
     """
@@ -446,13 +469,16 @@ def _in_order_taken(arrived: Iterable[VaultSnapshot]) -> list[VaultSnapshot]:
     ordered: list[VaultSnapshot] = []
     for state in arrived:
         place = len(ordered)
-        while place and not state.source:
-            other = ordered[place - 1]
-            if state.taken_ms > other.taken_ms or (not other.source and state.number >= other.number):
-                break
+        while place and not state.source and _was_taken_before(state, ordered[place - 1]):
             place -= 1
         ordered.insert(place, state)
     return ordered
+
+
+def _was_taken_before(state: VaultSnapshot, other: VaultSnapshot) -> bool:
+    if state.taken_ms > other.taken_ms:
+        return False
+    return bool(other.source) or (state.is_dated and other.is_dated and state.number < other.number)
 
 
 def _selection(states: Sequence[VaultSnapshot]) -> list[VaultSnapshot]:

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import os
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -17,6 +16,7 @@ from dfs_core.model.receipt import Receipt
 from dfs_core.model.storage_state import REASON_LENGTH_MAX
 from dfs_core.paths import expand_path
 from dfs_core.server.config import CONFIG_NAME, OBJECTS_NAME, chunks_setting
+from dfs_core.server.recovery.arrival_order import Arrival, chained
 from dfs_core.store.data_dir import marker_of
 from dfs_core.store.disk_list import added_disks, read_owner, store_directories
 from dfs_core.store.object_url import ObjectUrl
@@ -28,15 +28,6 @@ from dfs_core.store.offline_chunk_scan import (
 )
 from dfs_core.store.vault_reader import BucketVaultReader, DirectoryVaultReader, VaultReader, open_vault_reader
 from dfs_core.util.format import escaped, shell_word, short_id
-
-
-@dataclass(frozen=True, slots=True)
-class Arrival:
-    """The root chunk of a catalog snapshot, and when it arrived at a vault by that vault's clock (0 if unknown)."""
-
-    root: Address
-    arrived_ms: int
-    number: int = 0  # the snapshot number; 0 if it has yet to be found
 
 
 class MissingDisk(NamedTuple):
@@ -107,7 +98,7 @@ class DirectVaultSource:
     async def arrivals(self) -> Sequence[Arrival]:
         """Return the snapshot roots that this vault has received, with their arrival times."""
         found = await asyncio.to_thread(self._reader.arrivals)
-        return [Arrival(root.address, int(root.wall_s * 1000)) for root in found]
+        return chained([Arrival(root.address, int(root.wall_s * 1000), age_s=root.age_s) for root in found])
 
     async def receipts(self) -> Sequence[Receipt]:
         """Return the receipts of the vault's restore points. A vault of an older release has none."""

@@ -25,11 +25,11 @@ from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.config import IDENTITY_NAME
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.recovery import restore_drill
+from dfs_core.server.recovery.arrival_order import Arrival
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.restore import ClusterAlive, drill, restore, restore_secrets
 from dfs_core.server.recovery.surviving_nodes import Survivor, Survivors
 from dfs_core.server.recovery.vault_snapshots import FETCH_CONCURRENCY, VaultSnapshots, VaultSources
-from dfs_core.server.recovery.vault_sources import Arrival
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.link import Link
 from dfs_core.transport.mesh import DialResult
