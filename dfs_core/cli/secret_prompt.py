@@ -10,11 +10,12 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from dfs_core.cli.terminal import saying_if_slow
+from dfs_core.cli.terminal import say, saying_if_slow
 from dfs_core.errors import InvalidInput
 
 _PASTE_GAP_S = 0.3  # a line that follows another within this time belongs to the same paste
 _NEXT_LINE = "next line of the code, or Enter: "
+_CORRECTION = "type only the wrong or missing group or line, or Enter to give up: "
 
 
 def read_piped(expected: str, size_max: int = -1) -> bytes:
@@ -33,18 +34,36 @@ def ask_hidden(question: str) -> str:
 def ask_for_sheet(question: str, *, or_passphrase: bool = False) -> str:
     """Return what is entered until a recovery code is complete, or an empty line or Ctrl-D ends it.
 
-    With `or_passphrase`, the input is hidden, and a first line that does not begin a sheet is returned at once.
+    After the empty line, the user can correct a mistyped code. With `or_passphrase`, the input is hidden, and a first
+    line that does not begin a sheet is returned at once.
     """
+    from dfs_core.crypto.recovery import is_valid_code, resembles_code
+
     with _secret_input(hidden=or_passphrase):
         text = entry = _read_entry(question, hidden=or_passphrase)
         if or_passphrase and not _begins_sheet(text):
             return text
-        while entry.endswith("\n") and not _has_valid_code(text):
+        while entry.endswith("\n") and not is_valid_code(text):
             entry = _read_entry(_NEXT_LINE, hidden=or_passphrase)
             if not entry.strip():
                 break
             text += entry
+        if entry.endswith("\n") and resembles_code(text):
+            return _corrected(text, hidden=or_passphrase) or text  # a passphrase may look like a code
         return text
+
+
+def _corrected(text: str, *, hidden: bool) -> str:
+    """Ask for the wrong parts of the code `text` until it is valid. Returns "" if the user gives up."""
+    from dfs_core.crypto.recovery import with_retyped_part
+
+    while mistake := _mistake_in(text):
+        say(mistake)
+        part = _read_entry(_CORRECTION, hidden=hidden)
+        if not part.strip():
+            return ""
+        text = with_retyped_part(text, part)
+    return text
 
 
 def _begins_sheet(text: str) -> bool:
@@ -53,14 +72,14 @@ def _begins_sheet(text: str) -> bool:
     return TITLE in text.lower() or has_code_prefix(text)
 
 
-def _has_valid_code(text: str) -> bool:
+def _mistake_in(text: str) -> str:
     from dfs_core.crypto.recovery import RecoverySheet
 
     try:
         RecoverySheet.parse(text)
-    except InvalidInput:
-        return False
-    return True
+    except InvalidInput as error:
+        return str(error)
+    return ""
 
 
 def _read_entry(question: str, *, hidden: bool) -> str:

@@ -33,7 +33,9 @@ import binascii
 import re
 import struct
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from difflib import SequenceMatcher
 from itertools import accumulate, islice
 
 import msgspec
@@ -62,6 +64,7 @@ _NO_LETTER = re.compile(r"[^a-z2-7]")
 _LETTERS = "abcdefghijklmnopqrstuvwxyz234567"
 _CODE_LETTERS = [-(-8 * (60 + 36 * epochs) // 5) for epochs in range(1, 16)]  # code length for 1 to 15 secret epochs
 _MISTAKES_NAMED = 3
+_SIMILARITY_MIN = 0.6  # of a retyped part and the part that it replaces: three letters of a group
 _COPIED_PREFIX = re.compile(r"dfs ?r ?[1li]")
 _COPIES_MAX, _COPY_CHARACTERS_MAX = 8, 8192  # these bound the search in a large file that is no sheet
 # A code has no 0, 1, 8 or 9, so these digits stand for the letters that they resemble.
@@ -150,6 +153,68 @@ def epochs_text(numbers: Sequence[int]) -> str:
 def has_code_prefix(text: str) -> bool:
     """Return whether `text` contains the beginning of a recovery code, perhaps as it was copied by hand."""
     return _COPIED_PREFIX.search(text.lower()) is not None
+
+
+def is_valid_code(text: str) -> bool:
+    """Return whether `RecoverySheet.parse` accepts `text`."""
+    try:
+        RecoverySheet.parse(text)
+    except InvalidInput:
+        return False
+    return True
+
+
+def resembles_code(text: str) -> bool:
+    """Return whether `text` is meant as a recovery code, although even its prefix may be wrong or missing."""
+    return has_code_prefix(text) or len("".join(_groups(text))) >= _CODE_LETTERS[0]
+
+
+def with_retyped_part(text: str, part: str) -> str:
+    """Return the mistyped or incomplete code `text` with `part` in its place: a group, a line or the whole code.
+
+    The checksum shows the place of the last correction. Before that, `part` replaces the groups that resemble it, or
+    else continues the code.
+    """
+    if is_valid_code(part):
+        return part
+    if is_valid_code(text):  # an outdated sheet, and the start of a newer one
+        return f"{text} {part}"
+    groups, retyped = _groups(text), _groups(part)
+    if code := _spliced("".join(groups), "".join(retyped)):
+        return code
+    if not resembles_code(text):
+        return f"{text} {part}"
+    letters = "".join(retyped)
+
+    def similarity(at: int) -> float:
+        return SequenceMatcher(None, "".join(groups[at : at + len(retyped)]), letters, autojunk=False).ratio()
+
+    at = max(range(len(groups)), key=similarity, default=0)
+    if len(letters) >= _GROUP and similarity(at) >= _SIMILARITY_MIN:
+        groups[at : at + len(retyped)] = retyped
+    elif len("".join(groups)) not in _CODE_LETTERS:
+        groups += retyped
+    return " ".join((PREFIX, *groups))
+
+
+def _groups(text: str) -> list[str]:
+    """Return the groups of letters in a code or a part of it, also if it was typed without spaces."""
+    groups = []
+    for word in _WORD.findall(next(iter(_hand_copies(text)), text.lower().replace("-", " "))):
+        size = _GROUP if len(word) >= 2 * _GROUP else len(word)
+        groups += [word[at : at + size] for at in range(0, len(word), size)]
+    return groups
+
+
+def _spliced(letters: str, part: str) -> str:
+    """Return the valid code that consists of the start of `letters`, `part` and the end of `letters`, or ""."""
+    for length in (each for each in _CODE_LETTERS if each <= len(letters) + len(part)):
+        for start in range(0, length - len(part) + 1, _GROUP):
+            code = letters[:start] + part + letters[len(letters) - (length - start - len(part)) :]
+            with suppress(InvalidInput):  # `parse` reports that a newer dfs has made it
+                if any(_first_valid(code.translate(table), [length]) for table in _LOOKALIKES):
+                    return PREFIX + code
+    return ""
 
 
 def _hand_copies(text: str) -> list[str]:

@@ -86,6 +86,13 @@ def recovery_sheet_of(data_dir: Path) -> str:
         return RecoverySheet(directory.marker.cluster, stored_secrets(directory)).text()
 
 
+def continued_sheet(text: str, part: str) -> str:
+    """Return the typed sheet `text` with `part`, which is its next line, or corrects a group or a line."""
+    from dfs_core.crypto.recovery import with_retyped_part
+
+    return with_retyped_part(text, part)
+
+
 def parse_sheet(text: str) -> RecoverySheet:
     """Return the sheet in the output of `recovery show`."""
     from dfs_core.crypto.recovery import RecoverySheet

@@ -18,7 +18,8 @@ from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.dialog import Dialog, Prose
 from dfs_tui.widgets.fields import Field
 
-_SHEET = re.compile(r"dfs recovery sheet|dfsr1", re.IGNORECASE)
+_SHEET = re.compile(r"dfs recovery sheet|dfs ?r ?[1li]", re.IGNORECASE)  # as in a copy by hand
+_GO_ON = "Your input is kept. Add to it, or retype only a wrong group or line."
 
 
 class SecretField(Field):
@@ -51,6 +52,7 @@ class SecretDialog(Dialog[bool]):
         self._above, self._below = Prose("answer-above", [*text, ""]), Prose("answer-below")
         self._field = SecretField()
         self._is_trying = False
+        self._kept = ""  # the incomplete or mistyped sheet with which the field begins
 
     def compose(self) -> ComposeResult:
         yield self.frame(self.heading, self._above, self.field("secret", self._field), self._below)
@@ -71,8 +73,8 @@ class SecretDialog(Dialog[bool]):
     def hide_secrets(self) -> None:
         self._show(())
 
-    def _show(self, message: Cell) -> None:
-        self._below.set_lines([message, self.buttons([("enter", self.verb), ("ctrl+u", "Clear"), ("esc", "Cancel")])])
+    def _show(self, *lines: Cell) -> None:
+        self._below.set_lines([*lines, self.buttons([("enter", self.verb), ("ctrl+u", "Clear"), ("esc", "Cancel")])])
 
     def on_input_changed(self, event: Input.Changed) -> None:
         event.stop()
@@ -84,17 +86,27 @@ class SecretDialog(Dialog[bool]):
             self._show(cell(f"{self.verb}ing ...", "accent"))
             self.run_worker(self._try(), name="secret", description="secret", exit_on_error=False)
 
+    def _secret_in(self, typed: str) -> str:
+        from dfs_core.local.recovery_sheet_builder import continued_sheet
+
+        if self._kept and typed.startswith(self._kept):
+            return continued_sheet(self._kept, typed.removeprefix(self._kept))
+        return typed
+
     async def _try(self) -> None:
+        typed = self._field.value
         try:
-            error = await self._submit(self._field.value)
+            secret = self._secret_in(typed)
+            error = await self._submit(secret)
         finally:
             self._is_trying = False
+        typed_meanwhile = self._field.value.removeprefix(typed)
+        self._field.clear()
+        self._kept = f"{secret} " if error is not None and _SHEET.search(secret) else ""
         if error is None:
-            self._field.clear()
             self.dismiss(True)
-            return
-        if _SHEET.search(self._field.value):  # a sheet is entered line by line
-            self._field.insert_text_at_cursor(" ")
+        elif self._kept:
+            self._field.insert_text_at_cursor(self._kept + typed_meanwhile)
+            self._show(cell(fmt.printable(error), "warn"), cell(_GO_ON))
         else:
-            self._field.clear()
-        self._show(cell(fmt.printable(error), "warn"))
+            self._show(cell(fmt.printable(error), "warn"))

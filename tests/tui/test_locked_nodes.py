@@ -80,8 +80,13 @@ async def test_a_sheet_that_replaces_another_is_confirmed_with_its_code(own_worl
         await drive.paste(own_world.founded.recovery_sheet)
         await drive.press("enter")
         await drive.sees("lacks secret epoch 2")
-        await drive.paste((await read_recovery_sheet(own_world.client)).text())
+        sheet = (await read_recovery_sheet(own_world.client)).text()
+        group = sheet.splitlines()[3].split()[2]
+        await drive.press("ctrl+u")
+        await drive.paste(sheet.replace(group, group[1:]))
         await drive.press("enter")
+        await drive.sees("has 4 letters")
+        await drive.enter(group)
         await drive.sees("Confirmed: the recovery sheet")
 
 
