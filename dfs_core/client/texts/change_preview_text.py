@@ -11,7 +11,7 @@ from dfs_core.limits import COPIES_MAX
 from dfs_core.model.access_rules import ADD, OBJECTS, POLICY, WRITE_ONLY, BucketScope, KeyPolicy, has_expired
 from dfs_core.problems.advice import FREE_SPACE, explained, with_advice
 from dfs_core.problems.name_lists import some_names
-from dfs_core.util.format import counted, escaped, format_size
+from dfs_core.util.format import counted, escaped, format_size, short_id
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
@@ -238,7 +238,21 @@ async def change_of_copies(client: Client, path: str, copies: int) -> str:
     if not now.files or wanted == now.copies:
         return ""
     await client.check_copies(now.path, copies)
-    return effect_of_copies(now, wanted, (await client.preview_layout([], wanted)).copies_after)
+    effect = effect_of_copies(now, wanted, (await client.preview_layout([], wanted)).copies_after)
+    move = await move_to_vaults(client, wanted)
+    return f"{effect} Warning: {move}." if move else effect
+
+
+async def move_to_vaults(client: Client, copies: int) -> str:
+    """Return a warning if no full node would keep a chunk that has this number of copies, or else ""."""
+    nodes = (await client.layout()).nodes if copies == 1 else []
+    vaults = [each for each in nodes if each.role == "vault" and each.capacity and each.state in ("joined", "out")]
+    if not vaults:
+        return ""
+    names = some_names(escaped(each.name) or short_id(each.node) for each in vaults)
+    place = f"the vault {names}" if len(vaults) == 1 else f"the vaults {names}"
+    when = " once '--away' is undone" if all(each.away_s for each in vaults) else ""
+    return f"the only copy moves to {place}{when}, and the full nodes delete theirs"
 
 
 def effect_of_copies(now: FolderCopies, copies: int, possible: int) -> str:

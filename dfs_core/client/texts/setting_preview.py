@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from dfs_core.client.texts.change_preview_text import fewer_copies, survival
+from dfs_core.client.texts.change_preview_text import fewer_copies, move_to_vaults, survival
 from dfs_core.client.texts.setting_text import COMPRESS, format_with_unit, parse_value
 from dfs_core.errors import InvalidInput
 from dfs_core.problems.advice import ADD_OR_FEWER, UPGRADE, Explanation, explained
@@ -111,4 +111,6 @@ async def _preview_copies(client: Client, copies: int) -> SettingPreview:
     warning = ""
     if found.copies_after < found.copies_before:
         warning = f"with only {counted(copies, 'copy')} of each chunk, {survival(copies)}"
+        if move := await move_to_vaults(client, copies):
+            warning += f"; {move}"
     return SettingPreview("copies", copies, effects, warning)

@@ -358,6 +358,8 @@ class ChunkManager:
         for member in layout.storing():
             if member.node not in quorum.holding and member.node not in failures:
                 failures[member.node] = self._context.why_unusable(member.node) or "it has only just connected"
+        for node in sorted(layout.possible_holders - layout.storing_nodes - self.reachable()):
+            failures.setdefault(node, self._context.why_unusable(node))  # it may be marked out for being absent
         reasons = {str(node): self._context.peers.without_address(node, why) for node, why in failures.items()}
         return NotEnoughCopies(quorum.needed, len(quorum.holding), reasons)
 
