@@ -332,7 +332,7 @@ class SnapshotWorker:
     """The leader's worker that creates catalog snapshots periodically and deletes old ones.
 
     The first snapshot is created soon after the first file is stored. A second follows soon, because a snapshot depends
-    on a single root chunk, which could be damaged. After a recovery, a snapshot is created immediately.
+    on a single root chunk, which could be damaged. A recovery or a new vault gets a snapshot immediately.
 
     Otherwise a snapshot is due only when something has changed, and the last one is old enough for its cost: a minute
     or two for a segment or a small catalog, a few hours for a whole one of 100 MB. Snapshots thus write about `BYTES_S`
@@ -340,8 +340,9 @@ class SnapshotWorker:
 
     A snapshot is found through a *pointer*, a record that every node keeps and that a current full node must have
     signed. This node signs any that are missing. An old snapshot is deleted once there are enough newer ones and every
-    node that is not marked out has a newer pointer. Every pointer thus leads to chunks that exist. The snapshot
-    of a vault's receipt stays. While a vault without a receipt may lack chunks, so do the oldest snapshots.
+    node has a newer pointer, unless it is marked out, or intermittent and offline. Every pointer of the others thus
+    leads to chunks that exist. The snapshot of a vault's receipt stays. While a vault without a receipt may lack
+    chunks, so do the oldest snapshots.
     """
 
     name = "snapshot"
@@ -454,7 +455,7 @@ class SnapshotWorker:
         if not kept:
             return await self._has_files_for_long() or cluster.log_ms >= min(period_ms, FIRST_AFTER_MS)
         last = kept[-1]
-        if await asyncio.to_thread(self._is_of_earlier_generation, last):
+        if self._lacks_vault(last) or await asyncio.to_thread(self._is_of_earlier_generation, last):
             return True
         passed_ms = cluster.log_ms - last.log_ms
         if passed_ms < min(period_ms, INTERVAL_MS_MIN):
@@ -498,6 +499,12 @@ class SnapshotWorker:
         self._watch.check_soon()
         return now - self._first_seen_at >= FIRST_AFTER_S
 
+    def _lacks_vault(self, snapshot: KeptSnapshot) -> bool:
+        """Return whether a running vault has joined since `snapshot`. A cluster restored from that would refuse it."""
+        layout = self._members.layout
+        later = (each.node for each in layout.members if each.joined_at > snapshot.taken_at)
+        return any(node in layout.vaults and self._known(node) for node in later)
+
     def _is_of_earlier_generation(self, snapshot: KeptSnapshot) -> bool:
         return self._catalog.generation(snapshot.log_index).number < self._catalog.generation().number
 
@@ -534,5 +541,6 @@ class SnapshotWorker:
         unneeded = [each.number for each in kept[:-SNAPSHOTS_KEPT] if each.root not in named]
         if not all(vault in receipts or self._has_all(vault) for vault in layout.vaults):
             del unneeded[:SNAPSHOTS_KEPT]  # these were the newest when that vault last had everything
-        nodes = [each.node for each in layout.members if each.is_node and each.state != "out"]
+        away = {node for node in layout.intermittent if not self._known(node)}  # for weeks, perhaps
+        nodes = [each.node for each in layout.members if each.is_node and each.state != "out" and each.node not in away]
         return unneeded[0] if unneeded and all(self._known(node) > unneeded[0] for node in nodes) else None

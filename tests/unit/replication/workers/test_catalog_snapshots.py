@@ -342,6 +342,13 @@ async def test_the_oldest_snapshot_is_kept_while_a_node_that_is_not_out_lacks_a_
     assert await many.upkeep.step()
 
 
+async def test_snapshots_do_not_pile_up_while_an_intermittent_node_is_offline(many):
+    many.newest_of[AWAY] = 0
+    others = [each for each in many.members.known.members if each.node != AWAY.digest]
+    many.members.offer(MembersKnown(2, 3, [*others, msgspec.structs.replace(record(3, "vault"), away_ms=DAY_MS)]))
+    assert await many.upkeep.droppable(many.kept) == 1
+
+
 async def test_the_oldest_snapshots_stay_while_a_vault_without_a_receipt_may_lack_chunks(many):
     many.has_all = False
     many.kept = [snapshot(number) for number in range(1, 2 * SNAPSHOTS_KEPT + 2)]
