@@ -579,6 +579,14 @@ class VaultReceipt(msgspec.Struct, frozen=True):
     vaults: list[str]  # ids of the vaults that have all chunks together; empty if this one alone has them
 
 
+class VaultFill(msgspec.Struct, frozen=True):
+    """The progress of a reachable vault that lacks some of its chunks."""
+
+    done_bytes: int
+    left_bytes: int
+    eta_s: float  # -1 if unknown, or if the chunks do not fit
+
+
 class VaultCover(msgspec.Struct, frozen=True):
     """The status of disaster recovery: whether the vaults alone could restore the cluster.
 
@@ -598,6 +606,7 @@ class VaultCover(msgspec.Struct, frozen=True):
     deleted: int = 0  # the part of `newer` that are purged or expired versions, which the snapshot may still list
     receipts: dict[str, VaultReceipt] = {}  # by id of the vault
     summary: str = ""  # what the vaults could restore, or why they could not; empty from an older leader
+    fills: dict[str, VaultFill] = {}  # by id of the vault
 
 
 class PendingFree(msgspec.Struct, frozen=True):

@@ -114,6 +114,7 @@ def audit_summary(
         finding.chunks += chunks
         finding.chunk_bytes += group.size_bytes
         finding.by_copies[len(having)] = finding.by_copies.get(len(having), 0) + chunks
+        finding.count_on_vaults(layout.vaults & having, group.size_bytes)
         if layout.vaults and layout.vaults.isdisjoint(having):
             if without_space:
                 return None

@@ -23,7 +23,7 @@ copies must lower the number. A folder that is set to a single copy is healthy w
 from __future__ import annotations
 
 import datetime
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from importlib import import_module
 from typing import TYPE_CHECKING
@@ -112,6 +112,11 @@ class ChunkCounts:
     off_vaults: int = 0  # chunks without a counted copy on any vault; 0 if there are no vaults
     orphan_chunks: int = 0  # orphans: chunks that a node holds but nothing references
     orphan_bytes: int = 0
+    on_vault: dict[NodeId, int] = field(default_factory=dict)  # by vault: the bytes that it should hold, and has
+
+    def count_on_vaults(self, vaults: Iterable[NodeId], size_bytes: int) -> None:
+        for vault in vaults:
+            self.on_vault[vault] = self.on_vault.get(vault, 0) + size_bytes
 
 
 @dataclass(slots=True)
@@ -215,6 +220,8 @@ class Totals(ChunkCounts):
         self.off_vaults += finding.off_vaults
         self.orphan_chunks += finding.orphan_chunks
         self.orphan_bytes += finding.orphan_bytes
+        for vault, size_bytes in finding.on_vault.items():
+            self.on_vault[vault] = self.on_vault.get(vault, 0) + size_bytes
 
     def histogram(self) -> list[int]:
         """Return the number of chunks with 0, 1, 2, … copies, or an empty list if there are no chunks."""

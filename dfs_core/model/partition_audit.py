@@ -25,6 +25,7 @@ def audit_partition(
     *,
     all_count: bool,
     without_space: Collection[NodeId] = (),
+    of_snapshots: Collection[bytes] = (),
 ) -> tuple[Finding, RepairAdvice]:
     """Compare the expected copies of a partition with the copies that nodes actually hold.
 
@@ -33,10 +34,11 @@ def audit_partition(
     - `all_count` is true if `counting` includes all storing nodes. A chunk without a copy is then lost.
     - `without_space` are the nodes that are full. Other nodes are advised to fetch the copies that these lack. If all
       vaults that should hold a chunk are full, so is another vault.
+    - `of_snapshots` are the chunks of the catalog snapshots, which a vault fetches first.
 
     No copies are expected on an intermittent node that is offline.
     """
-    auditor = _Auditor(layout, frozenset(counting), held, all_count, without_space)
+    auditor = _Auditor(layout, frozenset(counting), held, all_count, without_space, of_snapshots)
     for (address, size), places in zip(expected.chunks, expected.placed, strict=True):
         auditor.audit(auditor.locate(address, size, expected.copies.get(address, 0), places))
     finding, advice = auditor.finding, auditor.advice
@@ -66,6 +68,7 @@ class _Auditor:
     held: _Held
     all_count: bool
     without_space: Collection[NodeId]
+    of_snapshots: Collection[bytes]
     finding: Finding = field(default_factory=Finding)
     advice: RepairAdvice = field(default_factory=RepairAdvice)
     _away: frozenset[NodeId] = field(init=False)
@@ -105,6 +108,7 @@ class _Auditor:
         finding.chunk_bytes += chunk.size
         finding.by_copies[chunk.copies] = finding.by_copies.get(chunk.copies, 0) + 1
         finding.surplus += len(chunk.elsewhere)
+        finding.count_on_vaults(self.layout.vaults.intersection(chunk.having), chunk.size)
         wanted = chunk.number or self.layout.copies
         if chunk.copies < wanted:
             shortfall = chunk.copies, wanted
@@ -123,7 +127,19 @@ class _Auditor:
 
     def _fetch(self, chunk: _Chunk, priority: int, nodes: Sequence[NodeId]) -> None:
         for node in nodes:
-            self.advice.to_fetch.setdefault(node, []).append((chunk.address, priority))
+            own = self._priority_on_vault(chunk, priority) if node in self.layout.vaults else priority
+            self.advice.to_fetch.setdefault(node, []).append((chunk.address, own))
+
+    def _priority_on_vault(self, chunk: _Chunk, priority: int) -> int:
+        """Put the snapshots ahead of the files, because no file on a vault can be found without the catalog.
+
+        The priority stays on its side of the target number of copies, so the chunk stays with its worker, and with the
+        pause and the hours of that worker.
+        """
+        target = self.layout.target_copies()
+        if chunk.address in self.of_snapshots:
+            return 0 if priority < target else target
+        return priority if priority < target else priority + 1
 
     def _others(self, chunk: _Chunk, number: int = 0) -> list[NodeId]:
         """Return the counted nodes that are not holders of `chunk`, in placement order."""

@@ -19,10 +19,10 @@ from dfs_core.problems.node_kinds import DAMAGED_COPIES, PEER_BANNED, WORKER_PAU
 from dfs_core.problems.problem import ERROR, WARNING, Problem
 from dfs_core.problems.released_texts import decode_message, reworded
 from dfs_core.problems.suggestion_kinds import RELAXED_DURABILITY
-from dfs_core.util.format import counted, escaped, format_wall, shell_word, short_id
+from dfs_core.util.format import counted, escaped, format_duration, format_size, format_wall, shell_word, short_id
 
 if TYPE_CHECKING:
-    from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
+    from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover, VaultFill
 
 _MAY_PAUSE = ("scrub", "snapshot")  # other problems follow when their work is overdue
 
@@ -62,6 +62,13 @@ def snapshot_lag(cover: VaultCover, vault: str) -> str:
         return ""
     has = f"its newest complete one is number {complete}" if complete else "it has no complete one"
     return f"vault {short_id(vault)} lacks the current catalog snapshot, number {cover.snapshot}; {has}"
+
+
+def fill_progress(vault: str, fill: VaultFill) -> str:
+    """Say how far the vault with this name is filled, and how long the rest will take."""
+    percent = 100 * fill.done_bytes // (fill.done_bytes + fill.left_bytes)
+    end = f", done in {format_duration(fill.eta_s)}" if fill.eta_s >= 0 else ""
+    return f"{vault} has {percent}% of its data, {format_size(fill.left_bytes)} left{end}"
 
 
 def stuck_snapshot(vault: str, lag: str) -> Problem:

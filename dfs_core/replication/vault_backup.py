@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
 from dfs_core.catalog.query import KeptSnapshot
@@ -11,6 +11,7 @@ from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
 from dfs_core.model.receipt import Receipt, has_partners
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.snapshot_chunks import SnapshotChunks
 from dfs_core.replication.vault_receipts import VaultReceipts
 
 
@@ -20,7 +21,7 @@ class VaultBackup:
     def __init__(self, context: FullContext, receipts: VaultReceipts, known: Callable[[NodeId], int]) -> None:
         """`known(node)` returns the number of the newest snapshot that `node` has a pointer to."""
         self._context, self._catalog, self._receipts, self._known = context, context.catalog, receipts, known
-        self._chunks: tuple[Sequence[KeptSnapshot], frozenset[bytes]] = ([], frozenset())
+        self._chunks = SnapshotChunks(context.catalog)
         self._stored = (0, 0), 0
         self._estimated_ms: dict[int, int] = {}  # by snapshot number, for snapshots without a note
         self.latest = LatestSnapshot()
@@ -40,8 +41,6 @@ class VaultBackup:
         """`known` is the newest snapshot that a vault of an older release knows of. Runs in a thread."""
         catalog, vaults = self._catalog, self._context.members.layout.vaults
         kept = catalog.snapshots()
-        if kept != self._chunks[0]:
-            self._chunks = kept, frozenset(each for one in kept for each, _ in catalog.chunks_of(one.snapshot_id))
         receipts = {node: each for node, each in self._receipts.current(kept).items() if node in vaults}
         receipts |= {node: receipts[node].damaged() for node in failed if node in receipts}
         numbers = {each.root: each.number for each in kept}
@@ -53,7 +52,7 @@ class VaultBackup:
                 for node in sorted(vaults & usable)
                 if self._receipts.issues_receipts(node)
             },
-            chunks=self._chunks[1],
+            chunks=self._chunks.of(kept),
             receipts=receipts,
         )
         # An older vault has the snapshot that it knows of, provided that the audit finds no chunk missing.

@@ -13,6 +13,8 @@ STALLED_S = 3.0  # seconds without progress before a transfer counts as stalled
 BATCH_STALLED_S = 15.0  # the same for many files, whose progress is known only when a batch has been committed
 # Every file must be opened, recorded and flushed, which takes about as long as transferring this many bytes.
 FILE_COST_BYTES = 64 << 10
+STRETCH_S_MAX = 86_400.0  # a mean over a whole day includes the hours in which a worker may not run
+TIME_LEFT_S_MAX = 365 * 86_400.0  # work that would take longer counts as stuck
 _NEVER = -math.inf
 
 
@@ -72,6 +74,33 @@ class Rate(msgspec.Struct, frozen=True):
         """Return the seconds since the counter last grew, or None if that pause is too short to report as a stall."""
         still = now - self.moved_at
         return still if still >= self.stalls_after_s else None
+
+
+class TimeLeft:
+    """Estimates when work ends that may take weeks, and whose progress is reported in bursts.
+
+    It uses the mean speed of the current stretch of time and the one before. Each stretch is as long as all earlier
+    ones together, so the estimate comes within seconds and then grows steadier.
+    """
+
+    def __init__(self) -> None:
+        self._left = self._done = 0
+        self._begun_at = 0.0
+        self._earlier = self._current = (0.0, 0)  # when each stretch began, and `_done` at that time
+
+    def at(self, now: float, left: int) -> float:
+        """Record the work that is `left`, and return the seconds for it, or -1 if unknown. With 0, it starts over."""
+        if not self._left:
+            self._begun_at = now
+            self._earlier = self._current = now, self._done
+        self._done += max(0, self._left - left)
+        self._left = left
+        stretch_s = min(max(WINDOW_S, self._current[0] - self._begun_at), STRETCH_S_MAX)
+        if now - self._current[0] >= stretch_s:
+            self._earlier, self._current = self._current, (now, self._done)
+        since, done = self._earlier
+        per_s = (self._done - done) / (now - since) if now > since else 0.0
+        return left / per_s if 0 < left < per_s * TIME_LEFT_S_MAX else -1.0
 
 
 def work(size_bytes: int, files: int) -> int:

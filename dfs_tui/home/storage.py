@@ -9,6 +9,8 @@ from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.client.texts.space_text import saving_text
 from dfs_core.problems.released_texts import decode_vault_summary
 from dfs_core.problems.suggestion_kinds import NO_VAULT
+from dfs_core.problems.wordings import fill_progress
+from dfs_core.util.format import short_id
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.nodes.state import GONE, node_rows
 from dfs_tui.widgets import charts
@@ -63,8 +65,12 @@ def _vault_summary(report: NodeStatus) -> str:
         is_suggested = report.problems is None or any(each.kind == NO_VAULT.name for each in report.problems)
         return "No vault: a fire could destroy all copies." if is_suggested else ""
     answer = vaults.summary or decode_vault_summary(vaults.text)
+    names = {peer.node: fmt.printable(peer.name) for peer in report.peers}
+    fills = [fill_progress(names.get(node) or short_id(node), fill) for node, fill in vaults.fills.items()]
     if vaults.restorable:
-        return f"Vaults alone can restore {answer}"
+        return "; ".join((f"Vaults alone can restore {answer}", *fills))
+    if fills:  # the box may have only two lines to spare
+        return f"Vault {'; '.join(fills)}"
     why = "some files are on no vault" if vaults.missing_chunks else answer
     return f"Vaults alone cannot restore everything yet: {why}"
 

@@ -111,7 +111,9 @@ class Pipe(asyncio.Transport):
     # -- delivery
 
     def _send(self, data: bytes) -> None:
-        self._latest = max(self._latest, self._loop.time() + self._network.line_s(self.source, self.target))
+        downlink, now = self._network.downlinks.get(self.target), self._loop.time()
+        sent_at = downlink.carry(len(data), now) if downlink else now
+        self._latest = max(self._latest, sent_at + self._network.line_s(self.source, self.target))
         self._flying.append((self._latest, data))
         self._flying_bytes += len(data)
         self.look()
@@ -227,6 +229,22 @@ class Stream(asyncio.Transport):
 _RETRANSMIT_S = 0.2
 
 
+class Downlink:
+    """A link of limited speed that all connections to one node share."""
+
+    def __init__(self, bytes_s: float) -> None:
+        self._bytes_s, self._queued_bytes, self._busy_until = bytes_s, 0, 0.0
+
+    def carry(self, size: int, now: float) -> float:
+        """Queue `size` bytes, and return when they have passed."""
+        self._queued_bytes += size
+        self._busy_until = max(self._busy_until, now) + size / self._bytes_s
+        return self._busy_until
+
+    def carried_bytes(self, now: float) -> float:
+        return self._queued_bytes - max(0.0, self._busy_until - now) * self._bytes_s
+
+
 class MemoryNetwork:
     """The network between the nodes of one process."""
 
@@ -235,6 +253,7 @@ class MemoryNetwork:
         self.set_weather()
         self._cut: set[tuple[NodeId, NodeId]] = set()
         self._slow_s: dict[tuple[NodeId, NodeId], float] = {}
+        self.downlinks: dict[NodeId, Downlink] = {}  # for the nodes that have a slow one
         self.relayed = 0  # links that were opened through a relay
         self.doors: dict[str, MemoryDoor] = {}  # listeners, by address
         self.pipes: dict[Pipe, None] = {}  # in the order of creation, so that a seed replays

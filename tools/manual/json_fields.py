@@ -800,6 +800,11 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             " vault completed it (`completed_ms`), its `chunks` there, whether they all still exist (`is_intact`), and"
             " the `vaults` that have everything together (empty if this one alone does)"
         ),
+        "fills": (
+            "for the id of each reachable vault that lacks chunks: the size of those that it has (`done_bytes`) and"
+            " lacks (`left_bytes`), and the estimated seconds until it has all (`eta_s`; -1 if unknown, or if they do"
+            " not fit)"
+        ),
     },
     Repair: {
         "total": "number of copies that have been missing since the cluster last had all its copies",

@@ -343,7 +343,7 @@ class ChunkFetcher:
 
         Requests are hedged: if a node is slow to respond, the next one is queried as well. If that one responds first,
         the slow node is avoided for a while. Repair `is_patient`: its requests wait for each other at this node's own
-        port, where a second one would only add to the delay.
+        port, where a second one would only add to the delay. On a slow link, they may take any time.
         """
         left, pending = deque(order), dict[asyncio.Task[bytes | bytearray], NodeId]()
         is_overdue = False
@@ -356,7 +356,7 @@ class ChunkFetcher:
                 if left and len(pending) > 1:  # two disks rarely hang together, and a slow link gains nothing
                     delay_s = None if any(map(self._distance, pending.values())) else HEDGE_NEAR_TO_FAR_S
                 if is_patient and delay_s is not None:
-                    delay_s = HEDGE_FAR_S
+                    delay_s = None if any(map(self._distance, pending.values())) else HEDGE_FAR_S
                 done, _ = await asyncio.wait(pending, timeout=delay_s, return_when=asyncio.FIRST_COMPLETED)
                 is_overdue = not done
                 for response in [each for each in pending if each in done]:

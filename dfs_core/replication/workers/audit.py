@@ -65,12 +65,13 @@ from dfs_core.problems.advice import RETRY_SOON, explained
 from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.snapshot_chunks import SnapshotChunks
 from dfs_core.replication.workers.advised_changes import AdvisedChanges
 from dfs_core.replication.workers.repair_backlog import RepairBacklog
 from dfs_core.replication.workers.repair_requests import check_revision
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.util.format import escaped
-from dfs_core.util.rate_estimator import Rate
+from dfs_core.util.rate_estimator import Rate, TimeLeft
 
 _ALL = frozenset(range(PARTITION_COUNT))
 
@@ -135,10 +136,17 @@ def _compare(
     held: Mapping[NodeId, Mapping[bytes, int]],
     under: _Circumstances,
     while_offline: Layout,
+    of_snapshots: Collection[bytes],
 ) -> tuple[Finding, RepairAdvice]:
     """Compare one partition chunk by chunk. `while_offline` is derived from the grace period and the layout."""
     finding, advice = audit_partition(
-        expected, under.layout, counting, held, all_count=under.all_count(counting), without_space=under.full
+        expected,
+        under.layout,
+        counting,
+        held,
+        all_count=under.all_count(counting),
+        without_space=under.full,
+        of_snapshots=of_snapshots,
     )
     if under.grace.keepers:
         keep_surplus(finding, advice, under.grace, while_offline)
@@ -185,6 +193,7 @@ class Audit:
         self._log_writes = context.storage.log
         self._summaries, self._reports, self._backlog = summaries, reports, backlog
         self._audited, self._without_space = audited, without_space
+        self._snapshot_chunks = SnapshotChunks(context.catalog)
         self._current_grace, self._grace = grace, grace()
         self._check_disks, self._has_failed_disks = has_failed_disks, False
         self._current_basis = basis
@@ -494,6 +503,7 @@ class Audit:
         """Check the first few partitions in `due` chunk by chunk."""
         under = self._circumstances()
         batch, expected = await asyncio.to_thread(self._read_references, due, under.layout)
+        of_snapshots = await asyncio.to_thread(self._snapshot_chunks.of_newest) if under.layout.vaults else ()
         held, later = await self._lists(batch, expected)
         done = [partition for partition in batch if partition not in later] if later else batch
         advice = dict.fromkeys(done, RepairAdvice())
@@ -510,7 +520,7 @@ class Audit:
                 continue
             if summary is not None and any(summary.sum_of(node) != each.sum_of(node) for node in counting):
                 self._summaries.distrust(partition)
-            finding, advice[partition] = _compare(each, counting, lists, under, while_offline)
+            finding, advice[partition] = _compare(each, counting, lists, under, while_offline, of_snapshots)
             sums = {node: sum_of(lists[node]) if node in lists else each.sum_of(node) for node in counting}
             total = sum_of(address for address, _ in each.chunks)
             self._listed[partition] = _Comparison(total, sums, min(finding.by_copies, default=0))
@@ -886,15 +896,12 @@ async def _held_by_none(
     return missing
 
 
-_ETA_MAX_S = 30 * 86_400.0  # a repair that would take longer counts as stuck and gets no estimate
-
-
 class RepairProgress:
     """Tracks the progress of a repair: the copies still missing, the transfer rate and the estimated time left."""
 
     def __init__(self) -> None:
         self._done = self._left = self._left_bytes = self._done_bytes = 0
-        self._rate = Rate()
+        self._rate, self._time_left = Rate(), TimeLeft()
 
     def at(self, now: float, left: int, left_bytes: int, *, fits: bool = True, stalled: bool = False) -> Repair:
         """Record that `left` copies are still missing, and return the progress. It resets once nothing is missing.
@@ -905,10 +912,9 @@ class RepairProgress:
         self._done += max(0, self._left - left)
         self._done_bytes += max(0, self._left_bytes - left_bytes)
         self._left, self._left_bytes = left, left_bytes
+        eta_s = self._time_left.at(now, left_bytes if fits else 0)
         if not left:
             self._done, self._rate = 0, Rate()
             return Repair()
         self._rate = Rate() if stalled else self._rate.observe(now, self._done_bytes)
-        rate = self._rate.per_s
-        eta_s = left_bytes / rate if fits and left_bytes < rate * _ETA_MAX_S else -1.0
-        return Repair(self._done + left, left, left_bytes, rate, eta_s)
+        return Repair(self._done + left, left, left_bytes, self._rate.per_s, eta_s)

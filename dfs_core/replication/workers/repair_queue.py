@@ -56,6 +56,7 @@ class PendingCopies:
         # Ordered sets, by number of copies.
         self._by_age: list[dict[Item, None]] = [{} for _ in range(COPIES_MAX + 1)]
         self._due: list[dict[Item, None]] = [{} for _ in range(COPIES_MAX + 1)]
+        self._first: set[Item] = set()  # these go before the other due items with their number of copies
         self._waiting: dict[Item, float] = {}  # when each is due again
         self._own: Counter[int] = Counter()  # the items for this node, by number of copies
         self._backlog: Mapping[int, int] = {}
@@ -67,11 +68,11 @@ class PendingCopies:
 
     # -- events
 
-    def add(self, address: Address, holder: NodeId, copies: int = COPIES_UNKNOWN) -> None:
+    def add(self, address: Address, holder: NodeId, copies: int = COPIES_UNKNOWN, *, is_first: bool = False) -> None:
         """Queue a repair because `holder` lacks its copy of a chunk. `copies` is the number of other known copies.
 
         An item that is already queued keeps its backoff. In a full queue, the item replaces one that waits or is less
-        urgent, or else is dropped.
+        urgent, or else is dropped. With `is_first`, it goes before the others that have as many copies.
         """
         item, copies = (address, holder), min(copies, COPIES_MAX)
         entry = self._entries.get(item)
@@ -87,6 +88,8 @@ class PendingCopies:
             self._detach(item)
             entry.copies = copies
             self._insert(item, entry)
+        if is_first:
+            self._first.add(item)
         self._changed()
 
     def set_backlog(self, backlog: Mapping[int, int]) -> None:
@@ -143,7 +146,8 @@ class PendingCopies:
         copies = self.most_urgent(least, most)
         if copies is None:
             return []
-        items = [*islice(self._due[copies], limit)]
+        first = [item for item in self._due[copies] if item in self._first] if self._first else []
+        items = [*islice(first or self._due[copies], limit)]
         for item in items:
             del self._due[copies][item]
         return items
@@ -225,6 +229,7 @@ class PendingCopies:
     def _remove(self, item: Item) -> None:
         self._due[self._detach(item).copies].pop(item, None)
         self._waiting.pop(item, None)
+        self._first.discard(item)
 
     def _evict(self, copies: int) -> bool:
         """Drop an item that waits, or one whose chunk has more than `copies`. Returns False if there is none."""

@@ -178,12 +178,15 @@ class RepairRequests:
 
     async def accept_missing(self, addresses: Sequence[Address], copies: Sequence[int]) -> None:
         """Queue chunks that this node lacks. `copies` has the number of existing copies of each."""
-        if self._members.layout.has_role(self._node, "vault"):
-            # Held chunks come first: their hold ends, and a full vault stops at the first chunk that needs space.
-            here = await self._store.which_here(addresses)
-            copies = [0 if is_held else max(1, known) for is_held, known in zip(here, copies, strict=True)]
-        for address, known in zip(addresses, copies, strict=True):
-            self._pending.add(address, self._node, known)
+        if not self._members.layout.has_role(self._node, "vault"):
+            for address, known in zip(addresses, copies, strict=True):
+                self._pending.add(address, self._node, known)
+            return
+        # Held chunks come first: their hold ends, and a full vault stops at the first chunk that needs space. The
+        # leader's most urgent ones follow, which are those of the catalog snapshots.
+        here = await self._store.which_here(addresses)
+        for address, known, is_held in zip(addresses, copies, here, strict=True):
+            self._pending.add(address, self._node, 0 if is_held else max(1, known), is_first=not known)
 
     def accept_surplus(self, addresses: Sequence[Address], as_of: int, copies: bytes) -> None:
         """Queue surplus copies for deletion. The arguments are those of `SurplusCopies.release`."""

@@ -6,9 +6,9 @@ and bandwidth. Uploads and downloads also report missing copies; a copy for an u
 holder returns.
 
 Two workers share one queue, which is sorted by the number of existing copies. `Resync` handles under-replicated
-chunks and is not throttled. `Rebalance` handles chunks that have enough copies but on the wrong nodes, and then deletes
-the misplaced copies. Each can be paused and throttled, and both share the cluster's limit `repair_bytes_s`. A failed
-item is retried after 1 s to 15 min, or when a peer returns. Vaults do all of this too, since it needs no secrets.
+chunks. `Rebalance` handles chunks that have enough copies but on the wrong nodes, and then deletes the misplaced
+copies. Each can be paused and throttled, and both share the cluster's limit `repair_bytes_s`. A failed item is retried
+after 1 s to 15 min, or when a peer returns. Vaults do all of this too, since it needs no secrets.
 
 A full node gets only small chunks that fit. Its other items wait together until it reports more free space.
 A chunk that is already on its way to a node is not transferred again (`chunks/arrivals.py`); its item is retried.
@@ -231,6 +231,10 @@ class ChunkMover:
         """Return whether `node` is offline, or counts as offline because its storage has failed."""
         return node not in self._chunks.reachable()
 
+    def is_distant_vault(self) -> bool:
+        """Return whether this node is a vault with a distant peer, whose link would be idle between short steps."""
+        return self.node in self._members.layout.vaults and any(map(self._chunks.distance, self._chunks.reachable()))
+
     def _can_batch(self, node: NodeId) -> bool:
         return self._unbatched_until.get(node, 0.0) <= asyncio.get_running_loop().time()
 
@@ -356,13 +360,19 @@ class _AlreadyArriving(PeerError):
         super().__init__(str(holder), f"chunk {address.short} is already being transferred to it")
 
 
+REPAIR_PACE = 0.0  # a step mostly waits for the network, so a rest would only leave the link idle
+
 CONCURRENCY = 8  # chunks that each worker transfers individually at the same time
 
 SINGLES_S = 1.0  # how long a step goes on with large chunks, since each step first asks for all of them as a batch
 
+DISTANT_STEP_S = 8.0  # how long a step of a distant vault goes on, since its link is idle between two steps
+
 BATCH_CHUNKS = 512  # small chunks that are requested or offered in one message
 
 BATCH_BYTES = 4 * MIB
+
+DISTANT_BATCHES = REPAIR_WINDOW_BYTES // BATCH_BYTES  # that a distant vault fetches at the same time
 
 # For distant nodes, batches are smaller, because foreground requests share the network link.
 DISTANT_BATCH_CHUNKS, DISTANT_BATCH_BYTES = 64, 128 * KIB
@@ -408,7 +418,8 @@ class Resync:
             self._pending.peer_returned(node)
             self._requests.retry_now()
         await self._requests.request_missing(self._schedule, *self._copies())
-        items = self._pending.take(BATCH_CHUNKS, *self._copies())
+        batches = DISTANT_BATCHES if self._mover.is_distant_vault() else 1
+        items = self._pending.take(batches * BATCH_CHUNKS, *self._copies())
         if items:
             await process_items(items, self._pending, self._mover, self._stats)
         return bool(items)
@@ -432,22 +443,24 @@ async def process_items(items: list[Item], pending: PendingCopies, mover: ChunkM
 
     Failed and unprocessed items stay in the queue.
     """
-    returns = pending.returns
+    returns, loop = pending.returns, asyncio.get_running_loop()
+    distant_end = loop.time() + DISTANT_STEP_S if mover.is_distant_vault() else None
     try:
         completed: dict[Item, int] = {}
         if len(items) > CONCURRENCY or mover.any_is_full(holder for _, holder in items):  # a batch takes only what fits
-            restored = await mover.restore_small([address for address, holder in items if holder == mover.node])
+            own = [address for address, holder in items if holder == mover.node]
+            restored = await (_restore_batches(own, mover, distant_end) if distant_end else mover.restore_small(own))
             completed = {(address, mover.node): size for address, size in restored.items()}
-            completed |= await mover.send_small(items)
+            completed |= await mover.send_small(items[:BATCH_CHUNKS])
         if completed:
             pending.done(completed)
             stats.done += len(completed)
             stats.done_bytes += sum(completed.values())
         others = [item for item in items if item not in completed]
-        if len(others) < CONCURRENCY * max(CONCURRENCY, len(completed)):
+        if not distant_end and len(others) < CONCURRENCY * max(CONCURRENCY, len(completed)):
             del others[CONCURRENCY:]  # the next batch may take them
         waiting: dict[NodeId, DfsError] = {}  # holders that can take no chunk now
-        for item, outcome in await _try_copies(others, mover):
+        for item, outcome in await _try_copies(others, mover, distant_end or loop.time() + SINGLES_S):
             if isinstance(outcome, int):
                 pending.done([item])
                 stats.done += 1
@@ -464,16 +477,39 @@ async def process_items(items: list[Item], pending: PendingCopies, mover: ChunkM
         pending.postpone(holder, error, returns)
 
 
-async def _try_copies(items: Sequence[Item], mover: ChunkMover) -> Sequence[tuple[Item, int | DfsError]]:
-    """Try `CONCURRENCY` items at a time, until one fails or `SINGLES_S` have passed. Return the outcomes."""
+async def _restore_batches(addresses: Sequence[Address], mover: ChunkMover, end: float) -> dict[Address, int]:
+    """Fetch the small chunks among `addresses` until the loop's time `end`, and return their sizes.
+
+    Several batches are under way, so that the link carries one while another is written or requested.
+    """
     loop = asyncio.get_running_loop()
-    outcomes: list[int | DfsError] = []
-    end = loop.time() + SINGLES_S
-    for start in range(0, len(items), CONCURRENCY):
-        outcomes += await asyncio.gather(*(_try_copy(item, mover) for item in items[start : start + CONCURRENCY]))
-        if loop.time() >= end or not all(isinstance(outcome, int) for outcome in outcomes[start:]):
-            break
-    return list(zip(items, outcomes, strict=False))
+    restored: dict[Address, int] = {}
+
+    async def restore(left: Sequence[Address]) -> None:
+        while loop.time() < end and (sizes := await mover.restore_small(left)):
+            restored.update(sizes)
+            left = [address for address in left if address not in sizes]
+
+    await asyncio.gather(*(restore(addresses[first::DISTANT_BATCHES]) for first in range(DISTANT_BATCHES)))
+    return restored
+
+
+async def _try_copies(items: Sequence[Item], mover: ChunkMover, end: float) -> Sequence[tuple[Item, int | DfsError]]:
+    """Keep `CONCURRENCY` items under way, until one fails or the loop's time `end`. Return the outcomes."""
+    loop, left = asyncio.get_running_loop(), iter(items)
+    outcomes: dict[Item, int | DfsError] = {}
+
+    async def copy() -> None:
+        nonlocal end
+        for item in left:
+            outcomes[item] = await _try_copy(item, mover)
+            if isinstance(outcomes[item], DfsError):
+                end = -math.inf
+            if loop.time() >= end:
+                return
+
+    await asyncio.gather(*(copy() for _ in range(CONCURRENCY)))
+    return [(item, outcomes[item]) for item in items if item in outcomes]
 
 
 async def _try_copy(item: Item, mover: ChunkMover) -> int | DfsError:

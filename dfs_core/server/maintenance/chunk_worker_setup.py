@@ -31,7 +31,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.waiting_voters import why_voters_wait
 from dfs_core.replication.workers.repair_queue import COPIES_UNKNOWN, PendingCopies
 from dfs_core.replication.workers.repair_requests import RepairRequests
-from dfs_core.replication.workers.resync import ChunkMover, Rebalance, Resync, SurplusCopies
+from dfs_core.replication.workers.resync import REPAIR_PACE, ChunkMover, Rebalance, Resync, SurplusCopies
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
 from dfs_core.server.api.settings import SharedSettings
@@ -263,7 +263,7 @@ class ChunkService:
         self.repair_requests = requests
         self.resync = Resync(self._context, pending=pending, requests=requests, mover=mover)
         self.rebalance = Rebalance(self._context, pending=pending, requests=requests, mover=mover, surplus=self.surplus)
-        self.worker_pool.add(self.resync, pace=0.0)  # missing copies are the most urgent work
+        self.worker_pool.add(self.resync, pace=REPAIR_PACE)
         self.scrub = Scrub(
             self._context,
             store=self.store,
@@ -281,7 +281,7 @@ class ChunkService:
             members=self._members,
             on_missing=self._queue_missing_copy,
         )
-        self.worker_pool.add(self.rebalance)
+        self.worker_pool.add(self.rebalance, pace=REPAIR_PACE)
         self.worker_pool.add(self.scrub, pace=SCRUB_PACE)
         self.worker_pool.if_paused_at_start[self.scrub.name] = self.scrub.load
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 import msgspec
 
 from dfs_core.encoding.admin_messages import HealthChanged, HealthFound, HealthReport, ShareHealth
-from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover, VaultReceipt
+from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover, VaultFill, VaultReceipt
 from dfs_core.limits import SHARE_PACKET_S
 from dfs_core.model.autolock_report import UnlockRefusal
 from dfs_core.model.count_basis import CountBasis
@@ -41,9 +41,11 @@ from dfs_core.problems.advice import INVITE, RESTORE, START, Explanation, explai
 from dfs_core.problems.health_kinds import COUNTING, NO_LEADER, NO_MAJORITY, STORAGE_FAILED
 from dfs_core.problems.kinds import without_names
 from dfs_core.problems.problem import Problem
+from dfs_core.problems.wordings import fill_progress
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.audit import Audit, RepairProgress
 from dfs_core.util.format import format_duration
+from dfs_core.util.rate_estimator import TimeLeft
 
 SHARE_S = 1.0  # the minimum time between two reports
 
@@ -149,9 +151,9 @@ class HealthBoard:
         age_s = self._clock.now() - self._received_at + self._report.behind_s
         if cover.restorable and (why := self._why_vaults_are_unknown(age_s)):
             return msgspec.structs.replace(
-                cover, restorable=False, text=f"not known: {why}", summary=f"not known: {why}"
+                cover, restorable=False, text=f"not known: {why}", summary=f"not known: {why}", fills={}
             )
-        if not cover.receipts:
+        if not cover.receipts and not cover.fills:
             return cover
         named = self._events.name_nodes
         return msgspec.structs.replace(cover, text=named(cover.text), summary=named(cover.summary))
@@ -306,6 +308,7 @@ class HealthSharer:
         self._sealed, self._drilled, self._behind, self._chunk_bytes = sealed, drilled, behind, chunk_bytes
         self._crowded, self._has_room = crowded, has_room
         self._progress = RepairProgress()
+        self._fill_times: dict[NodeId, TimeLeft] = {}
         self._report = HealthReport()
         self._recipients: frozenset[NodeId] = frozenset()
         self._shared_at = -REPEAT_S
@@ -370,7 +373,7 @@ class HealthSharer:
             behind_s=int(totals.behind_s),
             basis=audit.basis,
             repair=Repair() if totals.uncounted_partitions else self._repair(totals, now),
-            vaults=self._vault_cover(totals),
+            vaults=self._vault_cover(totals, now),
         )
         return _with_reasons(report, reasons)
 
@@ -381,13 +384,26 @@ class HealthSharer:
         progress = self._progress.at(now, totals.left, totals.left_bytes, fits=fits, stalled=stalled)
         return msgspec.structs.replace(progress, waits_for=[node.short for node in full])
 
-    def _vault_cover(self, totals: Totals) -> VaultCover:
+    def _fills(self, totals: Totals, now: float) -> dict[NodeId, VaultFill]:
+        lacking = () if totals.uncounted_partitions else sorted(self._members.layout.vaults & totals.left_on.keys())
+        self._fill_times = {vault: self._fill_times.get(vault) or TimeLeft() for vault in lacking}
+        fills = {}
+        for vault, time_left in self._fill_times.items():
+            left_bytes = totals.left_on[vault]
+            fits = vault not in self._without_space() and self._has_room(vault, left_bytes)
+            eta_s = time_left.at(now, left_bytes if fits else 0)
+            fills[vault] = VaultFill(totals.on_vault.get(vault, 0), left_bytes, eta_s)
+        return fills
+
+    def _vault_cover(self, totals: Totals, now: float) -> VaultCover:
         layout, sealed = self._members.layout, self._sealed()
         full = sum(each.holds_secrets for each in layout.members)
         missing = -1 if totals.uncounted_partitions else totals.off_vaults
         age_s = self._clock.wall() - sealed.taken_ms / 1000
         age = format_duration(age_s) if age_s >= 60 else "under a minute"
         answer, text, summary = restorable(len(layout.vaults), full, missing, sealed, age)
+        fills = self._fills(totals, now)
+        text += "".join(f"; {fill_progress(vault.short, fill)}" for vault, fill in fills.items())
         drilled, vaults = self._drilled(), len(layout.vaults)
         if drilled.at_ms and vaults:
             text += f"; {describe_drill(drilled)}"
@@ -405,6 +421,7 @@ class HealthSharer:
             sealed.deleted,
             {str(vault): _shown(receipt) for vault, receipt in sealed.receipts.items()},
             summary,
+            {str(vault): fill for vault, fill in fills.items()},
         )
 
 

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from dfs_core.client import FreeableFound, SpaceAccount
-from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
+from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover, VaultFill
 from dfs_core.encoding.space_messages import Room
 from dfs_core.model.health import Totals, cluster_health
 from dfs_core.model.health_finding import HealthFinding, as_finding
@@ -237,6 +237,10 @@ def test_a_practice_cluster_gives_no_warnings_about_disasters_until_another_mach
     [
         (VaultCover(True, vaults=1, text="yes, everything as of noon; 2 later changes"), "Vaults alone can restore"),
         (VaultCover(vaults=1, missing_chunks=2, text="no: 2 chunks are on no vault"), "yet: some files"),
+        (
+            VaultCover(vaults=1, missing_chunks=2, text="no", fills={"ab" * 32: VaultFill(3 << 40, 1 << 40, 2e5)}),
+            "has 75% of its data, 1.00 TiB left, done in 2 d",
+        ),
         (VaultCover(text="no, there is no vault: if all 3 are lost"), "No vault: a fire could destroy all copies."),
     ],
 )
