@@ -5,7 +5,7 @@ signals to the real program and exits with the same status.
 """
 
 import contextlib
-import json
+import marshal
 import os
 import socket
 import subprocess
@@ -18,19 +18,21 @@ from pathlib import Path
 from tests.support.fork_server import forked
 
 _REQUEST_BYTES_MAX = 1 << 17
+# It imports only modules that are written in C: `json`, `signal` and `socket` would take as long as most commands.
 _STUB = f"""
-import json, os, signal, socket, sys
-server = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+import _signal, _socket, marshal, posix, sys
+server = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET)
 server.connect(sys.argv[1])
-for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-    signal.signal(number, lambda number, frame: server.send(bytes([number])))
-request = dict(arguments=sys.argv[2:], folder=os.getcwd(), environment=dict(os.environ))
-socket.send_fds(server, [json.dumps(request).encode()], [0, 1, 2])
+for number in (_signal.SIGINT, _signal.SIGTERM, _signal.SIGHUP):
+    _signal.signal(number, lambda number, frame: server.send(bytes([number])))
+request = marshal.dumps((sys.argv[2:], posix.getcwd(), posix.environ))
+streams = b"".join(number.to_bytes(4, sys.byteorder) for number in range(3))
+server.sendmsg([request], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, streams)])
 code = int(server.recv({_REQUEST_BYTES_MAX}) or b"1")
 if code < 0:
-    signal.signal(-code, signal.SIG_DFL)
-    os.kill(os.getpid(), -code)
-os._exit(code)
+    _signal.signal(-code, _signal.SIG_DFL)
+    posix.kill(posix.getpid(), -code)
+posix._exit(code)
 """
 
 
@@ -65,13 +67,13 @@ def _run(stub: socket.socket) -> None:
     The program is killed if the stub exits first.
     """
     request, streams, _, _ = socket.recv_fds(stub, _REQUEST_BYTES_MAX, 3)
-    job = json.loads(request)
+    arguments, folder, environment = marshal.loads(request)
     with forked():
         process = subprocess.Popen(
-            [sys.executable, "-m", "dfs_core", *job["arguments"]],
+            [sys.executable, "-m", "dfs_core", *arguments],
             **dict(zip(("stdin", "stdout", "stderr"), streams, strict=True)),
-            cwd=job["folder"],
-            env=job["environment"],
+            cwd=folder,
+            env={os.fsdecode(name): os.fsdecode(value) for name, value in environment.items()},
         )
     for stream in streams:
         os.close(stream)
