@@ -17,6 +17,7 @@ from dfs_core.client import Client, DfsError, Refused
 from dfs_core.limits import KIB
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.cli import Cli, draw_base_port
+from tests.support.fork_server import forked
 from tests.thrash.long.report import until
 from tests.thrash.nodes import READY_WITHIN_S, ThrashNode
 
@@ -61,7 +62,7 @@ class Cluster:
         # A deletion hold would keep a copy that is deleted too early.
         environment = cli.environment | ({"DFS_HOLD": "off"} if node in self.vaults else {})
         command = cli.command("node", "--data-dir", node.data_dir)
-        with node.ready_file.open("wb") as stdout, node.log.open("ab") as stderr:
+        with node.ready_file.open("wb") as stdout, node.log.open("ab") as stderr, forked():
             node.process = await asyncio.to_thread(
                 subprocess.Popen, command, stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr, env=environment
             )
