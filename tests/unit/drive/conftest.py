@@ -3,6 +3,7 @@
 from itertools import count
 from unittest.mock import patch
 
+import pytest
 import pytest_asyncio
 
 from dfs_core.gateway import buckets, public_access
@@ -12,6 +13,7 @@ from tests.world import own_world, world, world_of_file
 __all__ = ("own_world", "world", "world_of_file")
 
 _numbers = count()
+_CACHE_TTLS_S = {module: module.CACHE_TTL_S for module in (buckets, public_access)}
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -20,6 +22,14 @@ async def visitor(world_of_file):
     with patch.object(buckets, "CACHE_TTL_S", 0.0), patch.object(public_access, "CACHE_TTL_S", 0.0):
         async with visiting(world_of_file) as visitor:
             yield visitor
+
+
+@pytest.fixture
+def cache_ttl_s(visitor, monkeypatch):
+    """Turn the caches of bucket settings on again, and return their lifetime. They save ten lookups per request."""
+    for module, seconds in _CACHE_TTLS_S.items():
+        monkeypatch.setattr(module, "CACHE_TTL_S", seconds)
+    return max(_CACHE_TTLS_S.values())
 
 
 @pytest_asyncio.fixture(loop_scope="module")

@@ -14,6 +14,7 @@ from dfs_core.gateway.server import S3Gateway
 from tests.support.drive import LOCK, Answer, new_link, opened, windows_date, zip_of
 from tests.support.pictures import photo
 from tests.support.rights_model import signed
+from tests.support.virtual_time import advance
 from tests.unit.gateway.conftest import policy
 
 pytestmark = pytest.mark.integration
@@ -98,12 +99,13 @@ def s3(s3_answer):
 
 
 @pytest.mark.parametrize(("kind", "rules"), [*product(KEYS, ("denied folder", "conditions", "granted"))])
-async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, kind, rules):
+async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, cache_ttl_s, kind, rules):
     client, owner = world.client, await world.client.create_access(f"{box}-owner")
     key = await client.create_access(box, **KEYS[kind](box))
     assert await s3(owner, "PUT", f"{box}?policy", policy(*statements(rules, box, box)))
     if kind == "imported":
         assert (await world.run("access", "allow", box, box))[0] == 0
+    await advance(cache_ttl_s)
     dav, everything = visitor(key), {}
     for folder in FOLDERS:
         path = f"{box}/{folder}/a"

@@ -8,6 +8,7 @@ import pytest_asyncio
 
 from tests.support.drive import LOCK, begun, new_link, opened, proppatch, zip_of
 from tests.support.pictures import photo
+from tests.support.virtual_time import advance
 from tests.support.waiting import eventually
 
 
@@ -20,7 +21,7 @@ async def people(world, visitor, box):
 
 
 @pytest.mark.integration
-async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(people, box):
+async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(people, box, cache_ttl_s):
     (one, two), other = people, f"{box}/home/two"
     await one("PUT", mine := f"{box}/home/one/a", b"mine")
     space = b'<propfind xmlns="DAV:"><prop><quota-used-bytes/><lockdiscovery/><getlastmodified/></prop></propfind>'
@@ -53,6 +54,7 @@ async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(peo
         assert await two.status(method, f"{other}/{name}", {"PUT": b"secret", "LOCK": LOCK}.get(method)) < 300
     await new_link(two, f"{other}/d/")
     link = await new_link(two, f"{other}/file")
+    await advance(cache_ttl_s)
     assert await answers() == before
     assert await one.status("POST", "", query=f"unshare={link['id']}") == 404
     assert (await one("PROPFIND", f"{box}/home", depth="1")).paths == [f"/{box}/home/one/"]
@@ -98,7 +100,7 @@ async def test_ten_thousand_foreign_matches_change_no_search(world, people, box)
 
 @pytest.mark.integration
 @pytest.mark.parametrize("name", ["b/", "b"])
-async def test_a_link_reveals_nothing_above_or_beside_its_path(world, dav, box, name):
+async def test_a_link_reveals_nothing_above_or_beside_its_path(world, dav, box, cache_ttl_s, name):
     above = f"{box}/above"
     await world.client.store(f"{above}/{name}{'file' * name.endswith('/')}", b"1")
     guest = await opened(await new_link(dav, f"{above}/{name}"), dav)
@@ -123,6 +125,7 @@ async def test_a_link_reveals_nothing_above_or_beside_its_path(world, dav, box, 
     for beside in ("bc", "bc/file", "b" if name == "b/" else "b/file", "b/moved"):
         await world.client.store(f"{above}/{beside}", b"secret")
     await world.client.move(f"{above}/b/moved", f"{box}/private")
+    await advance(cache_ttl_s)
     assert await answers() == before
 
 
