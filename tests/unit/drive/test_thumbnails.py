@@ -4,6 +4,7 @@ import asyncio
 import io
 import struct
 import sys
+from pathlib import Path
 
 import psutil
 import pytest
@@ -11,13 +12,15 @@ from PIL import Image, ImageCms, ImageOps
 from PIL.ExifTags import GPS, IFD, Base
 
 from dfs_core.gateway.drive import thumbnail_process, thumbnails
-from tests.support.pictures import encoded, iphone_photo, photo, unusable_pictures
+from tests.support.pictures import encoded, photo, unusable_pictures
 from tests.support.waiting import eventually_sync
 
 pytestmark = [pytest.mark.integration, pytest.mark.real_time]
 
 SMALL = "picture=320"
 LARGE = "picture=1600"
+# From `iphone_photo` in tests/support/pictures.py, which would take 15 s of CPU time to encode them.
+PHOTOS = Path(__file__).with_name("photos")
 
 
 def decoders() -> list[psutil.Process]:
@@ -179,7 +182,7 @@ async def test_a_picture_on_which_a_decoder_hangs_leaves_the_other_one_free(dav,
 
 @pytest.mark.needs("pillow_heif")
 async def test_a_heic_of_48_megapixels_has_a_preview_and_a_tile(dav, box):
-    content = iphone_photo((8064, 6048))
+    content = (PHOTOS / "8064x6048.heic").read_bytes()
     assert (await thumbnail(dav, f"{box}/a.HEIC", content, LARGE)).size == (1200, 1600)
     assert (await thumbnail(dav, f"{box}/a.HEIC", content)).size == (240, 320)
 
@@ -187,7 +190,7 @@ async def test_a_heic_of_48_megapixels_has_a_preview_and_a_tile(dav, box):
 @pytest.mark.needs("linux", "pillow_heif")
 async def test_a_decoder_does_not_grow_with_a_row_of_heics(dav, box):
     decoder = await used_decoder(dav, box)
-    content = iphone_photo((4032, 3024))
+    content = (PHOTOS / "4032x3024.heic").read_bytes()
     for number in range(20):
         await thumbnail(dav, f"{box}/a.HEIC", content + struct.pack("!I4sI", 12, b"free", number))  # another hash
     assert decoders() == [decoder] and decoder.memory_info().data < 180 * 2**20
