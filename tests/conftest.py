@@ -21,11 +21,11 @@ from hypothesis.internal.conjecture import providers
 
 from tests import ablations
 from tests.support import isolation, pairwise
-from tests.support.autolock import autolock, encrypted_databases, encrypted_nodes
+from tests.support.autolock import autolock, encrypted_databases, encrypted_nodes, quick_passphrases
 from tests.support.programs import MISSING, needs_of, require
 from tests.support.virtual_time import VirtualTimeLoop, begin_file, virtual_time
 
-__all__ = ["autolock", "encrypted_databases", "encrypted_nodes"]
+__all__ = ["autolock", "encrypted_databases", "encrypted_nodes", "quick_passphrases"]
 
 # No deadline: an example's duration depends on the machine as much as on the code, and the timeout catches hung tests.
 # Every run tries the same examples. `make search` draws new ones.

@@ -29,7 +29,7 @@ from tests.support.virtual_time import advance, advance_until
 from tests.support.waiting_nodes import switch_off
 from tests.world import World, back_up_running
 
-pytestmark = pytest.mark.needs("sqlite3mc")
+pytestmark = [pytest.mark.needs("sqlite3mc"), pytest.mark.usefixtures("quick_passphrases")]
 
 PASSPHRASE = "a long passphrase"
 

@@ -18,7 +18,7 @@ from dfs_core.store.durable_io import Disk
 from tests.support.lost_cluster import LostCluster
 from tests.world import own_world
 
-pytestmark = pytest.mark.needs("sqlite3mc")
+pytestmark = [pytest.mark.needs("sqlite3mc"), pytest.mark.usefixtures("quick_passphrases")]
 
 __all__ = ["own_world"]
 

@@ -12,6 +12,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
+from cryptography.hazmat.primitives.kdf import argon2
 
 from dfs_core.autolock.disk_key import forget, using_key
 from dfs_core.autolock.slots import KEY_BYTES, KeySlots, SheetSlot, id_of, read_slots
@@ -73,6 +74,13 @@ def encrypted_nodes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPa
         monkeypatch.setattr(key_request, "connect_tls", dial_keeper)
     yield
     assert bool(encrypted) == request.param
+
+
+@pytest.fixture
+def quick_passphrases(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run Argon2 with its lowest costs, which saves 0.4 s per passphrase. Other processes cannot open such a slot."""
+    real, lowest = argon2.Argon2id, {"iterations": 1, "lanes": 1, "memory_cost": 8}
+    monkeypatch.setattr(argon2, "Argon2id", lambda **parameters: real(**parameters | lowest))
 
 
 def encrypt(directory: DataDir) -> None:
