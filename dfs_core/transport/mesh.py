@@ -52,6 +52,7 @@ from dfs_core.transport.sockets import open_socket
 RELAY_AFTER_S = 2.0  # time without a link before looking for a relay: most lost peers soon come back
 DIRECT_RETRY_S = 60.0  # between attempts to replace a relayed link with a direct one
 RELAYS_PER_ROUND = 3  # members tried as relays before the next pause
+SEARCHES_AT_FULL_RATE = 4  # if more peers are missing, their searches for a relay share the rate of so many
 LANE_REQUESTS = (StoreChunk, StoreChunks, FetchChunk, FetchChunks)  # sent over a lane if there is one
 
 
@@ -138,7 +139,6 @@ class PeerLink:
 
 
 BANNED = "it is banned on this node for a while ('dfs-core peers ban')"
-_NOT_DIALLED = "not connected yet"
 NO_MEMBER = PeerLink("unknown", -1, -1, 0, 0, "it is not a member", "")
 
 
@@ -152,7 +152,7 @@ class Peer:
         self.member = member
         self.node = member.node
         self.links: list[Link] = []  # the open links; the first is used for new requests
-        self.error = _NOT_DIALLED  # why there is no link
+        self.error = "not connected yet"  # why there is no link
         self.dial_reason: dict[
             str, str
         ] = {}  # maps the `error` of the last failed dial to its text without the address
@@ -308,6 +308,7 @@ class Mesh:
         self._tasks: set[asyncio.Task[None]] = set()
         self._addresses: dict[NodeId, tuple[str, ...]] = {}
         self._bootstraps: set[str] = set()
+        self._reassigned: set[str] = set()  # addresses of members at which another member has responded
         self._dials = DialSlots()
         self._closed = False
         self._network = network
@@ -669,7 +670,8 @@ class Mesh:
                 async with self._dials.slot():
                     if await self._dial_through(relay, peer):
                         return
-            await self._clock.sleep(RELAY_AFTER_S + backoff.next_s())
+            missing = sum(not each.links for each in self._peers.values())
+            await self._clock.sleep((RELAY_AFTER_S + backoff.next_s()) * max(1, missing / SEARCHES_AT_FULL_RATE))
 
     def _relays_after(self, last: NodeId) -> list[NodeId]:
         """Return the next few members that can relay, in round-robin order."""
@@ -678,7 +680,8 @@ class Mesh:
 
     async def _dial_through(self, relay: NodeId, peer: Peer) -> bool:
         relay_link = self.link(relay)
-        if relay_link is None or peer.links:
+        # While direct dials are slow but succeed, a relay would only add a second handshake, and load a third node.
+        if relay_link is None or peer.links or self._dials.are_slow:
             return bool(peer.links)
         try:
             exchange = await open_tunnel(relay_link, peer.node)
@@ -694,10 +697,16 @@ class Mesh:
         if not addresses:
             peer.error = "no network address is known for it"
         is_blocked = False  # by macOS; the errors of further addresses must not replace that advice
+
+        def role(node: NodeId) -> str | None:
+            if node != peer.node:
+                self._reassigned.add(peer.address)
+            return self._role(node)
+
         for address in addresses:
             peer.address = address
             try:
-                link = await self._network.dial(address, self._callbacks, expected=peer.node, role=self._role)
+                link = await self._dial(address, peer.node, role)
             except PeerUnreachable as error:
                 is_refused = decode_refusal(error.reason).by_peer
                 if not peer.links and (is_refused or not is_blocked):
@@ -710,6 +719,9 @@ class Mesh:
             self._adopt(link)
             return True
         return False
+
+    async def _dial(self, address: str, expected: NodeId | None, role: Callable[[NodeId], str | None]) -> Link:
+        return await self._dials.timed(self._network.dial(address, self._callbacks, expected=expected, role=role))
 
     async def reach(self, node: NodeId) -> DialResult:
         """Test whether `node` can be dialled at one of its addresses, even if a link to it already exists."""
@@ -727,7 +739,7 @@ class Mesh:
     async def _bootstrap(self, address: str) -> None:
         """Keep dialling `address` until a member responds there, or it turns out to be this node.
 
-        If a member is known to have this address, its own dial loop has the first try, which saves a handshake.
+        The address of a member is left to its dial loop, which saves a handshake, until another member responds there.
         """
         backoff, owners, logged_reason = Backoff(self._random), list[NodeId](), ""
 
@@ -736,25 +748,23 @@ class Mesh:
             return None if node == self._here else self._role(node)
 
         while True:
-            expected = [peer for peer in self._peers.values() if address in self.addresses(peer.node)]
-            if any(peer.direct for peer in expected):
-                return
-            if self._members and not any(peer.error == _NOT_DIALLED for peer in expected):
-                try:
-                    async with self._dials.slot():
-                        link = await self._network.dial(address, self._callbacks, expected=None, role=role)
-                except PeerUnreachable as error:
-                    if self._here in owners:
-                        _log.info("ignoring the bootstrap address %s: it is this node itself", address)
+            try:
+                async with self._dials.slot():  # first, because links open and members arrive during the wait
+                    expected = [peer for peer in self._peers.values() if address in self.addresses(peer.node)]
+                    if any(peer.direct for peer in expected):
                         return
-                    if error.reason != logged_reason:  # log each reason once
-                        _log.info("bootstrap %s: %s", address, logged_reason := error.reason)
-                    for node in owners:  # a member is there: dialling it as a peer shows why it rejects this node
-                        self.suggest(node, [address])
-                    owners.clear()
-                else:
-                    self._adopt(link)
+                    if self._members and (not expected or address in self._reassigned):
+                        self._adopt(await self._dial(address, None, role))
+                        return
+            except PeerUnreachable as error:
+                if self._here in owners:
+                    _log.info("ignoring the bootstrap address %s: it is this node itself", address)
                     return
+                if error.reason != logged_reason:  # log each reason once
+                    _log.info("bootstrap %s: %s", address, logged_reason := error.reason)
+                for node in owners:  # a member is there: dialling it as a peer shows why it rejects this node
+                    self.suggest(node, [address])
+                owners.clear()
             await self._wait_for_nudge(backoff.next_s(), asyncio.Event())
 
     async def _wait_for_nudge(self, seconds: float, nudge: asyncio.Event) -> None:

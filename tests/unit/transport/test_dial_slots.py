@@ -26,3 +26,19 @@ async def test_dials_take_turns_and_those_that_hang_give_up_their_slots():
     for dial in dials:
         dial.cancel()
     await asyncio.wait(dials)
+
+
+async def test_slow_dials_keep_their_slots_while_such_dials_succeed():
+    slots = DialSlots()
+    open_dials = set()
+
+    async def dial(number: int) -> None:
+        async with slots.slot():
+            open_dials.add(number)
+            await slots.timed(asyncio.sleep(3.5 * HOLD_S))
+            open_dials.remove(number)
+
+    dials = [asyncio.create_task(dial(number)) for number in range(20 * SLOTS)]
+    await advance(10 * HOLD_S)
+    assert len(open_dials) == SLOTS
+    await asyncio.wait(dials)

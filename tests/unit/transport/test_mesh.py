@@ -197,6 +197,28 @@ async def test_the_node_at_a_bootstrap_address_is_identified_by_its_key():
         assert ann.mesh.status(ben.id).address == ben.address
 
 
+async def test_a_bootstrap_address_of_a_member_is_dialled_twice_only_if_another_member_is_there(monkeypatch):
+    async with meshed(ANN, BEN, CAT) as (ann, ben, cat):
+        dialled, really_dial = list[NodeId | None](), ann.network.dial
+
+        async def noted(address: str, *arguments: Any, expected: NodeId | None, **more: Any) -> Link:
+            dialled.append(expected)
+            return await really_dial(address, *arguments, expected=expected, **more)
+
+        monkeypatch.setattr(ann.network, "dial", noted)
+        members = [ann.member(addresses=()), ben.member(addresses=(cat.address,)), cat.member(addresses=())]
+        introduce([ann], members)  # the others reject her for now
+        ann.mesh.set_addresses(ben.id, [ben.address])
+        ann.mesh.add_bootstrap([ben.address])
+        await advance(2)
+        assert set(dialled) == {ben.id}
+
+        introduce([cat], members)
+        ann.mesh.set_addresses(ben.id, [])
+        ann.mesh.add_bootstrap([cat.address])
+        await advance_until(lambda: connected(ann, cat))
+
+
 async def test_a_bootstrap_address_of_an_unknown_node_is_reported_once(caplog, monkeypatch):
     caplog.set_level(logging.INFO)
     async with meshed(ANN, EVE) as (ann, eve):

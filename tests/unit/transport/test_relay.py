@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 from msgspec.structs import replace
 
+from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import AskMembers, FetchChunk, MembersKnown, Relay, StoreChunk, Stored
 from dfs_core.errors import NotAllowed, PeerUnreachable
@@ -19,7 +20,7 @@ from dfs_core.transport.tls import joiner_context
 from tests.support.virtual_time import advance, advance_until
 
 from .nodes import ANN, BEN, CAT, content
-from .test_mesh import introduce, links, meshed
+from .test_mesh import Meshed, introduce, links, meshed
 
 
 @asynccontextmanager
@@ -117,6 +118,35 @@ async def test_a_node_that_reads_nothing_costs_its_relay_one_window(monkeypatch)
         await asyncio.gather(sending, return_exceptions=True)
         with pytest.raises(PeerUnreachable, match="no TLS handshake within"):
             await join_through(await relay.open_tunnel(link, ben.id), ann, ben, timeout_s=0.05)
+
+
+async def test_no_relay_is_used_while_direct_dials_are_slow_but_succeed(monkeypatch):
+    dial = TlsNetwork.dial
+    async with meshed(ANN, BEN, CAT) as (ann, ben, cat):
+
+        async def slow(network: TlsNetwork, address: str, *arguments, **more):
+            is_with_cat = network is cat.network or address == cat.address
+            await asyncio.sleep(3 if is_with_cat else 8)
+            return await dial(network, address, *arguments, **more)
+
+        monkeypatch.setattr(TlsNetwork, "dial", slow)
+        introduce([ann, ben, cat])
+        await advance_until(lambda: reached(ann, ben))
+        assert ann.mesh.relayed_peers() == {}
+
+
+async def test_the_search_for_relays_does_not_grow_with_the_number_of_missing_peers(monkeypatch):
+    asked, open_tunnel = [], mesh.open_tunnel
+    monkeypatch.setattr(mesh, "open_tunnel", lambda link, node: asked.append(node) or open_tunnel(link, node))
+    missing = [Identity.from_seed(bytes([number]) * 32) for number in range(10, 30)]
+    async with meshed(ANN, CAT) as (ann, cat):
+        introduce([cat], [ann.member(), cat.member()])
+        introduce([ann], [ann.member(), cat.member(), *(Meshed(each).member(addresses=()) for each in missing)])
+        await advance(1.5 * mesh.RELAY_AFTER_S)
+        assert set(asked) == {each.node_id for each in missing}
+        asked.clear()
+        await advance(10 * mesh.RELAY_AFTER_S)
+        assert 0 < len(asked) <= 10 * mesh.SEARCHES_AT_FULL_RATE
 
 
 async def test_a_joining_node_cannot_use_a_relay():
