@@ -90,6 +90,11 @@ class Layout:
         numbers = self.target_copies(), self.without_intermittent.target_copies()
         return repr((self.copies, self.vault_copies, numbers, members)) + " in groups" * self.placement_groups
 
+    @cached_property
+    def by_short_id(self) -> dict[str, NodeId]:
+        """The ids of the members, even of removed ones, by their short form."""
+        return {each.node.short: each.node for each in self.members}
+
     def member(self, node: NodeId) -> Member | None:
         """Return the member with this id, even if it was removed, or None if the id is unknown."""
         return self._by_node.get(node)

@@ -7,11 +7,14 @@ from unittest.mock import AsyncMock
 import pytest
 
 from dfs_core.client import Client, problems_of
+from dfs_core.encoding.choice_messages import MergeRecords
 from dfs_core.errors import InvalidInput
 from dfs_core.model import incidents
 from dfs_core.problems.problem import Problem
 from dfs_core.server.alerts import delivery
 from dfs_core.server.api import expected_backups
+from dfs_core.server.records import shared_state
+from dfs_core.transport.mesh import Mesh
 from tests.support.virtual_time import advance, advance_until
 
 KEY = "last-backup/laptop"
@@ -45,6 +48,23 @@ async def test_choices_survive_restarts_and_reach_every_full_node_but_no_vault(o
 
     assert not await shown(await world.client_of(vault))
     assert not [path for path in (world.place / "n3").rglob("*") if path.is_file() and b"laptop" in path.read_bytes()]
+
+
+async def test_a_record_reaches_all_nodes_although_each_passes_it_to_only_a_few(own_world, monkeypatch):
+    monkeypatch.setattr(shared_state, "PARTNERS_MAX", 1)
+    nodes = [own_world.node, *[await own_world.join("full") for _ in range(4)]]
+    await advance(2)
+    merges, call = [], Mesh.call
+
+    def noted(mesh, node, request, **more):
+        merges.extend([node] * isinstance(request, MergeRecords))
+        return call(mesh, node, request, **more)
+
+    monkeypatch.setattr(Mesh, "call", noted)
+    topics = [node.full.alerts.records.incidents for node in nodes]
+    topics[0].note({"test": incidents.Incident("test", "", "", 1)})
+    await advance_until(lambda: all("test" in topic.all() for topic in topics))
+    assert len(merges) <= 2 * len(nodes)
 
 
 async def test_an_overdue_backup_is_named_in_an_alert_and_ends_with_its_next_version(

@@ -19,7 +19,7 @@ from dfs_core.encoding.control_messages import EventRecorded
 from dfs_core.errors import DfsError
 from dfs_core.model import alerts as rules
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incidents import Incident, IncidentTimer, Observation
+from dfs_core.model.incidents import SAVE_AFTER_S, Incident, IncidentTimer, Observation
 from dfs_core.problems.advice import ADD_ALERTS, TEST_ALERTS
 from dfs_core.problems.cluster_kinds import ALERT_UNDELIVERED
 from dfs_core.problems.problem import Problem
@@ -41,6 +41,7 @@ from dfs_core.store.node_state import NodeState
 CHECK_INTERVAL_S = 2.0
 SUSPEND_GAP_S = 30.0  # a longer gap between checks means that this machine slept, and its view of the peers is stale
 SETTLE_S = 15.0  # after a start or a sleep, until the peers have connected and the records are merged
+DATING_INTERVAL_S = SAVE_AFTER_S  # a problem that lasts longer gets its start from the coordinator's incident
 WAKING_S = 10.0  # until a request from before a sleep has arrived, or its link has timed out
 
 
@@ -71,7 +72,7 @@ class Alerts:
         self._watch = context.watch(CHECK_INTERVAL_S)
         self._timer = IncidentTimer()
         self._seen: Observation | None = None  # only on the coordinator
-        self._checked_at = self._started_at = context.clock.now()
+        self._checked_at = self._listed_at = self._started_at = context.clock.now()
         self._checked_wall = context.clock.wall()
         self._woke_at = self._rejoined_at = -math.inf
         self._announced = {(each.alert.at_ms, each.alert.text) for each in self._requests.deliveries()}
@@ -113,16 +114,27 @@ class Alerts:
         try:
             while True:
                 await self._watch.wait(min(due_at, self._checked_at + SUSPEND_GAP_S / 2))
-                due_at = self._check(await self._problems.health(for_alerts=True))
+                due_at = self._check(await self._list_problems())
         finally:
             self._outbox.cancel()
 
-    def _check(self, health: HealthFound) -> float:
+    async def _list_problems(self) -> HealthFound | None:
+        """Return the list of problems, or None if this node can do without it. With many nodes, it is expensive.
+
+        A node that does not coordinate builds it only now and then, so that it notices when problems start and end.
+        """
+        now = self._context.clock.now()
+        if now < self._listed_at + DATING_INTERVAL_S and not self._is_coordinator():
+            return None
+        self._listed_at = now
+        return await self._problems.health(for_alerts=True)
+
+    def _check(self, health: HealthFound | None) -> float:
         """Update the incidents and start the due deliveries, if this node coordinates. Return when to check again."""
         passed_s = self._pass_time()
         self._announce()
         settled_at = self._settled_at()
-        if self._checked_at < settled_at or not self._is_coordinator():
+        if health is None or self._checked_at < settled_at or not self._is_coordinator():
             self._seen = None
             self._timer = IncidentTimer()
             return settled_at if self._checked_at < settled_at else math.inf

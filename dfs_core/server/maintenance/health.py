@@ -183,8 +183,8 @@ class HealthBoard:
         return any(each and each.placed and not each.is_intermittent for each in members)
 
     def _slow_nodes(self) -> list[NodeId]:
-        context = self._context
-        return [node for node in context.nodes_with_storage(SLOW) if node in context.usable_nodes()]
+        slow = self._context.nodes_with_storage(SLOW)
+        return sorted(slow.keys() & self._context.usable_nodes()) if slow else []
 
     def _why_vaults_are_unknown(self, age_s: float) -> str:
         """Return why the report no longer shows that the vaults could restore the cluster, or "" if it still does."""

@@ -220,6 +220,7 @@ def _relevant(report: NodeReport) -> NodeReport:
         activity=ClientActivity(watched=_is_watched(report)),
         disks=[DiskReport(disk.path, disk.state, leaving=disk.leaving) for disk in report.disks],
         silences=[],
+        records="",  # the nodes pass each change on by themselves
         problems=[each.without_texts() for each in report.problems],
     )
 

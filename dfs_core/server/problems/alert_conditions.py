@@ -105,7 +105,7 @@ def condition_names(context: NodeContext, problem: Problem) -> dict[str, NodeId 
     is_of_cluster = kind_of(problem).alert is Delay.WITH_STATE or problem.kind == cluster_kinds.FOLDER_WAITING.name
     if is_of_cluster or not problem.nodes:
         return {name: None}
-    nodes = (each.node for each in context.members.layout.members if each.node.short in problem.nodes)
+    nodes = filter(None, map(context.members.layout.by_short_id.get, problem.nodes))
     return {f"{name} {node}": node for node in nodes}
 
 

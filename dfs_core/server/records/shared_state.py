@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Generic, TypeVar
 
@@ -23,6 +23,7 @@ from dfs_core.util.task_record import TaskRecord
 
 MERGE_INTERVAL_S = 2.0
 MERGE_TIMEOUT_S = 3.0
+PARTNERS_MAX = 4  # in one round in the background; each node passes a change on, so more would only repeat it
 
 T = TypeVar("T")
 
@@ -47,6 +48,7 @@ class SharedState(ABC, Generic[T]):
         self._saving = asyncio.Lock()
         self._watch = context.watch(MERGE_INTERVAL_S)
         self._task = context.tasks.add(TaskRecord(name, work, retry=self._watch.check_soon))
+        self._last_partner = context.node
         self.value = saved
         self._changed()
 
@@ -84,31 +86,41 @@ class SharedState(ABC, Generic[T]):
             self._watch.check_now()
 
     async def run(self) -> None:
-        """Save changes, and merge with each node that has another copy, until cancelled."""
+        """Save changes, and merge with the nodes that have another copy, until cancelled."""
         while True:
             await self._watch.wait()
             with self._task.attempt():
                 if self.value is self._saved:
-                    await self._merge_with_all()
+                    await self._merge_with_all(self._next_partners())
                 else:  # side by side, because the disk may hang
-                    await _all_of(self._save(self.value), self._merge_with_all())
+                    await _all_of(self._save(self.value), self._merge_with_all(self._next_partners()))
 
     async def synchronize(self) -> None:
         """Merge with the reachable full nodes that report another copy. `run` repeats a merge that fails."""
         with suppress(DfsError):
-            await self._merge_with_all()
+            await self._merge_with_all(self._differing())
 
-    async def _merge_with_all(self) -> None:
+    def _differing(self) -> list[NodeId]:
         context = self._context
         alive = context.peers.alive()
-        differing = [
+        return sorted(
             node
             for node, report in context.reports.items()
             if node in alive and self._differs(node, report) and context.members.layout.has_role(node, "full")
-        ]
-        if differing:
+        )
+
+    def _next_partners(self) -> list[NodeId]:
+        """Return a few of the nodes with another copy. They take turns, since a merge with some of them may fail."""
+        partners = self._differing()
+        if len(partners) > PARTNERS_MAX:
+            partners = sorted(partners, key=lambda node: node <= self._last_partner)[:PARTNERS_MAX]
+            self._last_partner = partners[-1]
+        return partners
+
+    async def _merge_with_all(self, nodes: Sequence[NodeId]) -> None:
+        if nodes:
             self._watch.check_soon()
-            await _all_of(*map(self._merge_with, sorted(differing)))
+            await _all_of(*map(self._merge_with, nodes))
 
     async def _merge_with(self, node: NodeId) -> None:
         self.note(await self._exchange(node))

@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 
 import pytest
 import pytest_asyncio
@@ -15,6 +15,7 @@ from dfs_core.errors import InvalidInput, NotFound
 from dfs_core.model import incidents
 from dfs_core.server.alerts import delivery, outbox, service
 from dfs_core.server.problems import alert_conditions, member_checks
+from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.util.format import format_wall
 from tests.support.virtual_time import advance, advance_until
 
@@ -74,6 +75,18 @@ async def next_alert(sent):
 
 async def listed(node, kind):
     return [each for each in (await node.status()).problems if each.kind == kind]
+
+
+async def test_only_the_coordinator_lists_the_problems_after_each_change(own_world, monkeypatch):
+    nodes = [own_world.node, await own_world.join("full")]
+    lists, health = Counter(), ProblemList.health
+    monkeypatch.setattr(ProblemList, "health", lambda self, **more: lists.update([self]) or health(self, **more))
+    for _ in range(24):
+        for node in nodes:
+            node.full.context.changes.notify()
+        await advance(1)
+    of_follower, of_leader = sorted(lists.values())
+    assert of_follower <= 3 < 10 <= of_leader
 
 
 async def test_the_problem_of_another_node_is_sent_once_and_its_absence_does_not_resolve_it(own_world, sent):

@@ -148,6 +148,7 @@ async def test_a_peer_with_a_dashboard_gets_news_of_jobs_out_of_turn():
         ({"state": "stopping"}, True),
         ({"free": 1}, True),
         ({"resync_length": 3}, True),
+        ({"records": "a checksum"}, False),
         ({"stored_bytes": 7, "applied": 9, "chunks": 3, "bytes": 5}, False),
     ],
 )
