@@ -57,6 +57,7 @@ Result = TypeVar("Result")
 
 SHEET_NAME = "recovery-sheet.txt"
 NODES_DEFAULT = 3
+JOINS_AT_ONCE = 6  # dozens would leave no CPU time for the first node, for which they all wait
 READY_POLL_S = 0.1  # each poll takes a few milliseconds of CPU time away from nodes that are starting
 MEMBERS_TIMEOUT_S = 2.0  # a frozen node, or one without a leader, must not delay `local status` for long
 OUT_AFTER = "15s"  # short, so that a user who kills a node on purpose soon sees the repair
@@ -408,16 +409,28 @@ class LocalCluster:
     ) -> None:
         """Create the requested nodes, let them join the cluster, and start them.
 
-        `start_first`, if given, creates the cluster's first node. To save time, the `dfs-core join` processes are
+        `start_first`, if given, creates the cluster's first node. To save time, the first `dfs-core join` processes are
         launched while it runs, and wait for their invitations.
         """
+        turns = asyncio.Semaphore(JOINS_AT_ONCE)
+
+        async def join(at: int, wish: NodeWish) -> NodeRecord:
+            async with turns:
+                if lines.done():
+                    lines.result()  # without invitations, no further process is launched
+                return await self._join(wish, at, lines, report)
+
         lines = asyncio.create_task(self._invite(wishes, start_first))
         try:
-            joined = await _run_all(self._join(wish, at, lines, report) for at, wish in enumerate(wishes))
+            joined = await _run_all(join(at, wish) for at, wish in enumerate(wishes))
             await lines
         finally:
             lines.cancel()
             await asyncio.wait([lines])
+        if len(joined) > JOINS_AT_ONCE:  # fewer nodes hear of each other faster than this module is imported
+            from dfs_core.local.member_lists import share_newest_members
+
+            await asyncio.to_thread(share_newest_members, [self._processes.plan(each).data_dir for each in joined])
         for record in joined:  # save all in order before any starts, because each node dials the earlier ones
             self._save(record)
         await _run_all(self._processes.start(record, report) for record in joined)

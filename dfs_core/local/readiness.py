@@ -1,12 +1,15 @@
 """Find out whether the running nodes of a local cluster have connected to each other, and how far they have come.
 
 A node that has been ready once is not asked again. On a busy machine, some of dozens of nodes are always late with a
-ping, and asking all of them again and again would slow them down further.
+ping, and asking all of them again and again would slow them down further. So each poll ends at the first
+node that is not ready. But that node may be the last to connect, or too busy to respond, as the leader often is. If it
+shows no progress, the poll therefore asks one of the others, in turn.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import count
 
 from dfs_core.client import Client, DfsError
 from dfs_core.errors import NodeFailed
@@ -21,6 +24,7 @@ class Readiness:
         self._ready: set[str] = set()
         self._links: set[tuple[str, str]] = set()
         self._voters = 0
+        self._turns = count()
 
     @property
     def progress(self) -> int:
@@ -31,8 +35,13 @@ class Readiness:
         """Return an error that explains why the first unready node is not ready, or None if all running nodes are."""
         running = [node for node in nodes if node.state == "running"]
         names = {node.node_id: node.name for node in running}
-        for node in running:
-            if node.name not in self._ready and (reason := await self._ask(node, names)):
+        unready = [node for node in running if node.name not in self._ready]
+        before = self.progress
+        for position, node in enumerate(unready):
+            if reason := await self._ask(node, names):
+                others = unready[position + 1 :]
+                if others and self.progress == before:
+                    await self._ask(others[next(self._turns) % len(others)], names)
                 return NodeFailed(node.name, reason)
             self._ready.add(node.name)
         return None

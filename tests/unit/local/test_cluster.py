@@ -11,7 +11,7 @@ from dfs_core.encoding.admin_messages import GetLayout
 from dfs_core.encoding.control_messages import GetStatus, RemoveMember
 from dfs_core.encoding.message_base import Done
 from dfs_core.errors import InvalidInput, NodeFailed, NodeNotRunning
-from dfs_core.local import LocalCluster, NodeWish, process, state
+from dfs_core.local import LocalCluster, NodeWish, member_lists, process, state
 from dfs_core.local import cluster as cluster_module
 from dfs_core.local.cluster import SHEET_NAME
 from dfs_core.local.nodes import NodeProcesses
@@ -242,6 +242,26 @@ async def test_an_invitation_of_this_cluster_is_used_and_that_of_another_one_ref
         await cluster.add(wish=NodeWish(invitation=line("cd" * 32)))
     await cluster.add(wish=NodeWish(invitation=line(stand_ins.node_id)))
     assert stand_ins.commands[-1][2] == line(stand_ins.node_id)
+
+
+async def test_many_nodes_join_a_few_at_a_time_and_are_told_of_each_other(cluster, monkeypatch):
+    running, counts, set_up = set(), [], StandIns.set_up
+
+    async def counted(self, plan, arguments, *, given=None):
+        running.add(plan.name)
+        counts.append(len(running - {"n1"}))
+        try:
+            return await set_up(self, plan, arguments, given=given)
+        finally:
+            running.remove(plan.name)
+
+    monkeypatch.setattr(StandIns, "set_up", counted)
+    monkeypatch.setattr(cluster_module, "JOINS_AT_ONCE", 2)
+    told = []
+    monkeypatch.setattr(member_lists, "share_newest_members", told.extend)
+    nodes = await cluster.up(5)
+    assert max(counts) == 2
+    assert list(map(str, told)) == [node.data_dir for node in nodes[1:]]
 
 
 async def test_the_last_running_node_cannot_be_removed(cluster):
