@@ -14,11 +14,14 @@ import pytest
 from botocore.config import Config
 
 from tests.process.gateways.conftest import start_endpoint, stop_endpoint
-from tests.support import other_stores
+from tests.support import fork_server, other_stores
 from tests.support.cli import Cli, draw_base_port
 from tests.support.other_stores import Store
 from tests.support.programs import found
 from tests.support.seaweed import KEY, SECRET, Seaweed
+
+# Loading these takes longer than most imports of a bucket. test_documents.py runs the commands without a fork server.
+fork_server.PRELOADED += ["dfs_core.gateway.run", "dfs_core.s3_import.bucket", "dfs_core.s3_import.deleted_buckets"]
 
 
 def client(url: str, store: Store) -> Any:
@@ -74,7 +77,7 @@ def here(tmp_path: Path) -> Iterator[Here]:
 
 @pytest.fixture
 def minio(tmp_path: Path) -> Iterator[Store]:
-    with other_stores.minio(found("minio"), tmp_path / "minio") as store:
+    with other_stores.minio(found("minio"), tmp_path / "minio", MINIO_BROWSER="off") as store:  # starts faster
         yield store
 
 

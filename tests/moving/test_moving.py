@@ -4,6 +4,7 @@ import io
 import json
 import random
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import quote
@@ -303,14 +304,18 @@ def test_a_version_from_before_versioning_arrives_with_its_own_tags(server, here
 
 def move_twice(store: Store, here: Here, there: Any, now: Any, bucket: str) -> None:
     """Import a bucket and compare both sides, then change the source, import again and compare again."""
-    code, output = here.import_from(store, f"s3://{bucket}")
-    assert code == 0, output
-    assert objects(now, bucket) == objects(there, bucket)
+
+    def import_and_compare(*options: str) -> None:
+        with ThreadPoolExecutor() as pool:  # with versioning, SeaweedFS takes 13 s for the tags of each folder marker
+            expected = pool.submit(objects, there, bucket)
+            code, output = here.import_from(store, f"s3://{bucket}", *options)
+        assert code == 0, output
+        assert objects(now, bucket) == expected.result()
+
+    import_and_compare()
     there.put_object(Bucket=bucket, Key="plus+", Body=b"changed")
     there.delete_object(Bucket=bucket, Key="parts")
-    code, output = here.import_from(store, f"s3://{bucket}", "--delete")
-    assert code == 0, output
-    assert objects(now, bucket) == objects(there, bucket)
+    import_and_compare("--delete")
     code, output = here.import_from(store, f"s3://{bucket}", "--verify")
     assert code == 0, output
     found, expected = settings(now, bucket), settings(there, bucket)

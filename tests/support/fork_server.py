@@ -41,6 +41,7 @@ from dfs_core.local import process
 ROOT = Path(__file__).parents[2]
 # The programs that are forked when they are run with `python -m`.
 MODULES = ("dfs_core", "tests.thrash.skewed", "tests.released.client_workload", "tests.process.space.impatient_node")
+PRELOADED: list[str] = []  # further modules for the servers to import, if most commands of a test run need them
 _READ_AT_START = ("PYTHONHASHSEED", "PYTHONUTF8", "PYTHONIOENCODING", "LANG", "LC_ALL", "LC_CTYPE")  # by Python
 _REQUEST_BYTES_MAX = 1 << 17
 _SUBREAPER = 36  # PR_SET_CHILD_SUBREAPER
@@ -140,7 +141,7 @@ def _start_server(source: str) -> socket.socket:
     kept = {name: value for name, value in os.environ.items() if not name.startswith("DFS_")}
     with theirs:
         server = subprocess.Popen(
-            [sys.executable, "-m", __name__, str(theirs.fileno())],
+            [sys.executable, "-m", __name__, str(theirs.fileno()), *PRELOADED],
             cwd=source,  # Python searches the working directory first
             env={**kept, "PYTHONPATH": os.pathsep.join((source, str(ROOT)))},
             pass_fds=[theirs.fileno()],
@@ -195,6 +196,8 @@ def _prepare() -> None:
     from dfs_core.encoding.messages import BY_TAG
     from dfs_core.errors import RemoteProtocolError
 
+    for module in sys.argv[2:]:
+        import_module(module)
     for tag, kind in BY_TAG.items():
         with contextlib.suppress(RemoteProtocolError):  # most messages have fields
             CODECS["compact"].decode(msgspec.msgpack.encode([tag]))
