@@ -37,6 +37,9 @@ class Screen:
     def press(self, key: str, then: str = "") -> None:
         """Read the screen for a moment, press a key, and wait for the pattern `then`."""
         self._read()
+        self._send(key, then)
+
+    def _send(self, key: str, then: str) -> None:
         self.terminal.child.send(key)
         if then:
             self.sees(then)
@@ -87,8 +90,8 @@ class Screen:
 
     def choose(self, pattern: str, then: str) -> None:
         """Take the row of a menu or of "To do" that matches `pattern`."""
-        self.select(pattern)
-        self.enter(then)
+        self.select(pattern)  # which ends by reading the screen
+        self._send(ENTER, then)
 
     def to_do(self, pattern: str, then: str = MENU) -> None:
         """On Home, open "To do" and start the remedy of the problem that matches `pattern`."""
