@@ -9,7 +9,8 @@ that has grown, the report names the functions. The exit code does not depend on
     hand-offs  of work to a thread
     entries    of the log
 
-The row "start of store" counts all calls while a new process imports what `store` needs first.
+The row "start of store" counts all calls while a new process imports what `store` needs first. The row
+"form 12 nodes" counts those of all nodes while eleven join a new cluster, start and connect.
 Data lanes, S3, uvloop and the time spent in C or in the kernel are not covered.
 """
 

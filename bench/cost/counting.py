@@ -5,6 +5,7 @@ This file runs as a script in the trees of releases too, with their own `tests`.
 
 The nodes run in virtual time, where no timer fires while anything computes. Their event loop is in the main thread, and
 that of the command in another. Each call counts with its lowest number in three passes, which leaves out periodic work.
+Only the forming of a cluster runs once, because periodic work is most of its cost.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ import subprocess
 import sys
 from collections import Counter, defaultdict
 from collections.abc import Sequence
-from functools import reduce
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial, reduce
 from operator import and_
 from pathlib import Path
 from random import Random
@@ -29,7 +31,7 @@ from typing import Any
 from unittest.mock import patch
 
 import dfs_core
-from dfs_core.limits import CHUNK_BYTES_DEFAULT, KIB, MIB
+from dfs_core.limits import CHUNK_BYTES_DEFAULT, GIB, KIB, MIB
 from dfs_core.server import Node
 from tests import world as world_module
 from tests.support.memory_folder import memory_folder
@@ -37,6 +39,7 @@ from tests.world import World
 
 CASES = {"300 files of 4 KiB": (300, 4 * KIB), "50 files of 100 KB": (50, 100_000), "8 MiB": (1, 8 * MIB)}
 PASSES = 3
+FORMING_NODES = 12  # more than ten, so that the nodes send their reports as in a large cluster
 PRODUCT = f"{Path(dfs_core.__file__).parent}/"
 OLD_MTIME_S = 1e9  # a file that was just written is read twice
 START = """
@@ -166,6 +169,35 @@ async def count_cases(folder: Path) -> dict[str, Counter[str]]:
     return {row: reduce(and_, counts) for row, counts in passes.items()}
 
 
+async def form(world: World, nodes: int) -> None:
+    """Let all nodes join before any of them starts, as `local up` does, and wait until they are connected.
+
+    One node starts each second. On a busy machine, too, the nodes run their checks many times while others are missing.
+    """
+    names = [f"n{number}" for number in range(2, nodes + 1)]
+    with ThreadPoolExecutor() as pool:  # in virtual time, `to_thread` would block the inviting node
+        for name in names:
+            invitation = await world.node.invite("full", 600.0)
+            join = partial(world_module.join, listen="127.0.0.1:0", capacity=GIB, name=name)
+            await asyncio.get_running_loop().run_in_executor(pool, join, invitation, world.place / name)
+    for name in names:
+        await world.start(name)
+        await advance(1)
+    await advance_until(lambda: all(len(each.full.context.peers.alive()) == nodes - 1 for each in world.nodes.values()))
+    await advance_until(lambda: len(world.node.full.context.consensus.configuration.voters) == 5)
+
+
+async def count_forming(folder: Path, nodes: int) -> Counter[str]:
+    """Return the calls of all nodes, periodic work included, while a cluster grows from one node to `nodes`."""
+    calls = CallCounter()
+    async with World.running(folder) as world:
+        log = world.node.full.context.consensus
+        index_before = log.last_index
+        with calls:
+            await form(world, nodes)
+        return calls.by_name() + Counter(entries=log.last_index - index_before)
+
+
 def count_start(folder: Path) -> Counter[str]:
     """Count all calls of a new process whose `store` fails for lack of a node."""
     variables = os.environ | {"DFS_HOME": str(folder / "home")}
@@ -181,6 +213,7 @@ def main() -> None:
         rows = {"start of store": count_start(folder)}
         with virtual_time(), patch.object(world_module, "CHUNK", CHUNK_BYTES_DEFAULT):
             rows |= asyncio.run(count_cases(folder))
+            rows[f"form {FORMING_NODES} nodes"] = asyncio.run(count_forming(folder / "form", FORMING_NODES))
     Path(sys.argv[1]).write_text(json.dumps(rows))
 
 
