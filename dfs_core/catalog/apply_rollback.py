@@ -16,14 +16,14 @@ from dfs_core.encoding.commands import Outcome, ReviseMembers, SkipNumbers
 from dfs_core.model.layout import LEVEL_SKIPPED_NUMBERS
 
 VERSIONS_GAP = 10**10
-_VERSIONS_SKIPPED_MIN = 10**9
+VERSIONS_SKIPPED_MIN = 10**9
 _SNAPSHOTS_SKIPPED_MAX = 10**5  # ten weeks of snapshots at the highest rate
 
 
 def first_version_after_gap(newest: int, random: bytes, jumps_min: int = 0) -> int:
     """Return a random version number above `newest` and above `jumps_min` whole gaps."""
     jumps = max(jumps_min, newest // VERSIONS_GAP + 1)
-    return jumps * VERSIONS_GAP + int.from_bytes(random) % (VERSIONS_GAP - _VERSIONS_SKIPPED_MIN)
+    return jumps * VERSIONS_GAP + int.from_bytes(random) % (VERSIONS_GAP - VERSIONS_SKIPPED_MIN)
 
 
 def skip_versions(rows: Rows, first: int, reason: str = LOST_BEFORE) -> None:

@@ -7,7 +7,7 @@ structure. An attacker may still have falsified the rows, but that only changes 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import cache
 from pathlib import Path
@@ -24,6 +24,7 @@ from dfs_core.db.connection import Connection, attach, copy_content, translate_e
 from dfs_core.db.portable import portable_path
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import IntegrityError
+from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.ids import UPLOADS
 
 _LEGACY_INDEX = "CREATE INDEX version_by_content ON version (content_token, number) WHERE removed = 0"
@@ -43,6 +44,14 @@ class Difference(NamedTuple):
     added: int
     changed: int
     removed: int
+
+
+class LostKey(NamedTuple):
+    """A file's current version in one catalog, which another never had."""
+
+    key: str
+    number: int
+    is_stored_again: bool  # with the same content token
 
 
 def adopt_snapshot(path: Path) -> None:
@@ -136,14 +145,27 @@ def difference(before: Path, after: Path) -> Difference:
     return Difference(files - common, common - int(same), earlier_files - common)
 
 
-def lost_keys(abandoned: Path, current: Path, first_lost: int | None) -> set[str]:
-    """Return the keys of the files in the catalog `abandoned` that the catalog `current` never had. Does blocking I/O.
+def changed_keys(before: Path, after: Path) -> list[str]:
+    """Return the keys of the files in `before` whose version is not current in `after`. Does blocking I/O."""
+    with _opened(before) as connection:
+        attach(connection, after, "later")
+        rows = connection.execute(
+            f"SELECT key FROM main.current JOIN main.version AS old USING (key, number) WHERE {_IS_FILE} AND NOT EXISTS"
+            " (SELECT 1 FROM later.current AS now JOIN later.version AS new USING (key, number)"
+            " WHERE now.key = old.key AND new.version_id = old.version_id)"
+        )
+        return [key for (key,) in rows]
 
-    Versions numbered below `first_lost` are common to both, so one that `current` lacks was deleted on purpose. After a
-    rollback, the common part ends earlier, at the first number that the catalogs use for different versions. If
-    `first_lost` is None, `current` has skipped no numbers, and the first one that it has not used yet applies.
-    A file that was stored again with the same content is not lost.
+
+def lost_keys(abandoned: Path, current: Path, skipped: Sequence[VersionsLost]) -> list[LostKey]:
+    """Return the files in the catalog `abandoned` that `current` never had. Does blocking I/O.
+
+    `skipped` are the numbers that `current` has lost since. Other versions below the last of these ranges are common to
+    both, so one that `current` lacks was deleted on purpose. After a rollback, the common part ends earlier, at the
+    first number that the catalogs use for different versions. If `current` has skipped no numbers, the first one that
+    it has not used yet applies.
     """
+    first_lost = max((each.first for each in skipped), default=None)
     with _opened(abandoned) as connection:
         attach(connection, current, "later")
         if first_lost is None:
@@ -154,14 +176,20 @@ def lost_keys(abandoned: Path, current: Path, first_lost: int | None) -> set[str
             " WHERE old.version_id <> new.version_id",
             (first_lost,),
         ).fetchone()
+        common_end = min(first_lost, diverged)
         rows = connection.execute(
-            f"SELECT key FROM main.current JOIN main.version AS old USING (key, number) WHERE {_IS_FILE}"
-            " AND number >= ?1 AND version_id NOT IN (SELECT version_id FROM later.version)"
-            " AND NOT EXISTS (SELECT 1 FROM later.version AS new WHERE new.key = old.key AND new.number >= ?1"
-            " AND NOT new.removed AND length(new.content_token) AND new.content_token = old.content_token)",
-            (min(first_lost, diverged),),
+            "SELECT key, number, EXISTS (SELECT 1 FROM later.version AS new WHERE new.key = old.key"
+            " AND new.number >= ?1 AND NOT new.removed AND length(new.content_token)"
+            " AND new.content_token = old.content_token)"
+            f" FROM main.current JOIN main.version AS old USING (key, number) WHERE {_IS_FILE}"
+            " AND number >= ?1 AND version_id NOT IN (SELECT version_id FROM later.version)",
+            (min([common_end, *(each.first for each in skipped)]),),
         )
-        return {key for (key,) in rows}
+        return [
+            LostKey(key, number, bool(is_stored_again))
+            for key, number, is_stored_again in rows
+            if number >= common_end or any(each.first <= number <= each.last for each in skipped)
+        ]
 
 
 def has_given_up(path: Path, other: Path) -> bool:

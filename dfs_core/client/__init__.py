@@ -81,6 +81,8 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         RepairStarted as RepairStarted,
         ScrubStatus as ScrubStatus,
         SecretEpochsListed as SecretEpochsListed,
+        MissingFile as MissingFile,
+        MissingFilesFound as MissingFilesFound,
         SecretRotated as SecretRotated,
         SnapshotsListed as SnapshotsListed,
         WorkerReported as WorkerReported,
@@ -214,7 +216,8 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.encoding.admin_messages": (
         "AccessEntry AccessKey ChangesListed FileMended FolderTotal FoldersSummed HealthChanged HealthFound "
         "HealthItem HealthReport HeldFound KeyChange KeyVerified LayoutFound LayoutNode LayoutPreviewed LockFound "
-        "MemberChange MemberExamined NodeBytes RepairStarted ScrubStatus SecretEpochsListed SecretRotated "
+        "MemberChange MemberExamined MissingFile MissingFilesFound NodeBytes "
+        "RepairStarted ScrubStatus SecretEpochsListed SecretRotated "
         "SnapshotsListed WorkerReported WorkerStatus"
     ),
     "dfs_core.encoding.alert_messages": "AlertMute AlertTried AlertsListed Receiver",

@@ -774,6 +774,42 @@ class LiftForcedHold(Message, frozen=True, tag="lift_forced_hold"):
     senders = CLIENTS | FULL
 
 
+class MissingFile(msgspec.Struct, frozen=True):
+    """A file that the cluster lacks.
+
+    After a recovery, `state` is "recoverable" or "lost". After a theft, it is "removed", "purged" or "replaced".
+    """
+
+    key: str
+    state: str
+
+
+class MissingFilesFound(Message, frozen=True, tag="missing_files_found"):
+    """The response to FindMissingFiles: some of the `total` files, sorted by key.
+
+    `unchecked` says what could not be compared, and why. `arrived_ms` is the arrival time of the snapshot from before a
+    theft, and `vaults` are the addresses of the vaults that were read. If there are more pages, `after` continues.
+    """
+
+    files: list[MissingFile] = []
+    total: int = 0
+    unchecked: list[str] = []
+    arrived_ms: int = 0
+    vaults: list[str] = []
+    after: str = ""
+    protocol = 19
+
+
+class FindMissingFiles(ClientRequest, frozen=True, tag="find_missing_files"):
+    """A request for the files that a recovery has lost, or with `before_ms` for those changed since a theft."""
+
+    before_ms: int = 0
+    after: str = ""
+    reply = MissingFilesFound
+    idempotent = True
+    protocol = 19
+
+
 # -- a vault's deletion hold
 
 

@@ -161,16 +161,18 @@ class AskChunks(Message, frozen=True, tag="ask_chunks"):
     """A query for which of these chunks the receiver holds. `addresses` are 32 bytes each, concatenated.
 
     `as_of` is as in StoreChunk. With `settle`, a node before 0.12.0 first flushes the chunks whose fsync it deferred
-    (`StoreChunk.later`). With `verify`, it reads each copy and reports only intact ones, as for CheckChunk.
+    (`StoreChunk.later`). With `verify`, it reads each copy and reports only intact ones, as for CheckChunk. With
+    `with_held`, a vault also reports the chunks under its deletion hold, which are no copies.
     """
 
     addresses: bytes
     as_of: int = 0
     settle: bool = False
     verify: bool = False
+    with_held: bool = False
     reply = ChunksHeld
     senders = NODES | RECOVERY
-    field_protocols = {"verify": 14}
+    field_protocols = {"verify": 14, "with_held": 19}
 
 
 class OfferAnswered(Message, frozen=True, tag="offer_answered"):
@@ -958,12 +960,13 @@ class AskArrivals(Message, frozen=True, tag="ask_arrivals"):
     """A request for the root chunks of all catalog snapshots on a vault, skipping the first `skip`.
 
     The vault itself records when each root chunk arrives. An attacker can therefore neither backdate these records nor
-    displace old ones with new ones, which is possible with the snapshot pointers that full nodes send.
+    displace old ones with new ones, which is possible with the snapshot pointers that full nodes send. A vault of a
+    protocol before 19 refuses this request from a full node.
     """
 
     skip: int = 0
     reply = ArrivalsTold
-    senders = RECOVERY
+    senders = FULL | RECOVERY
     protocol = 5
 
 

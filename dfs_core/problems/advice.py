@@ -176,8 +176,10 @@ RESTORE_LOST = Advice(
 LIFT = Advice("if no files are missing, 'dfs-core recovery lift' resumes garbage collection")
 RECOVER_FILES = Advice(
     "on {node}, 'dfs-core recovery files SHEET --from {folder} --from NODE', with the address of a running node as"
-    " NODE, shows how to get them back; store them again, then run 'dfs-core recovery lift'. Until then this"
-    " alarm stays, with the number of files that were missing at first"
+    " NODE, shows how to get them back; store them again, or give them up with 'dfs-core recovery lift'"
+)
+GIVE_UP_FILES = Advice(
+    "start the machines that are off, or store your own copies; 'dfs-core recovery lift' gives them up"
 )
 AWAIT_REJOIN = Advice("a node of dfs 0.9.0 or newer rejoins by itself when it reaches a full node of that generation")
 RESUME = Advice("'dfs-core workers resume {name}' resumes it")
@@ -189,7 +191,7 @@ KEEP_SHEET = Advice("print the sheet ('dfs-core recovery show'), then run 'dfs-c
 
 # the steps after a theft or a recovery
 REVIEW_THEFT = Advice(
-    "read 'dfs-core peers', 'dfs-core access list' and 'dfs-core settings', follow emergencies.md for the files, and"
+    "read 'dfs-core peers', 'dfs-core access list', 'dfs-core settings' and 'dfs-core recovery missing', and"
     " then run 'dfs-core dismiss theft_review'"
 )
 ROTATE = Advice("run 'dfs-core rotate' on a full node")

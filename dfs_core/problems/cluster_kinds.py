@@ -42,8 +42,21 @@ FILES_ABANDONED = Kind(
     "files_abandoned",
     ERROR,
     "node",
-    "A node knows files that the cluster lost in a forced recovery or a rollback, so garbage collection is paused."
-    " Get them back as the message says, then run `dfs-core recovery lift`.",
+    "A full node or a vault knows files that the cluster lost in a recovery or a rollback, so garbage collection is"
+    " paused. Get them back as the message says. The alarm ends when all are stored again, or with `recovery lift`.",
+    names_files=True,
+    public_remedy=True,
+)
+FILES_INCOMPLETE = Kind(
+    "files_incomplete",
+    WARNING,
+    "node",
+    "A recovery has lost files whose chunks are not all on reachable machines. Start the machines that are off, or"
+    " store the files again from your own copies. Garbage collection is paused until `recovery lift`, after"
+    " which they are not named again.",
+    command="recovery lift",
+    names_files=True,
+    public_remedy=True,
 )
 GC_PAUSED = Kind(
     "gc_paused",

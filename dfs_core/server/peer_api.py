@@ -255,9 +255,8 @@ class PeerApi:
         if request.verify:
             await exchange.respond(ChunksHeld(bytes(await which_intact(self._store, addresses))))
             return
-        # Chunks under a deletion hold must not count as copies. Only a recovery client, which has the recovery sheet,
-        # sees them.
-        which = self._store.which_here if exchange.link.role == RECOVERY else self._store.which
+        # Chunks under a deletion hold must not count as copies. Only a recovery looks for them.
+        which = self._store.which_here if exchange.link.role == RECOVERY or request.with_held else self._store.which
         await exchange.respond(ChunksHeld(bytes(await which(addresses))))
 
     @answers(CheckChunk)

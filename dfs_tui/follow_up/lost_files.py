@@ -65,7 +65,7 @@ class LostFiles(Controller):
         """Get the files that only an earlier catalog of the node of `row` lists."""
         view = self.bridge.view
         running = [each.address for each in node_rows(view) if each.role == "full" and each.state in RESPONDING]
-        text = f"{row.name} has kept its earlier lists of files. This saves the files that the cluster lacks."
+        text = f"{row.name} has kept the earlier lists of files. This saves the files that the cluster lacks."
 
         async def save(data_dir: Path) -> None:
             await self.app.recovered_files.save(data_dir, running)

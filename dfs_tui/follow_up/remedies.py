@@ -72,7 +72,8 @@ def _show_reconnection(app: DfsApp, problem: Problem) -> None:
 
 
 def _abandoned_files(app: DfsApp, problem: Problem) -> Choice | None:
-    row = next((row for row in node_rows(app.bridge.view) if short_id(row.node) in problem.nodes), None)
+    keepers = [problem.remedy.node] if problem.remedy.node else problem.nodes  # a full node keeps a vault's snapshot
+    row = next((row for row in node_rows(app.bridge.view) if short_id(row.node) in keepers), None)
     return Choice("Get the files back", partial(app.follow_up.lost_files.from_node, row)) if row else None
 
 
@@ -111,5 +112,6 @@ FOLLOW_UP_STEPS: Mapping[Kind, Sequence[Step]] = {
     ],
     kinds.ALERTS_LOST: [_action("Set up alerts", "alerts"), _SKIP],
     cluster_kinds.FILES_ABANDONED: [_abandoned_files, _lift],
+    cluster_kinds.FILES_INCOMPLETE: [_action("Store files", "store"), _lift],
     cluster_kinds.GC_PAUSED: [lambda app, _: Choice("Check the files", partial(app.enter, "keys")), _lift],
 }

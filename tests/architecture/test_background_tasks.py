@@ -28,7 +28,6 @@ DECISIONS = {
         StatusApi:_watch _Replication:run
     """,
     "the worker gc repeats its work": "GcService:run",
-    "it tries each old catalog once, and a damaged one has no remedy": "AbandonedFiles:run",
     "no_leader, lagging": "Consensus:_drive EntryForwarder:run lost_member_lists:replace_lost_member_lists",
     "unreachable, link_broken": "Acceptor:_accept Heartbeat:run Introducer:run Mesh:_dial_loop",
     "storage_failed": "StorageMonitor:_examine_when_due StorageMonitor:_tick StorageMonitor:run",

@@ -228,10 +228,10 @@ def test_a_survivor_that_was_offline_rejoins_later_and_keeps_lost_files_safe_unt
 
 
 async def store_only_in_log(cluster: SimCluster, node: SimNode, *others: SimNode) -> None:
-    """Store LATE and cut the power of `others` and `node`, whose catalog has not reached the disk yet."""
+    """Store a file and cut the power of `others` and `node`, whose catalog has not reached the disk yet."""
     catalog, early = node.data_dir / "catalog.sqlite", node.data_dir / "tmp/early.sqlite"
     write_snapshot(catalog, early)
-    await store(cluster, node, LATE)
+    await store(cluster, node, {"late": b"late"})  # it needs no chunk of the lost nodes
     await kill(cluster, node, *others)
     delete_catalog(catalog)
     early.rename(catalog)

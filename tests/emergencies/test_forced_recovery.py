@@ -37,6 +37,6 @@ def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
     assert "catalog.given-up-1.sqlite" in listing
     shed.run(shed.run(listing.splitlines()[-1]).splitlines()[-1])
     assert desk.reads("newer")
-    assert "knows 1 file" in desk.follow("recovery lift")
-    desk.await_output("dfs-core health", "the recovery has removed attic, cellar")
     eventually_sync(lambda: not any("knows" in alarm for each in (desk, shed) for alarm in each.status()["alarms"]))
+    desk.follow("recovery lift")
+    desk.await_output("dfs-core health", "the recovery has removed attic, cellar")

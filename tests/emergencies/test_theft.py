@@ -31,7 +31,7 @@ def purge_after_a_snapshot(owner, thief, vault) -> str:
 
 @follows("Files were purged by mistake")
 @follows("Somebody else has seen the recovery sheet")
-@follows(THEFT, blocks=3)
+@follows(THEFT, blocks=4)
 @follows("New secrets", blocks=1)
 @follows("Invitations after a theft")
 @also_with_autolock
@@ -44,8 +44,9 @@ def test_the_files_that_a_thief_has_purged_are_recovered(site):
     assert "had a theft since" in site.machine("thief").attempt(f"dfs-core join {unused}")[1]
     attic.await_output("dfs-core status", "rejected")
     assert "look here" in desk.follow("recovery files", SHEET="sheet.txt", VAULT=vault.data_dir)
-    assert "look here" in desk.follow_block(THEFT, 1, VAULT=vault.address)
-    desk.follow_block(THEFT, 2, VAULT=vault.address, BEFORE=before)
+    assert "purged: photos/film" in desk.follow_block(THEFT, 1, BEFORE=before)
+    assert "look here" in desk.follow_block(THEFT, 2, VAULT=vault.address)
+    desk.follow_block(THEFT, 3, VAULT=vault.address, BEFORE=before)
     assert desk.reads()
     desk.follow("dismiss")
     assert "'dfs-core rotate'" in desk.attempt("dfs-core health")[1]

@@ -26,12 +26,16 @@ def _nothing(*_: object) -> None:
     return None
 
 
+async def _finds_none(_: object) -> bool:
+    return False
+
+
 # Each rule has the owner of a function, the name of that function, and a replacement that omits the rule.
 ABLATIONS = {
     "survivors rejoin": (abandoned_log.LogAbandoned, "prepare", _nothing),
     "a rejoin without a source is postponed": (abandoned_log, "SOURCE_WAIT_S", float("inf")),
     "the catalog of a survivor that is ahead is used": (QuorumSurvey, "most_advanced", _nothing),
-    "files in given-up catalogs raise an alarm": (AbandonedFiles, "count", lambda _: 0),
+    "files in given-up catalogs raise an alarm": (AbandonedFiles, "_read_new_catalogs", _finds_none),
     "a catalog of another history is kept": (snapshots, "keep_if_other_history", _nothing),
     "a contradicting log raises an alarm": (raft.Raft, "has_other_history", False),
     "a clone waits for its original": (PeerScreening, "_refuse_newcomer", lambda *_: ""),

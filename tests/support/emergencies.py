@@ -239,6 +239,7 @@ class Site:
         self.machines: list[Machine] = []
         self.titles: list[str] = []  # the procedures that the test follows
         self.executed: set[str] = set()  # the commands that it has taken from the page
+        self.finished_steps: set[str] = set()  # patterns for the steps after an emergency that the owner has taken
         self.stored: set[str] = set()  # the keys of all files that a machine has stored
         base = draw_base_port()
         self._ports = iter(range(base, base + BLOCK))

@@ -260,8 +260,9 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "metadata": "disk space of this node's log and catalog; -1 from an older node",
         "reserve": "disk space that this node keeps free and does not use for chunks; -1 from an older node",
         "abandoned_files": (
-            "files that the cluster lost in a forced recovery or a rollback may still be listed in a node's old"
-            " catalog. This field has the number of such files for each node id, until you run `recovery lift`"
+            "files that the cluster lost in a recovery or a rollback may still be listed in a node's old catalog or a"
+            " vault's snapshot. This field has their number for each node id, until they are stored again or you run"
+            " `recovery lift`"
         ),
         "reservations": (
             "the three running uploads that have reserved the most space, each with `key`, `bytes` and `node`"

@@ -19,6 +19,7 @@ from dfs_core.cli.options import json_option, label_of, with_node, yes_option
 from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
 from dfs_core.cli.terminal import confirm_with_yes, confirmed, out, printable, say
 from dfs_core.client.texts.problem_list import problems_of
+from dfs_core.errors import PeerTooOld
 from dfs_core.model.member import require_permission
 from dfs_core.problems.follow_up_kinds import BEFORE_LIFT
 from dfs_core.problems.kinds import kind_of
@@ -101,6 +102,10 @@ def _describe_plan(plan: Plan) -> list[str]:
         ("these full nodes stay members, keep their chunks and rejoin by themselves", plan.survivors),
         ("warning: these nodes run a release before 0.9.0, so they exit and rejoin only once upgraded", plan.outdated),
         ("warning: these nodes did not respond, and may have more files; start them first if you can", plan.silent),
+        (
+            "these vaults may have newer files; once they respond, 'dfs-core health' names those and how to get them",
+            plan.vaults,
+        ),
         ("warning: these nodes are named as destroyed, but they are running", plan.running),
     )
     lines = [
@@ -150,13 +155,13 @@ async def lift(client: Client, yes: bool) -> None:
     """Resume deleting garbage and old versions, which 'recovery force-quorum' and 'recovery restore' have paused.
 
     First check that all files are present ('dfs-core ls', 'status'). Unreferenced chunks may belong to files that only
-    the lost nodes knew about, and they are deleted after this command. If a surviving node knows such files or is
-    offline, or if other steps of the recovery are open, the command says so, and on a terminal it asks for
-    confirmation. If such files are known, it needs --yes without a terminal.
+    the lost nodes knew about, and they are deleted after this command. If a surviving node or a vault knows such
+    files, is offline or is not checked, or if other steps of the recovery are open, the command says so, and on a
+    terminal it asks for confirmation. If such files are known, it needs --yes without a terminal.
     """
     require_permission(client.permission, "manage")
     lost = await _lost_file_warnings(client)
-    warnings = lost + await _offline_warnings(client) + await _open_steps(client)
+    warnings = lost + await _offline_warnings(client) + await _vault_warnings(client) + await _open_steps(client)
     for warning in warnings:
         say(f"warning: {warning}")
     question = "Have you checked the files, so that garbage collection may resume?"
@@ -168,12 +173,12 @@ async def lift(client: Client, yes: bool) -> None:
 
 
 async def _lost_file_warnings(client: Client) -> list[str]:
-    """Return a warning for each node whose old catalog lists files that the cluster has lost."""
+    """Return a warning for each node or vault whose old catalog lists files that the cluster has lost."""
     status = await client.status()
     labels = {peer.node: label_of(peer) for peer in status.peers}
     return [
-        f"{labels.get(node, short_id(node))} knows {counted(files, 'file')} that the cluster has lost. Unless you have"
-        " stored them again, this makes their chunks deletable: 'dfs-core status' shows how to get them back"
+        f"{labels.get(node, short_id(node))} knows {counted(files, 'file')} that the cluster has lost. This"
+        " makes their chunks deletable: 'dfs-core status' shows how to get them back"
         for node, files in status.abandoned_files.items()
     ]
 
@@ -186,6 +191,15 @@ async def _offline_warnings(client: Client) -> list[str]:
         for peer in await client.peers()
         if peer.role == "full" and peer.member_state != "removed" and peer.liveness not in ("self", "up")
     ]
+
+
+async def _vault_warnings(client: Client) -> list[str]:
+    """Return a warning for each vault that was not compared with the cluster, and so may have files that it lacks."""
+    try:
+        found = await client.missing_files()
+    except PeerTooOld:
+        return []
+    return [f"{printable(why)}. It may have files that the cluster lacks" for why in found.unchecked]
 
 
 async def _open_steps(client: Client) -> list[str]:

@@ -34,10 +34,10 @@ from dfs_core.cli.commands.recovery_chunks import import_chunks, rejoin
 from dfs_core.cli.commands.recovery_files import (
     earlier_version_text,
     files,
-    last_ms,
     restore_point_text,
     undecrypted_text,
 )
+from dfs_core.cli.commands.recovery_missing import missing
 from dfs_core.cli.commands.unlock import ask_for_key
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import (
@@ -55,6 +55,7 @@ from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import EXIT_CODES, NodeSelector, with_client
 from dfs_core.cli.terminal import confirm_with_yes, out, printable, read_answer, say
+from dfs_core.client.texts.timespec import last_ms
 from dfs_core.errors import (
     DfsError,
     FileUnusable,
@@ -101,6 +102,8 @@ recovery.add_command(force_majority)
 recovery.add_command(lift)
 
 recovery.add_command(files)
+
+recovery.add_command(missing)
 
 recovery.add_command(rejoin)
 

@@ -26,6 +26,7 @@ from dfs_core.cli.progress import PeriodicProgress, ProgressBar
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import exit_code_of_all, run_async
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
+from dfs_core.client.texts.timespec import last_ms
 from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileThere, IntegrityError, InvalidInput, KeyNotFound
 from dfs_core.util.format import counted, format_size, shell_line, shell_word
@@ -118,12 +119,6 @@ class NextCommand:
         return shell_line([*words, "--at", at, "--to", to])
 
 
-def last_ms(at: datetime) -> int:
-    """Return the last millisecond that the value of --at covers: a whole second, unless it is given in milliseconds."""
-    is_exact = at.microsecond and at.microsecond % 1000 == 0
-    return round(at.timestamp() * 1000) + (0 if is_exact else 999)
-
-
 def arrival_time(snapshot: VaultSnapshot, snapshots: VaultSnapshots) -> str:
     """Format the time at which a snapshot reached the vault, with the precision that --at needs to select it."""
     second, ms = divmod(snapshot.since_ms, 1000)
@@ -145,6 +140,7 @@ async def _run(
     everything: bool,
     as_json: bool,
 ) -> int:
+    from dfs_core.catalog.given_up import vault_of
     from dfs_core.cli.commands.recovery_catalogs import examine_catalogs
     from dfs_core.cli.commands.recovery_comparison import compare_with_cluster
     from dfs_core.server.recovery.directory_catalogs import data_dir_of
@@ -192,6 +188,8 @@ async def _run(
             catalog = await snapshots.take_catalog(snapshot)
             if target is not None and not snapshot.source:
                 await _use_earlier_versions(sheet, snapshots, snapshot, catalog, keys, at_ms)
+            elif target is not None and vault_of(Path(snapshot.source)):
+                await _use_earlier_versions(sheet, snapshots, snapshot, catalog, keys, None)
             async with _client_of(sheet, catalog, chunks, temp_dir) as client:
                 return await _read_snapshot(
                     client,
@@ -209,20 +207,20 @@ async def _use_earlier_versions(
     snapshot: VaultSnapshot,
     catalog: Path,
     keys: Sequence[str],
-    at_ms: int,
+    at_ms: int | None,
 ) -> None:
     """Give each incomplete file below `keys` its newest intact version in `catalog`, and name it."""
     from dfs_core.catalog.missing_versions import drop_missing_versions
     from dfs_core.server.recovery.earlier_versions import EarlierVersionSearch
 
-    search = EarlierVersionSearch(sheet, snapshots, catalog, snapshot.epoch)
+    search = EarlierVersionSearch(sheet, snapshots, catalog, snapshot.epoch or sheet.secrets.current)
     incomplete = await search.incomplete_files([key.strip("/") for key in keys] or [""])
     found = await search.run(incomplete, snapshots.before(snapshot.root, at_ms))
     if found.earlier:
         await asyncio.to_thread(drop_missing_versions, catalog, found.missing, found.copies)
     for each in found.earlier:
         say(earlier_version_text(each))
-    if incomplete and (point := snapshots.restore_point_before(snapshot.root, at_ms)):
+    if incomplete and not snapshot.source and (point := snapshots.restore_point_before(snapshot.root, at_ms)):
         say(restore_point_text(point.since_ms))
 
 
@@ -400,7 +398,8 @@ async def _read_snapshot(
             await _download(client, key, target, report)
     out(f"{counted(report.files, 'file')} ({format_size(report.bytes)}) written to {printable(str(target))}")
     _print_problems(report)
-    if not report.errors:
+    is_rest_storable = comparison and report.files and not any(isinstance(each, FileThere) for each in report.errors)
+    if not report.errors or is_rest_storable:  # a file that is lost for good must not keep the others out
         _print_next_step(target, comparison, is_comparison_needed=compare is not None)
     return exit_code_of_all(report.errors)
 

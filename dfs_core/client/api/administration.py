@@ -10,6 +10,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
+import msgspec
+
 from dfs_core.client.api.link_pauses import before_emptying
 from dfs_core.client.api.sheet_checks import check_complete, may_have_autolock
 from dfs_core.client.api.version_history import wall_ms
@@ -77,6 +79,7 @@ if TYPE_CHECKING:
         LockFound,
         MemberChange,
         MemberExamined,
+        MissingFilesFound,
         RepairStarted,
         ScrubStatus,
         SecretEpochsListed,
@@ -865,6 +868,22 @@ class AdministrationCalls(Calls):
     async def lift_hold(self) -> None:
         """Resume garbage collection and the expiry of old versions, which are paused after a forced recovery."""
         await self._call(messages.LiftForcedHold(), Done)
+
+    async def missing_files(self, since_ms: int | None = None) -> MissingFilesFound:
+        """Return the files that a recovery has lost. Of very many, only some are named.
+
+        With `since_ms`, the Unix time of a theft, return the files of the last snapshot that reached a vault before
+        then which were since removed, purged or replaced. Raises PeerTooOld if the node is older than release 0.16.0.
+        """
+        before_ms = 0 if since_ms is None else max(1, since_ms)
+        files: list[messages.MissingFile] = []
+        after = ""
+        while True:
+            request = messages.FindMissingFiles(before_ms, after)
+            found = await self._call(request, messages.MissingFilesFound, timeout_s=SNAPSHOT_TIMEOUT_S)
+            files += found.files
+            if not (after := found.after):
+                return msgspec.structs.replace(found, files=files)
 
     async def secret_epochs(self) -> SecretEpochsListed:
         """Return the number ("epoch") and hash of each secret that the cluster has used. The current secret is last."""

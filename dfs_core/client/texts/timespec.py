@@ -40,3 +40,9 @@ def parse_moment(text: str) -> datetime:
     if parsed > now:
         raise InvalidInput(f"{text!r} is in the future; it is {now:%Y-%m-%d %H:%M:%S} now")
     return parsed.replace(microsecond=999_000) if dotted else parsed
+
+
+def last_ms(at: datetime) -> int:
+    """Return the last millisecond that a point in time covers: a whole second, unless it is given in milliseconds."""
+    is_exact = at.microsecond and at.microsecond % 1000 == 0
+    return round(at.timestamp() * 1000) + (0 if is_exact else 999)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import FindHeld, HeldDay, HeldFound
@@ -250,6 +251,8 @@ class HoldApi:
     async def _ask_arrivals(self, exchange: Exchange, request: AskArrivals) -> None:
         roots: list[SnapshotRoot] = []
         if self._store is not None:
+            with suppress(StoreError):  # the ages are then too low
+                await self._store.save()
             roots = await asyncio.to_thread(read_roots, self._data_dir / HELD_NAME, max(0, request.skip), ARRIVALS_MAX)
         arrivals = [
             Arrival(root.address.digest, root.size_bytes, root.age_s, int(root.wall_s * 1000)) for root in roots

@@ -97,6 +97,7 @@ class Plan:
     named: Callable[[str], str] = str  # replaces node ids in a text with names
     missed: int = 0  # generations that came after the kept catalog and were lost in turn
     may_lack_entries: bool = False  # only `last_voter` lets this node continue
+    vaults: tuple[NodeId, ...] = ()  # their snapshots are compared with the new catalog afterwards
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,6 +219,7 @@ async def make_plan(
         named=names.in_text,
         missed=generation - kept - 1,
         may_lack_entries=not log.counts,
+        vaults=tuple(each.node for each in layout.members if each.role == "vault" and each.listed and each.capacity),
     )
 
 

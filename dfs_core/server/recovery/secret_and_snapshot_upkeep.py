@@ -66,6 +66,7 @@ from dfs_core.server.dispatch import answers
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.secret_rotation import Rotation
+from dfs_core.server.recovery.vault_comparison import VaultComparison
 from dfs_core.store.node_disks import NodeDisks
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.hello import Hello, HelloFields
@@ -256,6 +257,7 @@ class RecoveryService:
         writer: FileWriter,
         bootstrap: Sequence[str],
         abandoned_files: AbandonedFiles,
+        vault_comparison: VaultComparison,
         log: LogStore,
         applier: Applier,
         levels: FeatureLevels,
@@ -270,6 +272,7 @@ class RecoveryService:
         vaults that know no current full node. Raises StoreError if this node's secrets belong to another cluster.
         """
         self.keyring, self.pointers, self.abandoned_files = keyring, pointers, abandoned_files
+        self.vault_comparison = vault_comparison
         self._context, self._catalog, self._writer = context, context.catalog, writer
         self._members, self._peers = context.members, context.peers
         self._introduces = introduces
@@ -298,13 +301,18 @@ class RecoveryService:
         self._load()
 
     def problems(self) -> list[Problem]:
-        """Return the reasons why garbage collection is paused after a forced recovery."""
-        return [*self.abandoned_files.problems(), *filter(None, [self._pause])]
+        """Return the files that a recovery has lost, and its pause of garbage collection."""
+        found = self.abandoned_files.problems()
+        if self._pause is not None:
+            unchecked = self.vault_comparison.unchecked().items()
+            notes = (f"The vault {vault.short} is not checked for missing files: {why}" for vault, why in unchecked)
+            found.append(msgspec.structs.replace(self._pause, details=". ".join((self._pause.details, *notes))))
+        return found
 
     @property
     def gc_pause_reason(self) -> str:
         """Why garbage collection is paused, or "" if it is not."""
-        return next((each.text for each in self.problems()), "")
+        return self.abandoned_files.gc_pause_reason or (self._pause.text if self._pause else "")
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
         """Schedule a refresh if the applied entries changed the recovery state. Runs in the event loop."""
@@ -319,6 +327,7 @@ class RecoveryService:
     def tasks(self) -> list[Coroutine[Any, Any, None]]:
         """Return the coroutines that run as long as the node does."""
         own = [self._run(), self._share(), self.rotation.run(), self.abandoned_files.run(), self._receipts.run()]
+        own.append(self.vault_comparison.run())
         return [*own, self.introducer.run()] if self._introduces else own
 
     async def refresh(self) -> None:
@@ -338,6 +347,7 @@ class RecoveryService:
     def _update(self, epochs: Sequence[SecretEpochRecord], log: GenerationRecord) -> None:
         paused = GC_PAUSED_AFTER_ROLLBACK if log.is_rolled_back else GC_PAUSED.format(log.number)
         self._pause = cluster_kinds.GC_PAUSED(_NOTHING_DELETED, LIFT(), details=paused) if log.held else None
+        self.vault_comparison.follow(log)
         before = self.keyring.current
         self.keyring.follow(epochs)
         if self.keyring.current != before:
@@ -414,9 +424,11 @@ class RecoveryService:
         """
         await self._context.consensus.catch_up()
         log = await asyncio.to_thread(self._catalog.generation)
-        if not log.held and not self.abandoned_files.problems():
+        if not log.held and not self.abandoned_files.awaits_lift:
             raise InvalidInput("there is nothing to lift: garbage collection and expiry are not paused")
         if log.held:
+            self.vault_comparison.follow(log)
+            await self.vault_comparison.begin()
             await self._writer.propose(LiftHold(self._writer.command_id(), log.number))
         await self.abandoned_files.dismiss()
         await self.refresh()

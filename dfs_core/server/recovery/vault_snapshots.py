@@ -32,7 +32,7 @@ from dfs_core.catalog.given_up import files_only_in
 from dfs_core.catalog.untrusted_snapshot import Difference, Totals, check_untrusted, delete_catalog, difference, totals
 from dfs_core.clock import SystemClock
 from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, SnapshotPointer, number_of_root
-from dfs_core.errors import ChunkNotFound, DfsError, IntegrityError, NotFound, StoreFull
+from dfs_core.errors import ChunkNotFound, DfsError, IntegrityError, NotFound, PeerError, StoreFull
 from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
 from dfs_core.replication.snapshot_content import FORMAT_SEGMENT, Root, open_snapshot_root, unpack_snapshot
@@ -70,6 +70,15 @@ class VaultSnapshot:
     taken_at: int = 0  # log index
     is_restore_point: bool = False  # the vaults have issued receipts for it, and keep it without a time limit
     is_dated: bool = True  # otherwise its own time is missing or impossible, and `taken_ms` is that of its arrival
+    arrived_by_ms: int = 0  # the latest time at which it can have arrived, by the vault's running time; 0 if unknown
+
+    def had_arrived(self, at_ms: int) -> bool:
+        """Return whether it was on a vault at `at_ms`, even if that vault's clock is wrong.
+
+        Its own time can only rule that out, so forging it gains nothing.
+        """
+        is_in_time = self.since_ms <= at_ms or 0 < self.arrived_by_ms <= at_ms
+        return is_in_time and not (self.is_dated and self.taken_ms > at_ms)
 
     def __str__(self) -> str:
         return self.source or f"snapshot {self.number}"
@@ -145,12 +154,17 @@ class VaultSources:
                 raise NotFound(f"{'; '.join(map(str, disks))}. Until then, {error}") from error
             raise
 
-    async def complete_roots(self) -> set[bytes]:
-        """Return the roots of the restore points of which the sources have every part, according to their receipts."""
+    async def intact_receipts(self) -> list[Receipt]:
+        """Return the receipts for the sources' parts of restore points, if they still have all chunks."""
         intact: list[Receipt] = []
         for source in self._sources:
             with suppress(DfsError):
                 intact += [each for each in await source.receipts() if each.is_intact]
+        return intact
+
+    async def complete_roots(self) -> set[bytes]:
+        """Return the roots of the restore points of which the sources have every part, according to their receipts."""
+        intact = await self.intact_receipts()
         parts = Counter(each.offer for each in intact)
         return {each.root for each in intact if parts[each.offer] >= len(each.vaults)}
 
@@ -169,6 +183,7 @@ class VaultSnapshots:
         self.snapshots: list[VaultSnapshot] = []  # oldest first
         self._unreadable: list[Arrival] = []  # the roots that are missing or damaged
         self._places: dict[Address, int] = {}  # of all roots, in the order of arrival
+        self.fetch_error: PeerError | None = None  # why a root that may be intact was not read
         self.later = self.unopened = 0  # counts of roots from a later secret epoch, and of unreadable roots
 
     async def add_catalog(self, source: Path) -> None:
@@ -241,8 +256,14 @@ class VaultSnapshots:
         """Fetch an encrypted snapshot root. Return empty bytes if that fails."""
         try:
             return await self.sources.fetch(root)
-        except DfsError:
+        except DfsError as error:
+            self.fetch_error = error if isinstance(error, PeerError) else self.fetch_error
             return b""
+
+    @property
+    def has_unusable_roots(self) -> bool:
+        """Whether the search has met a root that it could not read or decrypt."""
+        return bool(self._unreadable or self.later or self.unopened)
 
     async def _number_of(self, sealed: bytes | bytearray, last: int, *, thorough: bool) -> int:
         """Find the snapshot number of the encrypted root chunk `sealed`, by trying to decrypt it with each candidate.
@@ -440,10 +461,19 @@ class VaultSnapshots:
 def _snapshot_of(arrival: Arrival, number: int, epoch: int, content: Root, now_ms: int) -> VaultSnapshot:
     """Describe a snapshot. Its own time is impossible if the vault has run for longer since the snapshot arrived."""
     since_ms = arrival.arrived_ms or content.taken_ms
-    is_dated = 0 < content.taken_ms <= now_ms - arrival.age_s * 1000 + CLOCK_SKEW_MS
+    arrived_by_ms = now_ms - int(min(arrival.age_s * 1000, now_ms) if arrival.age_s > 0 else 0)
+    is_dated = 0 < content.taken_ms <= arrived_by_ms + CLOCK_SKEW_MS
     taken_ms = content.taken_ms if is_dated else since_ms
     return VaultSnapshot(
-        arrival.root, number, epoch, content.size, since_ms, taken_ms, taken_at=content.taken_at, is_dated=is_dated
+        arrival.root,
+        number,
+        epoch,
+        content.size,
+        since_ms,
+        taken_ms,
+        taken_at=content.taken_at,
+        is_dated=is_dated,
+        arrived_by_ms=arrived_by_ms,
     )
 
 

@@ -80,8 +80,10 @@ from dfs_core.server.problems.recorded_moves import RecordedMoves
 from dfs_core.server.records.record_store import RecordStore
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.lost_revocations import repeat_lost_revocations
+from dfs_core.server.recovery.member_sources import MemberChunks
 from dfs_core.server.recovery.restore_drill import DrillWorker
 from dfs_core.server.recovery.secret_and_snapshot_upkeep import RecoveryService
+from dfs_core.server.recovery.vault_comparison import VaultComparison
 from dfs_core.server.space.copy_space import CopySpace
 from dfs_core.server.space.quota_ceilings import QuotaCeilings
 from dfs_core.server.space.quota_check import QuotaCheck
@@ -269,9 +271,10 @@ def build_full_parts(
     files = _build_file_parts(
         replica, local, chunk_service, gc, transfers, environment.windows, later_space, later_upkeep
     )
-    upkeep = _build_upkeep_parts(replica, local, chunk_service, files, gc, pointers, send_report, environment)
+    records = RecordStore(replica.context, local.state)
+    upkeep = _build_upkeep_parts(replica, local, chunk_service, files, gc, pointers, records, send_report, environment)
     later_upkeep.set(upkeep)
-    shared = _build_shared_parts(replica, local, files, upkeep.recovery, problems, environment)
+    shared = _build_shared_parts(replica, local, files, upkeep.recovery, records, problems, environment)
     space = _build_space_parts(replica, local, chunk_service.chunks, files, gc, shared.records)
     later_space.set(space)
     members = _build_member_parts(replica, local, files, upkeep.audit, announcer)
@@ -340,12 +343,23 @@ def _build_upkeep_parts(
     files: _FileParts,
     gc: GcService,
     pointers: PointerRegistry,
+    records: RecordStore,
     send_report: Callable[[NodeId], Awaitable[None]],
     environment: Environment,
 ) -> _UpkeepParts:
     context, data_dir = replica.context, local.data_dir.path
     is_real = environment.network is None  # a simulated node has no TLS and restores nothing
     later_audit: Forward[AuditService] = Forward("the audit")
+    member_chunks = MemberChunks(context, local.chunk_store)
+    abandoned_files = AbandonedFiles(
+        context,
+        local.state,
+        records,
+        data_dir=data_dir,
+        reader=files.reader,
+        chunks=member_chunks,
+        send_report=send_report,
+    )
     recovery = RecoveryService(
         context,
         data_dir=data_dir,
@@ -354,7 +368,15 @@ def _build_upkeep_parts(
         pointers=pointers,
         writer=files.writer,
         bootstrap=local.info.config.bootstrap,
-        abandoned_files=AbandonedFiles(context, local.state, data_dir, send_report),
+        abandoned_files=abandoned_files,
+        vault_comparison=VaultComparison(
+            context,
+            records,
+            data_dir=data_dir,
+            keyring=replica.keyring,
+            chunks=member_chunks,
+            abandoned_files=abandoned_files,
+        ),
         log=replica.log,
         applier=replica.applier,
         levels=files.levels,
@@ -404,11 +426,11 @@ def _build_shared_parts(
     local: LocalState,
     files: _FileParts,
     recovery: RecoveryService,
+    records: RecordStore,
     problems: ProblemList,
     environment: Environment,
 ) -> _SharedParts:
     context, info, settings = replica.context, local.info, files.settings
-    records = RecordStore(context, local.state)
     alerts = None
     if environment.network is None or environment.send_alert:  # a simulated node cannot send them by itself
         alerts = Alerts(context, info, local.state, records, problems, lambda: settings.out_s, environment.send_alert)

@@ -39,6 +39,7 @@ from dfs_core.server.members.membership import ClusterApi
 from dfs_core.server.members.theft_api import TheftApi
 from dfs_core.server.node_names import NamesApi
 from dfs_core.server.recovery.chunk_import import ChunkImportApi
+from dfs_core.server.recovery.missing_files_api import MissingFilesApi
 from dfs_core.server.recovery.secret_and_snapshot_upkeep import PointersApi
 from dfs_core.server.redirection import redirect_to_full_node
 from dfs_core.server.s3_process import GatewayProcess
@@ -199,6 +200,14 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         ),
         SettingsApi(context, full.writer, full.apply_listener.reload, levels),
         ClusterApi(context, admission=full.admission, removal=full.removal, levels=levels),
+        MissingFilesApi(
+            context,
+            parts.local.info.names,
+            data_dir=parts.local.data_dir.path,
+            reader=full.reader,
+            comparison=full.recovery.vault_comparison,
+            abandoned_files=full.recovery.abandoned_files,
+        ),
         TheftApi(context, parts.local.info.names, full.admission, full.removal, full.follow_up),
         LayoutApi(
             context,

@@ -100,6 +100,21 @@ async def forced_recovery_from_a_backup(world, monkeypatch):
     await succeed(world, "recovery", "lift")
 
 
+@row("files_incomplete", advice.GIVE_UP_FILES)
+async def forced_recovery_without_the_chunks(world, monkeypatch):
+    (other,) = await join_voters(world, "full")
+    back_up(world.node)
+    await other.store("late", os.urandom(64 * KIB))
+    async with world.stopped():
+        await world.stop(other)
+        restore_backup(world.node)
+        await force_quorum(world, world.node, other)
+    for store in world.chunks.values():
+        store.chunks.clear()
+    await rejoin(world, other)
+    yield Caused()
+
+
 @row("gc_paused")
 async def forced_recovery(world, monkeypatch):
     await lose_voter_and_force(world)

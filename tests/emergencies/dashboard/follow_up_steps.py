@@ -3,6 +3,7 @@
 import re
 
 from tests.emergencies.dashboard.screen import MENU, RETURN, Screen
+from tests.support.waiting import eventually_sync
 
 
 def answer(screen: Screen, label: str, then: str) -> None:
@@ -10,13 +11,33 @@ def answer(screen: Screen, label: str, then: str) -> None:
     screen.press(screen.sees(rf"\b(\w) {label}")[1], then)
 
 
-def check_cluster(screen: Screen, problem: str, pages: int) -> None:
+def finished(screen: Screen, *steps: str) -> None:
+    """Wait until the `steps`, patterns for their summaries, have ended. No step that ended earlier may be listed."""
+    ended = screen.machine.site.finished_steps
+
+    def have_ended() -> bool:
+        listed = [each["summary"] for each in screen.machine.status()["problems"]]
+        assert not [each for each in listed for step in ended if re.search(step, each)], "a finished step is listed"
+        return not any(re.search(step, each) for each in listed for step in steps)
+
+    eventually_sync(have_ended)
+    ended.update(steps)
+
+
+def check_cluster(screen: Screen, problem: str, pages: int, *, theft: str = "", names: str = "") -> None:
+    """Take a review. If the owner gives the time of the `theft`, its last page must show the pattern `names`."""
     screen.to_do(problem, f"{MENU}|Check 1 of")
     if MENU in screen.text:
         screen.choose("Check the cluster", "Check 1 of")
     for page in range(2, pages + 1):
         screen.enter(f"Check {page} of {pages}")
+    if theft:
+        screen.sees("Not checked yet")
+        screen.enter("When did it happen")
+        screen.type("some day", "nvalid time")
+        screen.type(theft, names)
     answer(screen, "All is checked", "everything is checked")
+    finished(screen, problem)
 
 
 def replace_secret_and_sheet(screen: Screen) -> None:
@@ -25,8 +46,10 @@ def replace_secret_and_sheet(screen: Screen) -> None:
     screen.enter("Enter does not confirm this")
     screen.press("y")
     screen.comes_back()
+    finished(screen, "a thief may know the cluster's secret")
     screen.to_do("needs a new recovery sheet", "It is kept safe")
     answer(screen, "It is kept safe", "Confirmed")
+    finished(screen, "needs a new recovery sheet")
 
 
 def get_files_back(screen: Screen, snapshot: str, only: str = "") -> None:
@@ -50,6 +73,7 @@ def _owners_word(screen: Screen, problem: str, label: str) -> None:
     screen.to_do(problem)
     screen.choose(label, "does not remind you")
     answer(screen, label, f"Noted: {label}")
+    finished(screen, problem)
 
 
 def finish_recovery(screen: Screen, *, restored: bool = False, skipped: tuple[str, ...] = ()) -> None:
@@ -59,6 +83,7 @@ def finish_recovery(screen: Screen, *, restored: bool = False, skipped: tuple[st
     """
     screen.to_do("the recovery has removed", "Where are the lost machines")
     answer(screen, "Destroyed", "nobody else has them")
+    finished(screen, "the recovery has removed")
     check_cluster(screen, "may have undone", pages=3)
     for problem in skipped:
         _owners_word(screen, re.escape(problem), "Skip this step")
@@ -75,3 +100,4 @@ def finish_recovery(screen: Screen, *, restored: bool = False, skipped: tuple[st
     if RETURN not in screen.text:  # the command knows of lost files or an offline node
         screen.type("y")
     screen.comes_back()
+    finished(screen, "nothing is deleted")

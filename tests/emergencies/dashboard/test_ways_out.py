@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.directory_state import State
+from tests.emergencies.dashboard.follow_up_steps import finished
 from tests.emergencies.dashboard.screen import Screen
 from tests.emergencies.dashboard.table import ROWS
 from tests.support.emergencies import PAGES
@@ -45,6 +46,8 @@ def test_the_screen_leads_out(site, row):
         screen = row(site, dashboard)
         screen.press("1")
         screen.sees_no_problem()
+        if site.finished_steps:
+            finished(screen)
         assert b"Internal error" not in screen.terminal.raw
     assert site.stored
     for key in site.stored:

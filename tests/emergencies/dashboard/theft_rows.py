@@ -1,11 +1,13 @@
 """The rows in which somebody else has a machine or the sheet, or in which files were purged or lost."""
 
 import json
+import time
 
 from tests.emergencies.dashboard.follow_up_steps import (
     answer,
     check_cluster,
     finish_recovery,
+    finished,
     get_files_back,
     replace_secret_and_sheet,
 )
@@ -34,9 +36,11 @@ def a_stolen_full_node(site, dashboard):
     screen.to_do("access key phone")
     screen.choose("Revoke all 2", "locks out the programs and devices that use phone, restic,")
     screen.press("y", "Revoked the access key restic")
+    finished(screen, "may know the access key")
     screen.to_do("pose as the shared address")
     screen.choose("Replace the authority", "Every device")
     screen.press("y", "Replaced the authority")
+    finished(screen, "pose as the shared address")
     assert json.loads(desk.run("dfs-core access list --json"))["name"] == "tablet"
     return screen
 
@@ -44,18 +48,28 @@ def a_stolen_full_node(site, dashboard):
 @row("Files were purged by mistake", "Somebody else has seen the recovery sheet")
 def purged_files_and_a_copied_sheet(site, dashboard):
     desk, _ = cluster(site, "vault", copies=2)
+    desk.store("unwanted")
+    site.stored.remove("unwanted")
     desk.run("dfs-core recovery snapshot")
-    desk.await_output("dfs-core recovery drill sheet.txt", "OK: 1 vault and this sheet can restore 1 file")
-    desk.run("dfs-core rm -r --purge photos && dfs-core recovery snapshot")
+    desk.await_output("dfs-core recovery drill sheet.txt", "OK: 1 vault and this sheet can restore 2 files")
+    before = time.strftime("%Y-%m-%d %H:%M:%S")
+    time.sleep(1)  # that time has whole seconds
+    desk.run("dfs-core rm -r --purge photos unwanted && dfs-core recovery snapshot")
     desk.await_output("dfs-core recovery drill sheet.txt", "can restore 0 files")
 
     screen = dashboard(desk)
     screen.search("purged", "Purged files", "Have the recovery sheet ready")
-    get_files_back(screen, "1 file", only="photos")
+    get_files_back(screen, "2 files", only="photos")
 
     screen.search("sheet seen", "New secrets", "Switch to new secrets")
     answer(screen, "Begin", "needs new secrets")
-    check_cluster(screen, "somebody else may have the cluster's secrets", pages=4)
+    check_cluster(
+        screen,
+        "somebody else may have the cluster's secrets",
+        pages=4,
+        theft=before,
+        names="1 file changed .* purged: unwanted",
+    )
     replace_secret_and_sheet(screen)
     assert "out of date" in desk.run("dfs-core recovery check sheet.txt", code=2)
     return screen
@@ -85,5 +99,6 @@ def files_that_a_forced_recovery_has_lost(site, dashboard):
     screen.comes_back("1 file .* written")
     screen.sees("Store the recovered files")
     screen.press("y", "Stored the recovered files")
+    finished(screen, "knows 1 file")
     finish_recovery(screen, skipped=("and had",))
     return screen

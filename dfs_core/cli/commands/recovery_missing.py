@@ -1,0 +1,55 @@
+"""`dfs-core recovery missing`: name the files that a recovery has lost, or that have changed since a theft."""
+
+from __future__ import annotations
+
+import sys
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+import click
+
+from dfs_core.cli.options import POINT_IN_TIME, with_node
+from dfs_core.cli.terminal import out, printable, say
+from dfs_core.client.texts.missing_files import THEFT_TIME, missing_summary, recovery_arguments
+from dfs_core.client.texts.problem_list import problems_of
+from dfs_core.client.texts.timespec import last_ms
+from dfs_core.problems.follow_up_kinds import THEFT_REVIEW
+from dfs_core.util.format import shell_line
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client
+
+
+@click.command()
+@click.option(
+    "--since",
+    metavar="TIME",
+    type=POINT_IN_TIME,
+    help="When the theft happened: '2026-12-01 18:00:00' (local time), 2026-12-01, or 2d for two days ago.",
+)
+@with_node
+async def missing(client: Client, since: datetime | None) -> None:
+    """Name the files that are missing after a recovery or a theft. This changes nothing, and needs no sheet.
+
+    After a recovery, a file is 'recoverable' if an old catalog or a vault's snapshot lists it and all its chunks were
+    found, and otherwise 'lost'.
+
+    With --since, it takes the last snapshot that reached a vault before that time, and names its files that were since
+    removed, purged or replaced, also by you. During the review of a theft, it asks for that time.
+    """
+    if since is None and any(each.kind == THEFT_REVIEW.name for each in problems_of(await client.status())):
+        if sys.stdin.isatty():
+            since = click.prompt(THEFT_TIME, type=POINT_IN_TIME, err=True)
+        else:
+            say("warning: the thief's changes are not checked: say with --since when it happened")
+    found = await client.missing_files(last_ms(since) if since else None)
+    for each in found.files:
+        out(f"{each.state}: {printable(each.key)}")
+    for why in found.unchecked:
+        say(f"warning: {printable(why)}")
+    say(missing_summary(found))
+    if found.files and found.arrived_ms:
+        say("next: this writes the files of that snapshot to 'back'; add --only KEY to select a file or folder:")
+        out(shell_line(["dfs-core", "recovery", "files", "SHEET", *recovery_arguments(found), "--to", "back"]))
+    elif any(each.state == "recoverable" for each in found.files):
+        say("next: 'dfs-core status' shows how to get them back")

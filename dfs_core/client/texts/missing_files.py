@@ -1,0 +1,29 @@
+"""Describe the result of `Client.missing_files`, for the command line and the dashboard."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from dfs_core.encoding.admin_messages import MissingFilesFound
+from dfs_core.util.format import counted
+
+THEFT_TIME = "When did it happen? If in doubt, give an earlier time, such as 2026-12-01 18:00, or 2d for two days ago"
+
+
+def _arrival(found: MissingFilesFound) -> str:
+    return f"{datetime.fromtimestamp(found.arrived_ms // 1000):%Y-%m-%d %H:%M:%S}"
+
+
+def missing_summary(found: MissingFilesFound) -> str:
+    """Return the line that counts the files. It says that nothing is missing only if everything was checked."""
+    since = f" since the snapshot of {_arrival(found)}" if found.arrived_ms else ""
+    if found.total:
+        unnamed = f"; the first {len(found.files):,} are named" * (found.total > len(found.files))
+        return f"{counted(found.total, 'file')} {'changed' if since else 'missing'}{since}{unnamed}"
+    return "not everything is checked, so files may be missing" if found.unchecked else f"nothing is missing{since}"
+
+
+def recovery_arguments(found: MissingFilesFound) -> list[str]:
+    """Return the options of `recovery files` that select the snapshot with which the cluster was compared."""
+    sources = [word for address in found.vaults for word in ("--from", address)]
+    return [*sources, "--at", f"{_arrival(found)}.{found.arrived_ms % 1000:03}"]

@@ -1,0 +1,122 @@
+"""Tell a client which files are missing after a recovery, or have changed since a theft."""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from contextlib import closing
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from dfs_core.catalog.query import CatalogReader
+from dfs_core.catalog.untrusted_snapshot import changed_keys
+from dfs_core.encoding.admin_messages import FindMissingFiles, MissingFile, MissingFilesFound
+from dfs_core.errors import DfsError, NotFound, PeerError, StoreFull
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.files.reader import FileReader
+from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.catching_up import catch_up_or_fail
+from dfs_core.server.databases.db_repair import CATALOG_NAME
+from dfs_core.server.dispatch import answers
+from dfs_core.server.node_names import NameRegistry
+from dfs_core.server.recovery.abandoned_files import AbandonedFiles
+from dfs_core.server.recovery.lost_file_list import has_same_content
+from dfs_core.server.recovery.vault_comparison import SILENT, UNREADABLE, VaultComparison
+from dfs_core.server.recovery.vault_snapshots import VaultSnapshot, VaultSnapshots
+from dfs_core.transport.exchange import Exchange
+
+PAGE_FILES = 1000
+
+
+class MissingFilesApi:
+    """The handler of `recovery missing`, on a full node. It changes nothing."""
+
+    def __init__(
+        self,
+        context: FullContext,
+        names: NameRegistry,
+        *,
+        data_dir: Path,
+        reader: FileReader,
+        comparison: VaultComparison,
+        abandoned_files: AbandonedFiles,
+    ) -> None:
+        self._context, self._names, self._data_dir, self._reader = context, names, data_dir, reader
+        self._comparison, self._abandoned_files = comparison, abandoned_files
+        self._paged: dict[int, MissingFilesFound] = {}  # the last result with several pages, by `before_ms`
+
+    @answers(FindMissingFiles)
+    async def _find(self, exchange: Exchange, request: FindMissingFiles) -> None:
+        found = self._paged.get(request.before_ms) if request.after else None
+        if found is None:
+            found = await self._since_theft(request.before_ms) if request.before_ms else self._after_recovery()
+        start = bisect_right(found.files, request.after, key=lambda each: each.key)
+        page = found.files[start : start + PAGE_FILES]
+        has_more = start + len(page) < len(found.files)
+        self._paged = {request.before_ms: found} if has_more else {}
+        await exchange.respond(replace(found, files=page, after=page[-1].key if has_more else ""))
+
+    def _not_checked(self, vault: NodeId, why: object) -> str:
+        return self._names.in_text(f"{vault.short} is not checked: {why}")
+
+    def _after_recovery(self) -> MissingFilesFound:
+        states: dict[str, str] = {}
+        unnamed = 0
+        findings = self._abandoned_files.findings().values()
+        groups = [("lost", each.gone) for each in findings]
+        groups += [("recoverable", files) for each in findings for files in each.known.values()]
+        for state, files in groups:
+            states |= dict.fromkeys(files.names, state)
+            unnamed += files.count - len(files.names)
+        unchecked = [self._not_checked(vault, why) for vault, why in self._comparison.unchecked().items()]
+        return MissingFilesFound(
+            [MissingFile(*each) for each in sorted(states.items())], len(states) + unnamed, unchecked
+        )
+
+    async def _since_theft(self, before_ms: int) -> MissingFilesFound:
+        await catch_up_or_fail(self._context.consensus)
+        vaults, alive = self._comparison.vaults(), self._context.peers.alive()
+        failed: dict[NodeId, object] = {vault: SILENT for vault in vaults if vault not in alive}
+        running = [vault for vault in vaults if vault in alive]
+        unchecked = [] if vaults else ["the files are not checked: the cluster has no vault"]
+        found = MissingFilesFound()
+        async with self._comparison.reading(running, failed.__setitem__) as snapshots:
+            asked = [vault for vault in running if vault not in failed]
+            try:
+                if asked:
+                    state, is_last = await _last_before(snapshots, before_ms)
+                    files = await asyncio.to_thread(self._changed_since, await snapshots.catalog(state))
+                    addresses = [address for vault in asked for address in self._context.addresses_of(vault)[:1]]
+                    found = MissingFilesFound(files, len(files), arrived_ms=state.since_ms, vaults=addresses)
+                    unchecked += [] if is_last else [f"the last files before then are not checked: {UNREADABLE}"]
+            except DfsError as error:
+                failed |= dict.fromkeys(asked, error)
+        return replace(found, unchecked=[*(self._not_checked(*each) for each in failed.items()), *unchecked])
+
+    def _changed_since(self, snapshot: Path) -> list[MissingFile]:
+        """Return the files of `snapshot` that the cluster no longer has with that content. Does blocking I/O."""
+        found = []
+        with closing(CatalogReader(snapshot)) as before:
+            for key in changed_keys(snapshot, self._data_dir / CATALOG_NAME):
+                old, new = before.current(key), self._context.catalog.newest(key)
+                if new is None or new.removed:
+                    found.append(MissingFile(key, "removed" if new else "purged"))
+                elif old and not has_same_content(self._reader, old, self._context.catalog.current(key) or new):
+                    found.append(MissingFile(key, "replaced"))
+        return sorted(found, key=lambda each: each.key)
+
+
+async def _last_before(snapshots: VaultSnapshots, before_ms: int) -> tuple[VaultSnapshot, bool]:
+    """Return the last readable snapshot that had arrived at `before_ms`, and whether no later one is unreadable."""
+    await snapshots.find_snapshots()
+    states = [state for state in reversed(snapshots.snapshots) if state.had_arrived(before_ms)]
+    for state in states:
+        try:
+            await snapshots.catalog(state)
+        except (PeerError, StoreFull):
+            raise
+        except DfsError:
+            continue
+        return state, state == states[0] and not snapshots.unreadable_after(state.root, before_ms)
+    raise NotFound("it has no readable snapshot from before that time")
