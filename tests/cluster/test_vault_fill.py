@@ -83,10 +83,23 @@ async def test_a_vault_that_is_behind_gets_the_catalog_first_and_nothing_while_r
         assert set(list(arrived)[: len(of_snapshot)]) == of_snapshot
 
 
+async def test_a_snapshot_overtakes_the_files_that_a_vault_has_queued(tmp_path):
+    async with World.running(tmp_path) as world:
+        of_snapshot = await store_photos(world)
+        of_files = world.chunks[world.node.node_id].chunks.keys() - of_snapshot
+        vault = await world.join()
+        await vault.chunk_service.repair_requests.accept_missing(sorted(of_files), [1] * len(of_files))
+        await advance_until(world.client.status, lambda status: status.vaults.fills)
+        await advance(2)
+        world.resume("resync")
+        arrived = await advance_until(lambda: world.chunks[vault.node_id].chunks, lambda it: of_files <= it.keys())
+        assert set(list(arrived)[: len(of_snapshot)]) == of_snapshot
+
+
 @pytest.mark.parametrize("chunk_bytes", [MIB // 2, 4 * MIB])
 def test_a_distant_vault_keeps_its_link_busy_and_an_upload_does_not_wait_for_it(tmp_path, chunk_bytes):
     """The link has 40 Mbit/s and 40 ms, in virtual time."""
-    link_bytes_s, film_bytes, upload_bytes = 5_000_000, 48 * MIB, 8 * MIB
+    link_bytes_s, film_bytes, upload_bytes = 5_000_000, 56 * MIB, 4 * MIB
 
     async def scenario(cluster):
         home, network, now = cluster.nodes[0], cluster.network, cluster.loop.time
@@ -98,15 +111,18 @@ def test_a_distant_vault_keeps_its_link_busy_and_an_upload_does_not_wait_for_it(
             network.slow_down(far, node.node_id, 0.04)
         await cluster.admit(newcomer)
         vault = cluster.nodes[-1]
-        vault.store.slow_s = chunk_bytes / (100 * MIB)
+        vault.store.slow_s = chunk_bytes / (40 * MIB)
 
         await cluster.until(lambda: len(vault.stored) * chunk_bytes >= 4 * MIB, "the fill has begun", 60)
         began, before = now(), link.carried_bytes(now())
+        await cluster.until(lambda: len(vault.stored) * chunk_bytes >= film_bytes - 12 * MIB, "most has arrived", 60)
+        carried = link.carried_bytes(now()) - before
+        assert carried > 0.95 * link_bytes_s * (now() - began)
+
+        began = now()
         await cluster.ask(home, home.ready.store("photo", cluster.random.randbytes(upload_bytes)))
         assert now() - began < upload_bytes / link_bytes_s / 4
-        await cluster.until(lambda: len(vault.stored) * chunk_bytes >= film_bytes, "the film has arrived", 60)
-        carried = link.carried_bytes(now())
-        assert carried - before > 0.9 * link_bytes_s * (now() - began)
-        assert carried < 1.02 * (film_bytes + upload_bytes), "nothing is sent twice"
+        await cluster.until(lambda: len(vault.stored) * chunk_bytes >= film_bytes + upload_bytes, "all has arrived", 60)
+        assert link.carried_bytes(now()) < 1.02 * (film_bytes + upload_bytes), "nothing is sent twice"
 
     run_scenario(1, tmp_path, scenario, chunk_bytes=chunk_bytes)
