@@ -206,8 +206,10 @@ moving: $(INSTALLED_DEV)
 emergencies: $(INSTALLED_DEV)
 	$(PYTEST) --timeout 300 -m 'not autolock' tests/emergencies
 
+# Naming the files only saves each worker the time for importing the rest.
 autolock: $(INSTALLED_DEV)
-	$(PYTEST) --timeout 300 -m autolock $(addprefix tests/,cluster emergencies process simulation unit)
+	$(PYTEST) --timeout 300 -m autolock \
+		$$(grep -rlE 'autolock|encrypted_' --include 'test_*.py' $(addprefix tests/,cluster emergencies process simulation unit) | sort)
 
 systemd: $(INSTALLED_DEV)
 	@$(BIN)/python -m tests.systemd.machines
