@@ -7,6 +7,7 @@ the next full comparison.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Collection
 from pathlib import Path
@@ -18,6 +19,21 @@ from dfs_core.disk.mounts import Mount, mounts_of, silent_directories
 from dfs_core.disk.path_spelling import disk_spelling
 
 _BURST_EVENTS = 500
+
+
+class _StopEvent(asyncio.Event):
+    """An event that also counts as set while the task that created it is being cancelled.
+
+    watchfiles sets its stop event when it receives the cancellation, but new versions of anyio hold that back until the
+    watching thread has returned. The thread would therefore run until its timeout.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._task = asyncio.current_task()
+
+    def is_set(self) -> bool:
+        return super().is_set() or (self._task is not None and self._task.cancelling() > 0)
 
 
 class TreeEvents:
@@ -46,6 +62,7 @@ class TreeEvents:
         batches = awatch(
             self._spelled,
             watch_filter=None,
+            stop_event=_StopEvent(),
             rust_timeout=timeout_ms,
             yield_on_timeout=True,
             ignore_permission_denied=True,  # the comparison reports such directories

@@ -188,6 +188,7 @@ def fsevents(monkeypatch):
 @pytest.mark.real_time
 async def test_watchfiles_follows_a_folder_that_the_disk_spells_differently(world, folder, fsevents, monkeypatch):
     """A symlink provides the second spelling."""
+    monkeypatch.setattr(watching_module, "POLL_UNWATCHED_S", 86400)  # stopping must not wait for the next poll
     spelled = folder.with_name("Spelled")
     spelled.symlink_to(folder)
     control = fcntl.fcntl
