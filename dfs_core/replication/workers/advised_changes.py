@@ -9,7 +9,7 @@ or too many surplus ones. Any other change has it compared as usual, and so does
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from dfs_core.encoding.peer_messages import SURPLUS
@@ -67,9 +67,10 @@ class AdvisedChanges:
         """Record the advice from a comparison at which the nodes had the checksums `sums`."""
         self._courses[partition] = {node: _Course.of(node, advice, sums[node]) for node in advice.nodes}
 
-    def forget(self, partition: int) -> None:
+    def forget(self, partitions: Sequence[int]) -> None:
         for known in (self._courses, self._done, self._midway):
-            known.pop(partition, None)
+            for partition in known.keys() & partitions:
+                del known[partition]
 
     def note_busy(self, node: NodeId, now: float) -> None:
         self._busy_at[node] = now

@@ -448,8 +448,7 @@ class Audit:
                 del pending[partition]
         for waiting in (self._unchecked, self._uncounted):
             waiting.difference_update(partitions)
-        for partition in partitions:
-            self._advised.forget(partition)
+        self._advised.forget(partitions)
 
     def _circumstances(self) -> _Circumstances:
         return _Circumstances(

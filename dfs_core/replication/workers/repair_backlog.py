@@ -156,6 +156,8 @@ class RepairBacklog:
     def record(self, advice: Mapping[int, RepairAdvice]) -> None:
         """Replace the work in these partitions with what the audit has just found there."""
         for partition, each in advice.items():
+            if not (each.to_fetch or each.to_release or self._nodes_in.get(partition)):  # true of most partitions
+                continue
             before, self._nodes_in[partition] = self._nodes_in.get(partition, frozenset()), each.nodes
             for node in before | each.nodes:
                 if node not in self._nodes:
