@@ -16,7 +16,7 @@ from tests.support.drive import Visitor, serving
 from tests.support.virtual_time import advance
 from tests.unit.drive.saves import DOCUMENT, OLD, SAVES, Save
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("cache_ttl_s")]
 
 # A client that stops after one of these requests has sent exactly what it sends to rename, delete or empty the document
 # on purpose, and holds no lock on it. A server must carry that out.

@@ -16,7 +16,7 @@ from tests.support.drive import Visitor, serving
 from tests.support.virtual_time import advance
 from tests.unit.drive.saves import DOCUMENT, OLD, REQUESTS, SAVES, Save
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("cache_ttl_s")]
 
 THEIRS, RENAMED = b"an afternoon of work", "renamed.txt"
 
