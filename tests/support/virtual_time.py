@@ -270,11 +270,16 @@ async def advance(seconds: float) -> None:
     await settle()
 
 
-async def advance_until(ask: Callable[[], Any], reached: Callable[[Any], object] = bool, within_s: float = WITHIN_S):
+async def advance_until(
+    ask: Callable[[], Any], reached: Callable[[Any], object] = bool, within_s: float = WITHIN_S, pause_s: float = 0.001
+):
     """Let time pass until the result of `ask()`, which may be awaitable, satisfies `reached`. Return that result.
 
     In virtual time, `ask` only sees settled states. In a `real_time` test this polls, so wait only for a state that
     lasts. Raises AssertionError after `within_s`.
+
+    The pauses grow from `pause_s`. With the default, `ask` is called about 60 times in the first second, so raise it if
+    `ask` is expensive.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -288,4 +293,4 @@ async def advance_until(ask: Callable[[], Any], reached: Callable[[Any], object]
             return answer
         waited_s = loop.time() - began
         assert waited_s < within_s, f"not reached within {within_s:g} s; the last answer was {answer!r}"
-        await asyncio.sleep(max(0.001, waited_s / 10))
+        await asyncio.sleep(max(pause_s, waited_s / 10))

@@ -42,5 +42,10 @@ async def listed_on(node, kind):
     return [each for each in (await node.status()).problems if each.kind == kind]
 
 
+async def until_listed(ask, reached=bool):
+    """Like `advance_until`, with fewer calls of `ask`: a list of problems runs every check, and changes slowly."""
+    return await advance_until(ask, reached, pause_s=0.25)
+
+
 async def until_gone(node, kind):
-    await advance_until(lambda: listed_on(node, kind), lambda found: not found)
+    await until_listed(lambda: listed_on(node, kind), lambda found: not found)

@@ -13,9 +13,8 @@ from dfs_core.problems.kinds import DASHBOARD_KINDS, HEALTH_KINDS, KINDS, MACHIN
 from dfs_core.problems.problem import ERROR, REMARK, Problem
 from dfs_core.server.status.metrics import Scrape, render_metrics
 from dfs_tui.home.remedies import STEPS
-from tests.cluster.problems.table import ADVICE, MARKS, ROWS, listed_on
+from tests.cluster.problems.table import ADVICE, MARKS, ROWS, listed_on, until_listed
 from tests.support.advice_patterns import pattern_of
-from tests.support.virtual_time import advance_until
 
 for module in pkgutil.iter_modules([str(Path(__file__).parent)]):
     if module.name.endswith("rows"):
@@ -86,13 +85,13 @@ async def check_row(world, monkeypatch, kind):
         return [each for each in await shown() if caused.about is None or caused.about.node_id.short in each.nodes]
 
     async def stays_gone():
-        await advance_until(shown, lambda found: not found)
+        await until_listed(shown, lambda found: not found)
         if not is_local:
             await asyncio.sleep(2)  # a node that has just restarted has not checked or reported yet
             assert not await shown()
 
     async with ROWS[kind](world, monkeypatch) as caused:
-        problem, *_ = await advance_until(shown_about_the_node)
+        problem, *_ = await until_listed(shown_about_the_node)
         assert all(pattern_of(step).search(problem.remedy.text) for step in ADVICE[kind]), problem
         if (kind in NODE_KINDS or caused.about) and not is_local and kind not in SEEN_ON_ITS_NODE:
             assert observer().node_id.short not in problem.nodes, "the row must look from another node"
