@@ -50,7 +50,8 @@ def check_connections(status: NodeStatus, members: list[MemberExamined] | None) 
 
 def _not_listed(status: NodeStatus, failed: list[MemberExamined]) -> Iterator[Problem]:
     """Yield the nodes that failed the test but are in no problem, because that is newer or the examined node older."""
-    absences = [each for each in problems_of(status) if each.kind in ("unreachable", "rejected", "locked")]
+    absence_kinds = ("unreachable", "rejected", "other_restore", "locked")
+    absences = [each for each in problems_of(status) if each.kind in absence_kinds]
     listed = {node for each in absences for node in each.nodes}
     names = {short_id(member.node): member.name for member in failed}
     for member in failed:

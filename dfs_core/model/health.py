@@ -44,6 +44,7 @@ from dfs_core.problems.advice import (
     ADD_OR_FEWER,
     ADD_OR_FEWER_IN,
     ADD_VAULT,
+    CHOOSE_RESTORE,
     FASTER_DISK,
     FIND_DISK,
     FREE_DISK,
@@ -61,7 +62,7 @@ from dfs_core.problems.advice import (
     it,
     with_advice,
 )
-from dfs_core.problems.cluster_kinds import DISK_CROWDED, NODE_FULL, REJECTED, UNREACHABLE
+from dfs_core.problems.cluster_kinds import DISK_CROWDED, NODE_FULL, OTHER_RESTORE, REJECTED, UNREACHABLE
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import Problem
 
@@ -239,18 +240,20 @@ def cluster_health(
     add_command: str = INVITE,
     crowded: Collection[NodeId] = (),
     chunk_bytes: int = 0,
+    of_other_restore: Collection[NodeId] = (),
 ) -> tuple[str, list[Problem]]:
     """Return the health state of the cluster and the reasons for it. Runs on the leader.
 
     `counting` are the nodes whose copies count, `without_space` the nodes whose disks are full, `behind` the nodes that
     lag behind the log, and `rejected` the nodes that the leader has rejected permanently. `add_command` adds a node.
     `crowded` are the nodes whose disks other data has filled. `chunk_bytes` is the cluster's setting.
+    `of_other_restore` are the vaults that follow a rival restore.
     """
     absent = _absent_nodes(totals, layout, reachable, rejected)
     verdicts = [
         _failed_storage(totals),
         _expected_absences(absent.expected, totals),
-        _missed_nodes(absent.missed, reachable, rejected),
+        _missed_nodes(absent.missed, reachable, rejected, of_other_restore),
         _replaced_nodes(absent.replaced),
         _lagging_nodes(totals, layout, behind),
         _incomplete_count(totals, layout, reachable, counting),
@@ -338,10 +341,16 @@ def _expected_absences(nodes: Sequence[NodeId], totals: Totals) -> _Verdict:
     return _Verdict(HEALTHY, [kinds.OFFLINE_AS_EXPECTED(fact, *steps, nodes=nodes)])
 
 
-def _missed_nodes(missed: Sequence[Member], reachable: Collection[NodeId], rejected: Collection[NodeId]) -> _Verdict:
+def _missed_nodes(
+    missed: Sequence[Member],
+    reachable: Collection[NodeId],
+    rejected: Collection[NodeId],
+    of_other_restore: Collection[NodeId],
+) -> _Verdict:
     state = DEGRADED if any(member.stores_chunks for member in missed) else HEALTHY
-    unreachable = [member for member in missed if member.node not in reachable]
-    return _Verdict(state, list(_unreachable_reasons(unreachable, rejected)))
+    refusing = [member for member in missed if member.node in of_other_restore]
+    unreachable = [member for member in missed if member.node not in reachable and member not in refusing]
+    return _Verdict(state, [*map(vault_of_other_restore, refusing), *_unreachable_reasons(unreachable, rejected)])
 
 
 def _replaced_nodes(nodes: Sequence[NodeId]) -> _Verdict:
@@ -511,6 +520,14 @@ def rejected_node(member: Member) -> Problem:
     rejoin = REJOIN(node=node.short, invite=invite_command(member.role, member.capacity))
     fact = f"{node.short} is rejected, because it ran on an outdated copy of its data directory"
     return REJECTED(fact, f"unless the current data directory still exists, {rejoin}", nodes=[node])
+
+
+def vault_of_other_restore(member: Member) -> Problem:
+    """Return the description of a vault that follows a rival restore, with advice."""
+    node = member.node
+    rejoin = REJOIN(node=node.short, invite=invite_command(member.role, member.capacity))
+    fact = f"the vault {node.short} belongs to another restore of this cluster"
+    return OTHER_RESTORE(fact, CHOOSE_RESTORE(rejoin=rejoin), nodes=[node])
 
 
 def _too_few_nodes_reason(

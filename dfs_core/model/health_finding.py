@@ -31,7 +31,10 @@ _PROBLEM_KINDS = {
 }
 _FINDING_KINDS = {each: kind for kind, problem_kinds in _PROBLEM_KINDS.items() for each in problem_kinds}
 _SUMMARIES = {"counting": "copies are being counted", "few_nodes": "too few nodes for all copies of each file"}
-_ABOUT_ABSENT_NODES = {*_PROBLEM_KINDS["unreachable"], "storage_failed", "locked", "earlier", "rejected", "replaced"}
+_ABOUT_ABSENT_NODES = {
+    *_PROBLEM_KINDS["unreachable"],
+    *("storage_failed", "locked", "earlier", "rejected", "other_restore", "replaced"),
+}
 
 
 class _Report(Protocol):

@@ -99,6 +99,7 @@ REJOIN = Advice(
     invite=INVITE,
     remark="",
 )
+CHOOSE_RESTORE = Advice("to keep the other restore, stop the full nodes of this one; to keep this one, {rejoin}")
 REJOIN_HERE = Advice(
     f"to make it a new member that keeps its chunks, run 'dfs-core invite' on a full node ({SAME_ROLE}),"
     " then 'dfs-core recovery rejoin INVITATION{option}' here"

@@ -17,6 +17,13 @@ REJECTED = Kind(
     "links",
     "A node ran on an outdated copy of its data directory. [Let it rejoin](../emergencies.md#a-rejected-node).",
 )
+OTHER_RESTORE = Kind(
+    "other_restore",
+    ERROR,
+    "links",
+    "The cluster was restored twice, and a vault belongs to the other restore. Unless a vault has once accepted this"
+    " one, it accepts no files. [Choose one of the two](recovery-cases.md#if-the-cluster-was-restored-twice).",
+)
 LOG_FULL = Kind(
     "log_full",
     ERROR,

@@ -167,6 +167,7 @@ GIVEN_UP = "a forced recovery went on without it"
 STILL_MEMBER = "It is still a member of generation"  # followed by the number and the id of that generation
 TWICE = "was begun twice, by two forced recoveries. Decide which one goes on, and join the other's machines anew"
 ORIGINAL_RUNS = "another process is still running as the same node"
+OTHER_RESTORE = "it belongs to another restore of this cluster"  # true of either side, so it lacks the prefix REFUSED
 # These two refusals are temporary, and therefore lack the prefix REFUSED.
 WAIT = "an earlier process of the same node may still be running; this one is accepted as soon as that one is gone"
 STOPPED = "this node is stopped"  # `recovery force-quorum` is using the node's identity
@@ -182,6 +183,7 @@ class Refusal(NamedTuple):
     is_duplicate: bool  # another process may be running as the same node
     is_given_up: bool  # a forced recovery has left the node out
     is_split: bool  # two forced recoveries have begun the same generation of the log
+    is_other_restore: bool  # one side is a vault that follows a rival of the other side's generation
     is_expected: bool  # a normal step of a forced recovery or a restart
     generation: int  # of the log that has continued without the node, or 0
     rejoin: tuple[int, bytes] | None  # the number and id of the generation of which the node is still a member
@@ -208,6 +210,7 @@ def decode_refusal(text: str) -> Refusal:
         is_duplicate=WAIT in text or ORIGINAL_RUNS in text,
         is_given_up=GIVEN_UP in text,
         is_split=TWICE in text,
+        is_other_restore=OTHER_RESTORE in text,
         is_expected=any(phrase in text for phrase in (STILL_MEMBER, STOPPED, WAIT)),
         generation=int(generation[1]) if generation else 0,
         rejoin=(int(member[1]), bytes.fromhex(member[2])) if member else None,

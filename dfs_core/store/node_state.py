@@ -63,13 +63,21 @@ def _read_backup(path: Path) -> _Backup | None:
     return backup if data[:_CHECK_BYTES] == blake3(data[_CHECK_BYTES:]).digest(_CHECK_BYTES) else None
 
 
+def _backup_in(data_dir: Path) -> _Backup:
+    try:
+        return _read_backup(data_dir / COPY_NAME) or _Backup()
+    except (NodeLocked, StoreError):  # the file is encrypted, and the key is missing
+        return _Backup()
+
+
 def saved_incarnation(data_dir: Path) -> int:
     """Return how often the node in `data_dir` has started, or 0 if unknown. The node may be running."""
-    try:
-        backup = _read_backup(data_dir / COPY_NAME)
-    except (NodeLocked, StoreError):  # the file is encrypted, and the key is missing
-        return 0
-    return backup.boot if backup else 0
+    return _backup_in(data_dir).boot
+
+
+def saved_document(data_dir: Path, name: str) -> bytes | None:
+    """Return a document that has a backup, or None if it is unknown. Changes nothing, and the node may be running."""
+    return _backup_in(data_dir).documents.get(name)
 
 
 def _needs_backup(document: str) -> bool:

@@ -340,6 +340,8 @@ def _hello_for_joiners(hello: Hello) -> Hello:
         codecs=hello.codecs,
         message_bytes_max=JOINER_MESSAGE_BYTES_MAX,
         requests_max=JOINER_REQUESTS_MAX,
+        generation=hello.generation,  # a refused restore has no other way to learn why, once its rival has rotated
+        generation_id=hello.generation_id,
         version=hello.version,
     )
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from random import Random
@@ -37,7 +37,7 @@ from dfs_core.limits import (
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.liveness import Liveness, PeerState
 from dfs_core.model.member import Member, split_host_port
-from dfs_core.problems.released_texts import REMOVED, decode_refusal, names_privacy_setting
+from dfs_core.problems.released_texts import OTHER_RESTORE, REMOVED, decode_refusal, names_privacy_setting
 from dfs_core.transport.data_lanes import Lane, LaneLost, LanePool, LaneServer
 from dfs_core.transport.dial_slots import DialSlots
 from dfs_core.transport.exchange import Buffer, Handler
@@ -158,6 +158,7 @@ class Peer:
         ] = {}  # maps the `error` of the last failed dial to its text without the address
         self.address = ""  # the address that was last dialled
         self.banned_until = float("-inf")
+        self.is_of_other_restore = False  # such a vault does not know this node's certificate, and so gives no reason
         self.suggested: tuple[str, ...] = ()  # more addresses to try, from other nodes or the local network
         self.backoff = Backoff(random)
         self.nudge = asyncio.Event()  # wakes the dial loop when a link opens or closes, or the addresses change
@@ -236,7 +237,9 @@ class Peer:
         if self.link is None:
             # A rejected node exits, so the latest error would only say that nothing listens at its address.
             refusal = decode_refusal(self.error)
-            return self.error if refusal.by_peer and refusal.reason else self._rejection(self.node) or self.error
+            if refusal.by_peer and refusal.reason:
+                return self.error
+            return OTHER_RESTORE if self.is_of_other_restore else self._rejection(self.node) or self.error
         return "" if self.up(now) else f"no response for {self._liveness.silent_s(now):.0f} s"
 
     def status(self, now: float) -> PeerLink:
@@ -636,6 +639,19 @@ class Mesh:
     def rejected(self) -> frozenset[NodeId]:
         """Return the disconnected members that this node has rejected permanently. Starting them cannot help."""
         return frozenset(node for node, peer in self._peers.items() if peer.link is None and self._rejection(node))
+
+    def mark_other_restore(self, vaults: Collection[NodeId]) -> None:
+        """Record that exactly these vaults are absent because they belong to another restore of the cluster."""
+        for node, peer in self._peers.items():
+            peer.is_of_other_restore = node in vaults
+
+    def of_other_restore(self) -> frozenset[NodeId]:
+        """Return the disconnected members that belong to another restore of the cluster. Starting them cannot help."""
+        return frozenset(
+            node
+            for node, peer in self._peers.items()
+            if peer.link is None and (peer.is_of_other_restore or decode_refusal(peer.error).is_other_restore)
+        )
 
     def status(self, node: NodeId) -> PeerLink:
         """Return the status of the connection to `node`."""

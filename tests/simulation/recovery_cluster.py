@@ -12,7 +12,7 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.untrusted_snapshot import delete_catalog
 from dfs_core.cli.commands import recovery_chunks
 from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.errors import ChunkNotFound
+from dfs_core.errors import ChunkNotFound, PeerUnreachable
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import RaftSettings
 from dfs_core.replication.files.reader import ChunkSource, FileReader
@@ -54,7 +54,9 @@ class RecoveryCluster(SimCluster):
     def sheet_connections(self) -> Iterator[None]:
         """Route the connections that authenticate with the recovery sheet through the simulated network."""
 
-        async def connect(host, port, *, hello, expected, role, **_):
+        async def connect(host, port, *, hello, expected, role=None, **_):
+            if hello.purpose == "join":
+                raise PeerUnreachable(host, "the simulated network has no connections without a certificate")
             callbacks = LinkCallbacks(role, lambda: hello, None, None)
             door = MemoryDoor(self.network, NodeId(hello.node))
             return await door.dial(f"{host}:{port}", callbacks, expected=expected, role=role)

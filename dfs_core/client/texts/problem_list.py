@@ -12,7 +12,7 @@ from dfs_core.model.health_finding import as_problem, findings_of
 from dfs_core.natural_order import sorted_naturally
 from dfs_core.problems import wordings
 from dfs_core.problems.advice import no_majority_summary
-from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, LINK_BROKEN, REJECTED, UNREACHABLE
+from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, LINK_BROKEN, OTHER_RESTORE, REJECTED, UNREACHABLE
 from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY, UNCLASSIFIED
 from dfs_core.problems.kinds import gravest_first
 from dfs_core.problems.problem import ERROR, SUGGESTION, Problem
@@ -55,7 +55,7 @@ def _health_reasons(status: NodeStatus) -> Iterator[Problem]:
 
 def offline_as_expected(status: NodeStatus) -> set[str]:
     """Return the short ids of the intermittent nodes that are offline without being a problem."""
-    absences = {kind.name for kind in (UNREACHABLE, NO_MAJORITY, AWAY_TOO_LONG, REJECTED, LOCKED)}
+    absences = {kind.name for kind in (UNREACHABLE, NO_MAJORITY, AWAY_TOO_LONG, REJECTED, OTHER_RESTORE, LOCKED)}
     missed = {node for each in problems_of(status) if each.kind in absences for node in each.nodes}
     cited = {node for each in findings_of(status) if each.kind == "unreachable" for node in each.nodes}
     offline = {short_id(peer.node) for peer in status.peers if peer.liveness not in ("self", "up")}

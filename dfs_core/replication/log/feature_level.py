@@ -62,6 +62,8 @@ class FeatureLevels:
         names, they = some_names(node.short for node in older or behind), it(len(older or behind))
         if older:
             return with_advice(f"an older dfs, which lacks this feature, runs on {names}", UPGRADE(it=they))
+        if self._context.peers.of_other_restore().issuperset(behind):
+            return f"{names} belongs to another restore of this cluster"
         return with_advice(
             f"cannot tell yet whether the dfs release on {names} has the requested feature", START(it=they)
         )

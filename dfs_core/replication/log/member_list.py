@@ -2,6 +2,9 @@
 
 Full nodes read the list from the catalog, vaults request it from full nodes, and a new node receives it when it joins.
 Only a newer revision replaces the list, so an old log or a delayed response cannot bring back a removed member.
+
+Revisions order only the lists of one history. Two recoveries that did not know of each other begin *rival* generations
+of the log, with the same number and different ids. No peer can move a node to a rival, or to an earlier generation.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member, check_permission, check_role, check_state
+from dfs_core.transport.hello import Hello
 
 JUMP_MAX = 100 * GAP  # the largest plausible revision jump; each restore or forced quorum adds GAP
 
@@ -69,6 +73,8 @@ class MemberList:
             raise InvalidInput(
                 f"rejected a member list from {sender.short} with the implausible revision {known.revision}"
             )
+        if sender is not None and self.refuses(known):
+            return False
         if known.voters and known.revision >= self._known.revision:
             self._update_voters(tuple(sorted(map(NodeId, known.voters))), sender)
         if known.revision <= self._known.revision:
@@ -78,6 +84,10 @@ class MemberList:
         for listener in self._listeners:
             listener(known)
         return True
+
+    def refuses(self, known: MembersKnown) -> bool:
+        """Return whether `known` is of a rival or an earlier generation of the log, whatever its revision."""
+        return is_shut_out(known, by=self._known)
 
     def _update_voters(self, voters: tuple[NodeId, ...], sender: NodeId | None) -> None:
         if sender is not None:
@@ -89,6 +99,20 @@ class MemberList:
 
     def member(self, node: NodeId) -> Member | None:
         return self._layout.member(node)
+
+
+def is_shut_out(known: MembersKnown, *, by: MembersKnown | Hello) -> bool:
+    """Return whether a node with the list or the handshake `by` follows a rival of `known`, or a later generation."""
+    if known.generation == by.generation:
+        return known.generation_id != by.generation_id
+    return known.generation < by.generation
+
+
+def is_restored(known: MembersKnown) -> bool:
+    """Return whether all full nodes are from this generation of the log: after a restore, but no forced quorum."""
+    began_at = known.revision // GAP * GAP
+    full = (record for record in known.members if record.role == "full" and record.state != "removed")
+    return known.generation > 0 and all(record.joined_at >= began_at for record in full)
 
 
 def member_of(record: MemberRecord) -> Member:

@@ -12,7 +12,7 @@ handler can leave it out, and a long upload gets the rules that apply at its end
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -65,7 +65,10 @@ class VersionAdmission:
         quotas: QuotaCheck,
         recording_refusal: Callable[[Sequence[str]], AbstractAsyncContextManager[None]],
         object_lock: ObjectLockApi,
+        check_restore: Callable[[], Awaitable[None]],
     ) -> None:
+        """`check_restore()` raises NotEnoughCopies in a restore that its vault has refused."""
+        self._check_restore = check_restore
         self._log, self._catalog, self._clock = context.consensus, context.catalog, context.clock
         self._reader, self._writer, self._levels, self._reservations = reader, writer, levels, reservations
         self._settings, self._object_lock, self._inline = settings, object_lock, InlineRunner()
@@ -78,6 +81,7 @@ class VersionAdmission:
 
         Raises QuotaExceeded if its announced size does not fit.
         """
+        await self._check_restore()
         async with self._recording_refusal([request.key]):
             if self._quotas.applies_to(request.key):
                 if request.size < 0:
@@ -92,6 +96,7 @@ class VersionAdmission:
     @asynccontextmanager
     async def reserve_batch(self, keys: Sequence[str], contents: Sequence[memoryview]) -> AsyncIterator[None]:
         """Reserve space for all copies of a batch of small files. Raises NotEnoughCopies if they do not fit."""
+        await self._check_restore()
         async with self._recording_refusal(keys):
             for key, content in zip(keys, contents, strict=True) if self._quotas.quotas() else ():
                 await self._quotas.history.check(key, len(content))
@@ -107,6 +112,7 @@ class VersionAdmission:
         Raises QuotaExceeded unless they fit together. Raises IntegrityError if the settings of a bucket are damaged,
         so that its default retention is unknown.
         """
+        await self._check_restore()
         admitted = await self._decide(requests)
         if not self._quotas.quotas():
             yield admitted

@@ -350,6 +350,7 @@ class HealthSharer:
             self._add_command,
             self._crowded(),
             self._chunk_bytes(),
+            self._peers.of_other_restore(),
         )
         if totals.chunks:  # other nodes may not hear from the node that has lost copies
             state, reasons = self._board.with_later_changes(state, reasons, audit.basis)

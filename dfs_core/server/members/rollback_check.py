@@ -27,12 +27,14 @@ from dfs_core.encoding.peer_messages import MembersKnown, Met
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import KNOWN_LOSS, Incarnation, Incarnations
+from dfs_core.model.member import Member
 from dfs_core.problems import node_kinds
 from dfs_core.problems.advice import AWAIT_REJOIN, REJOIN_HERE, with_advice
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.released_texts import (
     GIVEN_UP,
+    OTHER_RESTORE,
     REFUSED,
     STILL_MEMBER,
     TWICE,
@@ -41,7 +43,7 @@ from dfs_core.problems.released_texts import (
     decode_refusal,
     reworded,
 )
-from dfs_core.replication.log.member_list import MemberList
+from dfs_core.replication.log.member_list import MemberList, is_restored
 from dfs_core.server.members.abandoned_log import LogAbandoned, is_rejoining
 from dfs_core.server.members.addresses import SEQUENCES_PER_INCARNATION
 from dfs_core.server.node_info import NodeInfo
@@ -113,6 +115,7 @@ class RollbackCheck:
         self._abandoned: LogAbandoned | None = None  # set once this node must rejoin a later generation
         self._is_rejoining = is_rejoining(state)
         members.listen(self._members_changed)
+        self._greeted_in = self._generation
         self._clone = ""  # why another process seems to run with this node's identity
         self._refusals: list[str] = []
         self._expelled, self._expelled_why, self._expelled_checks = asyncio.Event(), "", 0
@@ -138,9 +141,13 @@ class RollbackCheck:
 
         Each forced recovery starts a new generation of the log. Full nodes of different generations have different logs
         and must not connect. A vault follows the later generation, and so does a full node that is still a member.
+        A vault that has accepted a restore stays with it, and exchanges no chunks with the vaults of a rival.
         """
         member = self._members.member(node)
         theirs, (number, id_) = hello.generation, self._generation
+        is_rival = theirs == number and hello.generation_id != id_
+        if is_rival and member is not None and self._stays_despite(member):
+            return OTHER_RESTORE
         if self._split and theirs == number and member is not None and member.role == "full":
             return f"{REFUSED}{self._split}"
         if member is None or member.role != "full" or (theirs, hello.generation_id) == (number, id_):
@@ -162,6 +169,19 @@ class RollbackCheck:
         if hello.term:  # otherwise that node has no catalog to supply
             self._abandon_log(node, theirs, hello.generation_id)  # that node dials only its members
         return f"this node has generation {number} of the log, which was abandoned in a forced recovery"
+
+    def _stays_despite(self, rival: Member) -> bool:
+        """Return whether this node is a vault that refuses only `rival`. Of two forced quorums, it refuses both."""
+        is_decided = rival.role == "vault" or (rival.role == "full" and is_restored(self._members.known))
+        return self._info.role == "vault" and is_decided
+
+    def _greet_vaults_again(self, mesh: Mesh) -> None:
+        """Repeat a vault's handshakes with the others after it has followed a recovery, as they may follow a rival."""
+        was, self._greeted_in = self._greeted_in, self._generation
+        if was != self._generation and self._info.role == "vault":
+            for member in self._members.layout.members:
+                if member.role == "vault":
+                    mesh.disconnect(member.node, "the vault has followed a recovery, and connects again")
 
     def _abandon_log(self, peer: NodeId, generation: int, generation_id: bytes) -> None:
         """Make `run` restart this node, so that it rejoins the later generation to which the full node `peer` belongs.
@@ -210,6 +230,7 @@ class RollbackCheck:
         watch = changes.watch(clock, CHECK_INTERVAL_S)
         while True:
             self.read_reports(mesh)
+            self._greet_vaults_again(mesh)
             if self._abandoned is not None:
                 # The new log may come from a node that was rolled back, which must not be refused for that now.
                 self._incarnations = Incarnations({})

@@ -61,7 +61,7 @@ _FULL = _Topic("full", "{node} has free space again")
 _BACKUP = _Topic("backup", "the vault backup is up to date")
 _DRILL = _Topic("drill", "the restore test succeeds again")
 _TOPICS = {
-    **dict.fromkeys(("unreachable", "rejected", "locked", "away_too_long"), _AWAY),
+    **dict.fromkeys(("unreachable", "rejected", "other_restore", "locked", "away_too_long"), _AWAY),
     **dict.fromkeys(("node_full", "nearly_full", "disk_crowded"), _FULL),
     **dict.fromkeys(("vaults_incomplete", "vaults_outdated"), _BACKUP),
     "storage_failed": _Topic("storage", "the storage of {node} works again", is_part_of_health=True),

@@ -8,7 +8,7 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.limits import DIAL_BACKOFF_S_MAX, DOWN_AFTER_S, REPORT_LAG_S
 from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.fullness import is_full
-from dfs_core.model.health import rejected_node, space_reasons
+from dfs_core.model.health import rejected_node, space_reasons, vault_of_other_restore
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.model.replacement_advice import replace_absent
@@ -47,13 +47,16 @@ def absent_members(
         return
     locked = locked_nodes(context, reports)
     rejected = context.peers.rejected()
+    of_other_restore = context.peers.of_other_restore()
     has_leader = isinstance(context, FullContext) and context.consensus.leader is not None
     for member in context.members.layout.members:
         node = member.node
         if node not in silences or node in locked or not member.is_node:
             continue
         replacement = replace_absent([member], add_command) if has_leader else ""  # no node can join without one
-        if node in rejected:
+        if node in of_other_restore:
+            yield vault_of_other_restore(member)
+        elif node in rejected:
             yield rejected_node(member)
         elif is_joining(node) and not member.away_ms:
             yield UNREACHABLE(f"{node.short} is joining, and has not connected yet", START(it="it"), nodes=[node])

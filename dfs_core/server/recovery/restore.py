@@ -522,6 +522,9 @@ async def restore_catalog(
     stored = [await asyncio.to_thread(_open_vault, each, sheet) for each in places.values() if each]
     async with Survivors(sheet) as survivors:
         remains = _Remains(survivors, stored)
+        for place in places.values():
+            if isinstance(place, Path):
+                await asyncio.to_thread(survivors.include_stopped, place)
         if named := [name for name, place in places.items() if place is None]:
             await survivors.connect_with_vaults(named)
             if alive := await _running_cluster(survivors, request):

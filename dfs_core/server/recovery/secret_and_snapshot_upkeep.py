@@ -14,6 +14,7 @@ import asyncio
 import logging
 import ssl
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -55,6 +56,7 @@ from dfs_core.problems.problem import Problem
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.changes import LogChanges
 from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.member_list import is_shut_out
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.restore_point_offer import RestorePointOffers
 from dfs_core.replication.snapshot_pointers import PointerRegistry
@@ -70,8 +72,8 @@ from dfs_core.server.recovery.vault_comparison import VaultComparison
 from dfs_core.store.node_disks import NodeDisks
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.hello import Hello, HelloFields
-from dfs_core.transport.link import connect_tls
-from dfs_core.transport.tls import recovery_context
+from dfs_core.transport.link import Link, connect_tls
+from dfs_core.transport.tls import joiner_context, recovery_context
 
 
 class PointersApi:
@@ -104,6 +106,8 @@ class PointersApi:
     async def _introduce(self, exchange: Exchange, request: Introduce) -> None:
         if self._follows_log:
             raise NotAllowed("the member list was refused: a full node accepts member lists only from its log")
+        if self._members.refuses(request.members):
+            raise Refused("rival", "the member list was refused: this node belongs to another restore")
         if request.members.revision < self._members.revision:
             raise Refused(
                 "stale", f"the member list was refused: this node has a newer one, of revision {self._members.revision}"
@@ -127,6 +131,8 @@ class Introducer:
     A vault accepts connections only from members on its list. If all full nodes on that list were lost or replaced
     while the vault was offline, no member can send it the new list. But a vault also accepts the recovery authority, a
     key pair derived from the cluster secret. A full node therefore connects with that key and sends the list.
+
+    It sends none to a vault that follows a rival of its generation of the log, because one of 0.15.0 would accept it.
     """
 
     def __init__(self, context: FullContext, keyring: Keyring, bootstrap: Sequence[str]) -> None:
@@ -135,6 +141,13 @@ class Introducer:
         self._keyring, self._bootstrap = keyring, tuple(bootstrap)
         self._tls_contexts: dict[int, tuple[NodeId, ssl.SSLContext]] = {}  # by epoch; a vault may be offline for weeks
         self._found_at: dict[str, NodeId] = {}  # who has responded at each address during the current search
+        self.refusing: set[NodeId] = set()  # the vaults that were found to belong to another restore
+        self._has_asked = False
+
+    async def ask_once(self) -> None:
+        """Offer the member list to the disconnected vaults now, unless this node has done so since its start."""
+        if not self._has_asked:
+            await self.step()
 
     async def run(self) -> None:
         """Try to reach disconnected vaults until cancelled. Sleep first, because most connect by themselves."""
@@ -155,6 +168,7 @@ class Introducer:
     async def step(self) -> int:
         """Offer the member list at every address where a disconnected vault may be. Return how many accepted it."""
         vaults = self.unlinked_vaults()
+        self.refusing.intersection_update(vaults)
         if not vaults or not self._keyring.authority[1]:
             self._found_at.clear()
             return 0
@@ -165,6 +179,7 @@ class Introducer:
         connected = self._peers.alive() | {self._context.node}
         addresses += [each for each in self._bootstrap if self._found_at.get(each) not in connected]
         accepted = await asyncio.gather(*(self._introduce(address, vaults) for address in dict.fromkeys(addresses)))
+        self._has_asked = True
         return sum(accepted)
 
     async def _introduce(self, address: str, vaults: Sequence[NodeId]) -> bool:
@@ -181,17 +196,41 @@ class Introducer:
         # A vault knows only the authority from when it was last online, which may be any number of rotations ago.
         for number in sorted(self._keyring.secrets.epochs, reverse=True):
             try:
-                await self._send(address, number, role, Introduce(known, epoch, authority))
+                is_accepted = await self._send(address, number, role, Introduce(known, epoch, authority))
             except DfsError as error:
                 _log.debug("the vault at %s did not accept the new member list: %s", address, error)
                 if reached.isdisjoint(vaults):  # no vault is there, so another key cannot help
-                    break
+                    return False
                 continue
-            _log.info("the vault at %s accepted the new member list", address)
-            return True
+            if is_accepted:
+                _log.info("the vault at %s accepted the new member list", address)
+            return is_accepted
+        for vault in reached.intersection(vaults) if known.generation else ():
+            await self._greet_without_key(address, vault)
         return False
 
-    async def _send(self, address: str, epoch: int, role: Callable[[NodeId], str | None], message: Introduce) -> None:
+    async def _greet_without_key(self, address: str, vault: NodeId) -> None:
+        """Find out which generation a vault follows that accepts no key of this node: a rival may have rotated."""
+        host, port = split_host_port(address)
+        hello = Hello.of(HelloFields(), purpose="join")
+        with suppress(DfsError):
+            link = await connect_tls(
+                host, port, context=joiner_context(), expected=vault, hello=hello, timeout_s=DIAL_TIMEOUT_S
+            )
+            self._note_refusal(link)
+            await link.close("greeted")
+
+    def _note_refusal(self, link: Link) -> bool:
+        """Return whether the vault's handshake shows that it belongs to another restore, and remember that."""
+        assert link.peer is not None
+        is_refused = is_shut_out(self._members.known, by=link.hello)
+        if is_refused and link.peer not in self.refusing:
+            self.refusing.add(link.peer)
+            self._context.changes.notify()
+        return is_refused
+
+    async def _send(self, address: str, epoch: int, role: Callable[[NodeId], str | None], message: Introduce) -> bool:
+        """Send `message` with the key of `epoch`. Returns False instead if the vault belongs to another restore."""
         host, port = split_host_port(address)
         authority, context = await self._credentials(epoch)
         hello = Hello.of(HelloFields(), cluster=self._context.cluster.digest, node=authority.digest, purpose="control")
@@ -205,7 +244,10 @@ class Introducer:
             timeout_s=DIAL_TIMEOUT_S,
         )
         try:
+            if self._note_refusal(link):
+                return False
             await link.call(message, timeout_s=DIAL_TIMEOUT_S)
+            return True
         finally:
             await link.close("introduced")
 
@@ -329,6 +371,11 @@ class RecoveryService:
         own = [self._run(), self._share(), self.rotation.run(), self.abandoned_files.run(), self._receipts.run()]
         own.append(self.vault_comparison.run())
         return [*own, self.introducer.run()] if self._introduces else own
+
+    async def ask_vaults(self) -> None:
+        """Return once this node has tried to reach its disconnected vaults."""
+        if self._introduces:
+            await self.introducer.ask_once()
 
     async def refresh(self) -> None:
         """Reload from the catalog which cluster secrets exist, and whether garbage collection is paused."""

@@ -8,7 +8,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import Self
+
+import msgspec
 
 from dfs_core.crypto.recovery import RecoverySheet, SnapshotPointer, recovery_authority
 from dfs_core.encoding.control_messages import Invite, Invited
@@ -33,8 +36,10 @@ from dfs_core.model.disk_report import DISKS_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.member import split_host_port
 from dfs_core.model.receipt import Receipt
+from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.recovery.arrival_order import Arrival, chained
 from dfs_core.server.recovery.vault_sources import MissingDisk
+from dfs_core.store.node_state import saved_document
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.mesh import fetch_bytes
@@ -100,6 +105,7 @@ class Survivors:
     def __init__(self, sheet: RecoverySheet) -> None:
         self._sheet = sheet
         self.found: list[Survivor] = []
+        self._of_stopped: list[MembersKnown] = []
         self.silent: dict[str, str] = {}  # the reason, for each address that did not respond
         self.unanswered: set[NodeId] = set()  # the nodes that failed to report which chunks they have
         self._reached_any = False  # whether a TLS handshake succeeded, after which a node can refuse the sheet
@@ -217,18 +223,30 @@ class Survivors:
         """The vaults on the newest member list that store chunks."""
         return [each for each in self.members if each.role == "vault" and each.state != "removed" and each.capacity]
 
+    def include_stopped(self, data_dir: Path) -> None:
+        """Count the member list of a stopped vault for `revision` and `generation`. Does blocking I/O.
+
+        The vault may have accepted an earlier restore that none of its snapshots shows, and would refuse a rival of it.
+        """
+        with suppress(msgspec.DecodeError):
+            saved = saved_document(data_dir, MEMBERS_NAME) or b""
+            self._of_stopped.append(msgspec.msgpack.decode(saved, type=MembersKnown))
+
+    def _member_lists(self) -> list[MembersKnown]:
+        return [*(each.known for each in self.found), *self._of_stopped]
+
     @property
     def revision(self) -> int:
         """The highest member list revision that the nodes report.
 
         The restored cluster must continue above this revision, so implausibly high values are ignored as forged.
         """
-        return max((known for each in self.found if (known := each.known.revision) < _REVISION_MAX), default=0)
+        return max((each.revision for each in self._member_lists() if each.revision < _REVISION_MAX), default=0)
 
     @property
     def generation(self) -> int:
         """The latest log generation that the nodes report. Implausibly high values are ignored as forged."""
-        known = [each.known.generation for each in self.found] + [pointer.generation for pointer in self.pointers()]
+        known = [each.generation for each in self._member_lists()] + [pointer.generation for pointer in self.pointers()]
         return max((number for number in known if number < GENERATIONS_MAX), default=0)
 
     @property

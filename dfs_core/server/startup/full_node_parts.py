@@ -82,6 +82,7 @@ from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.lost_revocations import repeat_lost_revocations
 from dfs_core.server.recovery.member_sources import MemberChunks
 from dfs_core.server.recovery.restore_drill import DrillWorker
+from dfs_core.server.recovery.rival_restores import RivalRestores
 from dfs_core.server.recovery.secret_and_snapshot_upkeep import RecoveryService
 from dfs_core.server.recovery.vault_comparison import VaultComparison
 from dfs_core.server.space.copy_space import CopySpace
@@ -129,6 +130,7 @@ class _SharedParts:
     alerts: Alerts | None  # None in a simulation
     dismissals: Dismissals
     follow_up: FollowUp
+    rivals: RivalRestores
     expected_backups: ExpectedBackups
     folders: RememberedFolders
     moves: RecordedMoves
@@ -210,6 +212,7 @@ class FullParts(_FileParts, _UpkeepParts, _SharedParts, _SpaceParts, _MemberPart
             self.follow_disks(),
             self.leader_transfer.run(),
             self.records.run(),
+            self.rivals.run(),
             self.shared_address.run(),
             *(self.alerts.tasks() if self.alerts else []),
             *self.recovery.tasks(),
@@ -275,7 +278,7 @@ def build_full_parts(
     upkeep = _build_upkeep_parts(replica, local, chunk_service, files, gc, pointers, records, send_report, environment)
     later_upkeep.set(upkeep)
     shared = _build_shared_parts(replica, local, files, upkeep.recovery, records, problems, environment)
-    space = _build_space_parts(replica, local, chunk_service.chunks, files, gc, shared.records)
+    space = _build_space_parts(replica, local, chunk_service.chunks, files, gc, shared)
     later_space.set(space)
     members = _build_member_parts(replica, local, files, upkeep.audit, announcer)
     built = vars(files) | vars(upkeep) | vars(shared) | vars(space) | vars(members)
@@ -440,6 +443,7 @@ def _build_shared_parts(
         alerts=alerts,
         dismissals=Dismissals(records, follow_up),
         follow_up=follow_up,
+        rivals=RivalRestores(context, records, recovery.introducer.refusing, recovery.ask_vaults),
         expected_backups=ExpectedBackups(context, records),
         folders=RememberedFolders(context, records, info.names),
         moves=RecordedMoves(context, info),
@@ -457,7 +461,7 @@ def _build_shared_parts(
 
 
 def _build_space_parts(
-    replica: LogReplica, local: LocalState, chunks: ChunkManager, files: _FileParts, gc: GcService, records: RecordStore
+    replica: LogReplica, local: LocalState, chunks: ChunkManager, files: _FileParts, gc: GcService, shared: _SharedParts
 ) -> _SpaceParts:
     context, reader, writer, reports = replica.context, files.reader, files.writer, local.info.all_reports
     reservations = SpaceReservations(
@@ -474,7 +478,7 @@ def _build_space_parts(
     quota_ceilings = QuotaCeilings(context, quotas, local.state)
     quota_history = QuotaHistory(context, reader, quotas, reports, reservations.reserved_bytes)
     quota_check = QuotaCheck(context, quotas, quota_ceilings.of, quota_history)
-    refused_uploads = RefusedUploads(context, reader, records, quotas)
+    refused_uploads = RefusedUploads(context, reader, shared.records, quotas)
     copy_space = CopySpace(context.catalog, chunks, reports, reservations.wait_for_space)
     added_copies = AddedCopies(writer, copy_space.check_file)
     return _SpaceParts(
@@ -495,6 +499,7 @@ def _build_space_parts(
             quotas=quota_check,
             recording_refusal=refused_uploads.recording,
             object_lock=object_lock,
+            check_restore=shared.rivals.check_new_files,
         ),
         copy_space=copy_space,
         copier=FileCopier(reader=reader, writer=writer, added_copies=added_copies, admit=replica.admission.admit),

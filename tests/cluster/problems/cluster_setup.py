@@ -83,9 +83,9 @@ async def node_on_old_disk_image(world, monkeypatch):
     return await start_again(world, node)
 
 
-async def rejoin(world, node):
+async def rejoin(world, node, role="full"):
     """Let a stopped node rejoin with a new identity, and return the new member."""
-    await succeed(world, "recovery", "rejoin", await world.node.invite("full", 600), "--yes", node=node)
+    await succeed(world, "recovery", "rejoin", await world.node.invite(role, 600), "--yes", node=node)
     return await world.start(world.folders[node.node_id])
 
 
@@ -109,11 +109,16 @@ async def lose_voter_and_force(world):
     return lost
 
 
+async def restore_as(world, name, source):
+    """Restore a node into the data directory `name`, and do not start it."""
+    options = "--from", source, "--listen", "127.0.0.1:0"
+    await succeed(world, "recovery", "restore", world.founded.recovery_sheet, *options, folder=name)
+
+
 async def restore_from(world, vault):
     """Lose the only full node, and make a restored one the world's first node."""
     await world.stop(world.node)
-    options = "--from", vault.ready_line["listen"], "--listen", "127.0.0.1:0"
-    await succeed(world, "recovery", "restore", world.founded.recovery_sheet, *options, folder="restored")
+    await restore_as(world, "restored", vault.ready_line["listen"])
     world.node = await world.start("restored")
     world.client = await world.client_of(world.node)
 

@@ -129,7 +129,10 @@ def test_a_changed_report_is_sent_within_a_second_and_an_equal_one_rarely():
     everybody = (ME, OTHER, VAULT)
     members = known_members(1, 3, [Member(node, b"", "full", "", 1 << 40, "joined", (), 0) for node in everybody])
     peers = SimpleNamespace(
-        alive=lambda: frozenset(up), rejected=frozenset, notify=lambda node, _, within_s: told.append(node)
+        alive=lambda: frozenset(up),
+        rejected=frozenset,
+        of_other_restore=frozenset,
+        notify=lambda node, _, within_s: told.append(node),
     )
     audit = SimpleNamespace(
         totals=lambda: totals, counted_nodes=lambda: everybody, why_surplus_waits=lambda _: "", basis=CountBasis()
@@ -163,7 +166,7 @@ def test_a_changed_report_is_sent_within_a_second_and_an_equal_one_rarely():
 def test_repair_has_a_remaining_time_only_if_the_missing_copies_fit(full, free, has_rate, has_time):
     clock, everybody = ManualClock(now=1000.0), (ME, OTHER, VAULT)
     members = known_members(1, 3, [Member(node, b"", "full", "", 1 << 40, "joined", (), 0) for node in everybody])
-    peers = SimpleNamespace(alive=frozenset, rejected=frozenset)
+    peers = SimpleNamespace(alive=frozenset, rejected=frozenset, of_other_restore=frozenset)
     board = HealthBoard(context(clock=clock, members=known_members(1, 3, []), peers=NO_PEERS))
     here = context(node=ME, members=MemberList(members), peers=peers, clock=clock, consensus=SimpleNamespace(term=3))
     sharer = HealthSharer(here, board, without_space=lambda: full, has_room=lambda _, size: size <= free)

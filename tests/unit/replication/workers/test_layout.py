@@ -223,6 +223,9 @@ class LevelBench:
     def alive(self):
         return frozenset(self.reports)
 
+    def of_other_restore(self):
+        return frozenset()
+
     def level(self):
         return self.level_now
 
