@@ -15,10 +15,17 @@ import aiohttp
 from tests.support.programs import found
 from tests.support.waiting import DEADLINE_S
 
+# Each costs CPU time at every start or navigation. Chromium ignores the names that it does not know.
+UNUSED_FEATURES = (
+    "InitialWebUI", "WebUIReloadButton", "WebUIOmniboxPopup", "WebUIOmniboxAimPopup",  # the toolbar as web pages
+    "BackForwardCache", "ProactivelySwapBrowsingInstance", "SpareRendererForSitePerProcess",
+    "MediaRouter", "OptimizationHints", "Translate",
+)  # fmt: skip
 FLAGS = (
     "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run",
     "--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-extensions",
-    "--disable-quic", "--window-size=1280,800", "--remote-debugging-port=0",
+    "--disable-quic", "--window-size=1280,800", "--remote-debugging-port=0", "--no-startup-window",
+    f"--disable-features={','.join(UNUSED_FEATURES)}",
 )  # fmt: skip
 
 
