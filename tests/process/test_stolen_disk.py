@@ -197,12 +197,6 @@ def mounted(image: Path):
         subprocess.run(["umount", "--lazy", disk], check=True)
 
 
-async def test_every_file_of_a_node_that_joined_with_autolock_is_encrypted_or_harmless(make_cluster, tmp_path):
-    (tmp_path / "disk").mkdir()
-    async with busy_node(tmp_path, tmp_path / "disk", make_cluster, has_autolock=True) as victim:
-        victim.check_files()
-
-
 async def test_turning_autolock_on_and_off_converts_every_kind_of_file(make_cluster, tmp_path):
     (tmp_path / "disk").mkdir()
     async with busy_node(tmp_path, tmp_path / "disk", make_cluster, has_autolock=False) as victim:
@@ -221,7 +215,8 @@ async def test_turning_autolock_on_and_off_converts_every_kind_of_file(make_clus
 async def test_the_raw_image_of_a_disk_reveals_marks_only_without_autolock(make_cluster, tmp_path, has_autolock):
     with mounted(tmp_path / "image") as disk:
         async with busy_node(tmp_path, disk, make_cluster, has_autolock=has_autolock) as victim:
-            pass
+            if has_autolock:
+                victim.check_files()
     marks = victim.marks_in(tmp_path / "image")
     if has_autolock:
         assert not marks

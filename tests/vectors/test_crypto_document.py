@@ -13,10 +13,7 @@ TEXT = " ".join((ROOT / "docs/internals/crypto.md").read_text().split())
 
 CHECKED = {  # section of the document → the tests of what it states
     "The recovery sheet": ("test_the_authority_of_the_latest_epoch_counts_and_that_of_the_own_catalog_most",),
-    "Autolock": (
-        "test_every_file_of_a_node_that_joined_with_autolock_is_encrypted_or_harmless",
-        "test_the_raw_image_of_a_disk_reveals_marks_only_without_autolock",
-    ),
+    "Autolock": ("test_the_raw_image_of_a_disk_reveals_marks_only_without_autolock",),
     "Equal chunks": ("test_equal_chunks_seal_equally_inside_one_cluster_and_epoch_and_nowhere_else",),
     "Sizes": (
         "test_there_are_at_most_193_padded_sizes",
