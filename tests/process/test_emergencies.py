@@ -8,7 +8,7 @@ import pytest
 from tests.support.emergencies import FOLLOWED, PROCEDURES
 
 NO_PROCEDURES = ("What happened?", "What happened", "Disasters", "What cannot be saved")
-NO_PROCEDURES += ("Rare recoveries", "Special cases of `force-quorum`")
+NO_PROCEDURES += ("Rare recoveries", "Files that only a vault lists", "Special cases of `force-quorum`")
 
 
 @pytest.mark.smoke
