@@ -179,6 +179,7 @@ async def test_work_on_different_branches_is_no_conflict(run):
     )
 
 
+@pytest.mark.pairwise
 @pytest.mark.parametrize(("up", "down"), PAIRS)
 @pytest.mark.parametrize(("command", "age", "files"), HOUSEKEEPING)
 async def test_housekeeping_is_silent_and_is_not_undone(
