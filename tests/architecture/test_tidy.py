@@ -145,6 +145,7 @@ MAY_USE_PRIVATE_NAMES = {
     "tests/emergencies/test_interrupted_force.py": "it cuts force-quorum off between two steps",
     "tests/tui/transfers/test_drop_handler.py": "it delays the clock of a timer of Textual",
     "tests/simulation/recovery_ablations.py": "it disables the rules of recovery",
+    "tests/support/shim.py": "it imports `_signal` of the standard library, not the name in dfs",
     "tests/sync_model/computer.py": "it gives each computer its own mount table",
     "tests/unit/catalog/test_damage.py": "it disables safeguards of the databases",
     "tests/unit/crypto/test_seal.py": "it removes the associated data from a seal",
