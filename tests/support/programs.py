@@ -65,7 +65,7 @@ PROGRAMS = {  # what a test may need: how to get it
     "tmpfs": "a writable /dev/shm",
     "linux": "they use inotify, /proc, systemd or GNU programs",
 }
-_COMMON_WORDS = {"history", "root"}  # a fixture or parameter with such a name means something else
+_COMMON_WORDS = {"history", "make", "root"}  # a fixture or parameter with such a name means something else
 MISSING = "missing: "
 _SYSTEM = f"{os.defpath}:/usr/sbin:/sbin"  # servers are installed in sbin, which a user's PATH may lack
 _FIRST_RELEASE = "c49915cb2f4a93cd9a064b662b6861593df71c37"
