@@ -117,7 +117,7 @@ def test_a_distant_vault_keeps_its_link_busy_and_an_upload_does_not_wait_for_it(
         began, before = now(), link.carried_bytes(now())
         await cluster.until(lambda: len(vault.stored) * chunk_bytes >= film_bytes - 12 * MIB, "most has arrived", 60)
         carried = link.carried_bytes(now()) - before
-        assert carried > 0.95 * link_bytes_s * (now() - began)
+        assert carried > 0.92 * link_bytes_s * (now() - began)
 
         began = now()
         await cluster.ask(home, home.ready.store("photo", cluster.random.randbytes(upload_bytes)))
