@@ -105,10 +105,12 @@ local up
 def fields(cluster: LocalCluster, folder: Path) -> dict[str, Any]:
     """Return the type of each output field, by command line. `folder` is the commands' working directory."""
     (folder / "file").write_bytes(b"content" * 1000)
-    (invited,) = _printed(cluster, folder, "invite", "--role", "operator", "--json")
-    values = {"node": cluster.node("n3").node_id[:12], "line": invited["line"]}
+    values = {"node": cluster.node("n3").node_id[:12]}
     found = {}
     for line in RUNS.strip().splitlines():
+        if "{line}" in line:  # only now, because `rotate` ends earlier invitations
+            (invited,) = _printed(cluster, folder, "invite", "--role", "operator", "--json")
+            values["line"] = invited["line"]
         as_json = () if line.startswith("rm ") else ("--json",)
         found[line] = _shape(_printed(cluster, folder, *line.format(**values).split(), *as_json))
     return {line: shape for line, shape in found.items() if shape != [{}]}
