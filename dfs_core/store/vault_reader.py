@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -95,6 +95,11 @@ def open_vault_reader(location: str | Path) -> VaultReader:
     return DirectoryVaultReader(Path(location))
 
 
+def _by_wall_time(scanned: Iterable[SnapshotRoot | None]) -> list[SnapshotRoot]:
+    """Return the roots of a scan, newest first. Their ages are all 0 if this machine's clock is behind."""
+    return sorted(filter(None, scanned), key=lambda root: -root.wall_s)
+
+
 class DirectoryVaultReader:
     """The `VaultReader` for a vault's data directory with all its disks, or for a single one of these."""
 
@@ -142,7 +147,7 @@ class DirectoryVaultReader:
         roots = self._recorded(read_roots)
         if not roots or ArrivalFiles(self._data_dir).are_unfinished:
             known = {root.address for root in roots}
-            roots += [root for root in self.scan_for_roots() if root and root.address not in known]
+            roots += [root for root in _by_wall_time(self.scan_for_roots()) if root.address not in known]
         return sorted(roots, key=lambda root: root.age_s)
 
     def restore_points(self) -> list[Receipt]:
@@ -214,7 +219,7 @@ class BucketVaultReader:
             ]
 
     def arrivals(self) -> list[SnapshotRoot]:
-        return sorted(filter(None, self.scan_for_roots()), key=lambda root: root.age_s)
+        return _by_wall_time(self.scan_for_roots())
 
     def restore_points(self) -> list[Receipt]:
         try:

@@ -1,5 +1,6 @@
 """Which of a vault's snapshots is the newest, whatever its wall clock shows."""
 
+import os
 import shutil
 import time
 from contextlib import closing
@@ -58,6 +59,19 @@ def test_number_and_date_reorder_the_snapshots_of_a_new_vault_unless_the_date_is
     for at, root in enumerate((second, first, forged, last)):
         arrive(vault.folder, root, BEGAN_S + 10 + at + year * YEAR_S)
     assert file_counts(run, vault) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("is_bucket", [False, True])
+def test_scanned_roots_keep_their_order_on_a_machine_whose_clock_is_behind(run, tmp_path, is_bucket):
+    vault = Vault(tmp_path)
+    for at in range(5):
+        real_s = BEGAN_S + YEAR_S + at
+        root = take(vault, 9 - at, real_s)
+        os.utime(next(vault.folder.glob(f"chunks/*/{root}")), (real_s, real_s))
+    if is_bucket:
+        (vault.folder / "dfs-owner.json").write_text('{"format": 1, "node": "vault"}')
+        vault.arguments = (*vault.arguments[:-1], f"file://{vault.folder}")
+    assert file_counts(run, vault) == [1, 2, 3, 4, 5]
 
 
 def test_the_clocks_of_two_vaults_are_not_compared(run, tmp_path):
