@@ -70,6 +70,7 @@ class VaultSnapshot:
     taken_at: int = 0  # log index
     is_restore_point: bool = False  # the vaults have issued receipts for it, and keep it without a time limit
     is_dated: bool = True  # otherwise its own time is missing or impossible, and `taken_ms` is that of its arrival
+    claimed_ms: int = 0  # its own time, even if that is impossible
     arrived_by_ms: int = 0  # the latest time at which it can have arrived, by the vault's running time; 0 if unknown
 
     def had_arrived(self, at_ms: int) -> bool:
@@ -459,10 +460,10 @@ class VaultSnapshots:
 
 
 def _snapshot_of(arrival: Arrival, number: int, epoch: int, content: Root, now_ms: int) -> VaultSnapshot:
-    """Describe a snapshot. Its own time is impossible if the vault has run for longer since the snapshot arrived."""
+    """Describe a snapshot. Its own time is impossible if that is after its arrival by this clock and the vault's."""
     since_ms = arrival.arrived_ms or content.taken_ms
     arrived_by_ms = now_ms - int(min(arrival.age_s * 1000, now_ms) if arrival.age_s > 0 else 0)
-    is_dated = 0 < content.taken_ms <= arrived_by_ms + CLOCK_SKEW_MS
+    is_dated = 0 < content.taken_ms <= max(arrived_by_ms, arrival.arrived_ms) + CLOCK_SKEW_MS
     taken_ms = content.taken_ms if is_dated else since_ms
     return VaultSnapshot(
         arrival.root,
@@ -473,6 +474,7 @@ def _snapshot_of(arrival: Arrival, number: int, epoch: int, content: Root, now_m
         taken_ms,
         taken_at=content.taken_at,
         is_dated=is_dated,
+        claimed_ms=content.taken_ms,
         arrived_by_ms=arrived_by_ms,
     )
 
@@ -493,8 +495,8 @@ def _with_unique_times(states: Iterable[VaultSnapshot]) -> dict[VaultSnapshot, V
 def _in_order_taken(arrived: Iterable[VaultSnapshot]) -> list[VaultSnapshot]:
     """Sort snapshots that are in order of arrival, oldest state first. A new vault receives old snapshots in any order.
 
-    A snapshot moves ahead of another only if its number and its own time agree on that. Neither a wrong clock nor a
-    number that was forged or used twice can therefore make a newer snapshot look old.
+    A snapshot moves ahead of another only if its number, log index and own time agree on that. Neither a wrong clock
+    nor a number that was forged or used twice can therefore make a newer snapshot look old.
     """
     ordered: list[VaultSnapshot] = []
     for state in arrived:
@@ -506,9 +508,11 @@ def _in_order_taken(arrived: Iterable[VaultSnapshot]) -> list[VaultSnapshot]:
 
 
 def _was_taken_before(state: VaultSnapshot, other: VaultSnapshot) -> bool:
-    if state.taken_ms > other.taken_ms:
-        return False
-    return bool(other.source) or (state.is_dated and other.is_dated and state.number < other.number)
+    if other.source:
+        return state.taken_ms <= other.taken_ms
+    # Two impossible times may come from the same wrong clock. Against a possible one, only the arrival counts.
+    is_earlier = state.taken_ms <= other.taken_ms if state.is_dated else 0 < state.claimed_ms <= other.claimed_ms
+    return is_earlier and state.number < other.number and state.taken_at <= other.taken_at
 
 
 def _selection(states: Sequence[VaultSnapshot]) -> list[VaultSnapshot]:

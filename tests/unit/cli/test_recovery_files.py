@@ -115,7 +115,7 @@ class Vault:
         refs = self.chunks_of(data, at_s)
         page = (b"".join(ref.address for ref in refs), encode_page(Page(1, tuple(refs))))
         fields = {"size": len(data), "hash": blake3(data).digest(), "epoch": 1, "pages": [page], "taken_ms": 1} | lies
-        root = Root(format=1, taken_at=self.index, term=1, chunk_bytes=CHUNK, **fields)
+        root = Root(format=1, term=1, chunk_bytes=CHUNK, **{"taken_at": self.index} | fields)
         secrets, cluster = self.sheet.secrets, self.sheet.cluster
         self.put(
             seal_root(msgspec.msgpack.encode(root), secrets=secrets, epoch=1, cluster=cluster, number=self.number), at_s

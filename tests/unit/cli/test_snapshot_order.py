@@ -19,12 +19,12 @@ YEAR_S = 365 * 86_400
 BEGAN_S = int(time.time()) - 86_400
 
 
-def take(vault: Vault, number: int, taken_s: float) -> Address:
+def take(vault: Vault, number: int, taken_s: float, **lies) -> Address:
     """Store one more file and a snapshot, whose arrival is not recorded yet. Return its root."""
     before = {*vault.folder.glob("chunks/*/*")}
     vault.store({f"{vault.index}": b"x"})
     vault.number = number - 1
-    vault.snapshot(0, taken_ms=int(1000 * taken_s))
+    vault.snapshot(0, taken_ms=int(1000 * taken_s), **lies)
     (root,) = (path for path in {*vault.folder.glob("chunks/*/*")} - before if path.read_bytes()[:5] == ROOT_MARKER)
     return Address.parse(root.name)
 
@@ -59,6 +59,24 @@ def test_number_and_date_reorder_the_snapshots_of_a_new_vault_unless_the_date_is
     for at, root in enumerate((second, first, forged, last)):
         arrive(vault.folder, root, BEGAN_S + 10 + at + year * YEAR_S)
     assert file_counts(run, vault) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("days", [2, 365], ids=["some seem to be in the future", "all do"])
+@pytest.mark.parametrize("is_vault_ahead", [True, False], ids=["this clock is behind", "the cluster's is ahead"])
+def test_the_snapshots_of_a_new_vault_are_reordered_whichever_clock_is_wrong(run, tmp_path, is_vault_ahead, days):
+    vault, newest_s = Vault(tmp_path), BEGAN_S + days * 86_400
+    roots = [take(vault, 1 + at, newest_s - (2 - at) * 3 * 86_400) for at in range(3)]
+    for at, root in enumerate(reversed(roots)):
+        arrive(vault.folder, root, (newest_s if is_vault_ahead else BEGAN_S) + at)
+    assert file_counts(run, vault) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("years", [0, 1], ids=["", "this clock is behind"])
+def test_a_snapshot_with_a_forged_number_log_index_and_date_does_not_pass_a_later_one(run, tmp_path, years):
+    vault, real_s = Vault(tmp_path), BEGAN_S + years * YEAR_S
+    arrive(vault.folder, take(vault, 400, real_s + YEAR_S, taken_at=10**6), real_s)
+    arrive(vault.folder, take(vault, 2, real_s + 60), real_s + 60)
+    assert file_counts(run, vault) == [1, 2]
 
 
 @pytest.mark.parametrize("is_bucket", [False, True])
