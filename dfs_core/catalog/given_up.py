@@ -12,7 +12,7 @@ from contextlib import closing
 from itertools import count
 from pathlib import Path
 
-from dfs_core.catalog.query import VERSION_MAX, CatalogReader
+from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.snapshot import snapshot_info, write_snapshot
 from dfs_core.catalog.untrusted_snapshot import LostKey, lost_keys
 from dfs_core.db.connection import fsync_directory
@@ -52,8 +52,8 @@ def files_only_in(old: Path, new: Path) -> set[str]:
 
 def _lost_between(old: Path, new: Path) -> list[VersionsLost]:
     with closing(CatalogReader(old)) as before, closing(CatalogReader(new)) as after:
-        known = {VERSION_MAX, *(each.last for each in before.counts().lost)}
-        return [each for each in after.counts().lost if each.last not in known]
+        known = {each.last for each in before.version_gaps()}
+        return [each for each in after.version_gaps() if each.last not in known]
 
 
 def is_ahead(old: Path, new: Path) -> bool:

@@ -14,13 +14,14 @@ from msgspec.structs import replace
 
 from dfs_core.catalog.apply_context import ApplyContext, Outcomes
 from dfs_core.catalog.apply_files import commit, end_version_of_key
-from dfs_core.catalog.schema import LOST_BEFORE, VERSION, References, Rows, open_catalog_for_writing
+from dfs_core.catalog.schema import DROPPED_BEFORE, LOST_BEFORE, VERSION, References, Rows, open_catalog_for_writing
 from dfs_core.db.connection import transaction, translate_errors
 from dfs_core.encoding.commands import Commit
 
 LOST_RANGES_MAX = (
     100  # every status lists them; a sync looks further versions up, and keeps its file as a conflict copy
 )
+RANGES_MAX = 1000  # all counters are read often, so the last range also covers the versions between any further ones
 
 
 def drop_missing_versions(
@@ -44,8 +45,8 @@ def drop_missing_versions(
             version = rows.get(VERSION, key, number)
             assert version is not None, "internal error: a missing version is not in the catalog"
             end_version_of_key(context, version)
-        for first, last in () if is_chosen else _ranges(number for _, number in missing)[:LOST_RANGES_MAX]:
-            rows.set_counter(f"{LOST_BEFORE}{last + 1}", first)
+        for at, (first, last) in enumerate([] if is_chosen else _ranges(number for _, number in missing)):
+            rows.set_counter(f"{LOST_BEFORE if at < LOST_RANGES_MAX else DROPPED_BEFORE}{last + 1}", first)
         context.references.flush()
         rows.finish(rows.applied_index, rows.applied_term)
 
@@ -54,7 +55,7 @@ def _ranges(numbers: Iterable[int]) -> list[list[int]]:
     """Return the first and the last number of each run of consecutive `numbers`, in ascending order."""
     found: list[list[int]] = []
     for number in sorted(numbers):
-        if found and found[-1][1] == number - 1:
+        if found and (found[-1][1] == number - 1 or len(found) == RANGES_MAX):
             found[-1][1] = number
         else:
             found.append([number, number])

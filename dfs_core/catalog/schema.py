@@ -288,6 +288,8 @@ SELECT_WITH_HEAD = (
 # excluding N. An earlier generation of the log assigned those numbers, and they were either lost with it or discarded
 # when the owner chose to restore an older snapshot.
 LOST_BEFORE, GIVEN_UP_BEFORE = "lost before ", "given up before "
+# The same for further gaps that a restore has left. Only comparisons of catalogs read these; clients are not told.
+DROPPED_BEFORE = "dropped before "
 # The counter with the highest snapshot number that need not follow the previous one. Only `SkipNumbers` sets it.
 SNAPSHOT_SKIP_LIMIT = "snapshot skip limit"
 

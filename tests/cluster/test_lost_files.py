@@ -11,6 +11,7 @@ from random import Random
 import click
 import pytest
 
+from dfs_core.catalog import missing_versions
 from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.model.ids import Address
 from dfs_core.server.recovery import missing_files_api
@@ -207,6 +208,14 @@ def now() -> str:
     return f"{datetime.fromtimestamp(time.time()):%Y-%m-%d %H:%M:%S}"
 
 
+async def restore(world: World, vault, *options: str) -> None:
+    places = "--from", vault.ready_line["listen"], "--listen", "127.0.0.1:0"
+    await succeed(world, "recovery", "restore", "sheet.txt", *places, *options, folder="restored")
+    world.node = await world.start("restored")
+    world.client = await world.client_of(world.node)
+    await advance(5)
+
+
 @pytest.mark.parametrize("is_chosen", [False, True], ids=["", "unless --at has given them up"])
 async def test_a_restore_names_the_newer_files_of_a_vault_that_was_off(world, is_chosen):
     first, second = await with_vault(world), await with_vault(world)
@@ -218,15 +227,34 @@ async def test_a_restore_names_the_newer_files_of_a_vault_that_was_off(world, is
     await advance(5)
     await world.stop(second)
     await world.stop(world.node)
-    first = await world.start(world.folders[first.node_id])
-    options = ["--from", first.ready_line["listen"], "--listen", "127.0.0.1:0", *["--at", now()] * is_chosen]
-    await succeed(world, "recovery", "restore", "sheet.txt", *options, folder="restored")
-    world.node = await world.start("restored")
-    world.client = await world.client_of(world.node)
-    await advance(5)
+    await restore(world, await world.start(world.folders[first.node_id]), *["--at", now()] * is_chosen)
     await world.client.take_snapshot()  # the very newest is now its own
     await start_again(world, second)
     assert await missing(world) == ({} if is_chosen else {"newer": "recoverable"})
+
+
+async def test_all_files_that_a_restore_has_dropped_are_counted_when_a_vault_returns_with_them(world, monkeypatch):
+    monkeypatch.setattr(missing_versions, "LOST_RANGES_MAX", 1)
+    monkeypatch.setattr(missing_versions, "RANGES_MAX", 3)
+    partial, whole = await with_vault(world), await with_vault(world)
+    await snapshot(world)
+    world.pause()
+    await store(world, *"abcdefgh")
+    await advance(3)
+    for key in "aceg":
+        for address in chunks_of(world, key):
+            del world.chunks[partial.node_id].chunks[address]
+    await world.client.take_snapshot()
+    await advance(5)
+    await world.stop(whole)
+    await world.stop(world.node)
+    await restore(world, partial)
+    assert [each.key for each in (await world.client.page_keys()).entries] == [*"bdfh", "old"]
+    assert await kinds(world) == set(), "the restore has named them itself"
+    await world.client.remove("d", purge=True)
+    await start_again(world, whole)
+    await advance(3)
+    assert await missing(world) == dict.fromkeys("aceg", "recoverable")
 
 
 @pytest.mark.parametrize("years", [0, -1, 1])

@@ -115,7 +115,7 @@ class LostFileList:
 
     def _mark_named_by_restore(self, files: Iterable[LostFile]) -> None:
         """Mark the incomplete versions that a restore has dropped from its snapshot, since it has named them itself."""
-        lost = self._reader.catalog.counts().lost
+        lost = self._reader.catalog.version_gaps()
         ranges = [each for each in lost if each.last - each.first < VERSIONS_SKIPPED_MIN // 2]  # no recovery's gap
         for file in files:
             if any(each.first <= file.number <= each.last for each in ranges):
