@@ -134,6 +134,8 @@ async def test_the_files_that_only_a_vault_lists_are_named_and_the_remedy_ends_t
     assert back == {key: content(key) for key in ("edited", "wedding")}
     await store(world, *back)
     assert await kinds(world) == {"files_incomplete"}
+    code, output = await world.run("recovery", "lift", given="no terminal")
+    assert code == 2 and "has lost 2 files" in output, output
     await succeed(world, "recovery", "lift")
     await restart(world)
     assert await kinds(world) == set()

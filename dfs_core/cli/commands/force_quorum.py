@@ -21,6 +21,7 @@ from dfs_core.cli.terminal import confirm_with_yes, confirmed, out, printable, s
 from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.errors import PeerTooOld
 from dfs_core.model.member import require_permission
+from dfs_core.problems.cluster_kinds import FILES_INCOMPLETE
 from dfs_core.problems.follow_up_kinds import BEFORE_LIFT
 from dfs_core.problems.kinds import kind_of
 from dfs_core.util.format import counted, short_id
@@ -176,7 +177,8 @@ async def _lost_file_warnings(client: Client) -> list[str]:
     """Return a warning for each node or vault whose old catalog lists files that the cluster has lost."""
     status = await client.status()
     labels = {peer.node: label_of(peer) for peer in status.peers}
-    return [
+    incomplete = (each for each in problems_of(status) if kind_of(each) == FILES_INCOMPLETE)
+    return [f"{each.summary}. This makes the remaining parts deletable" for each in incomplete] + [
         f"{labels.get(node, short_id(node))} knows {counted(files, 'file')} that the cluster has lost. This"
         " makes their chunks deletable: 'dfs-core status' shows how to get them back"
         for node, files in status.abandoned_files.items()

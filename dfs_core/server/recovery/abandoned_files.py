@@ -106,6 +106,10 @@ class AbandonedFiles:
         """Return the number of files that the cluster has lost, but that this node's old catalogs list."""
         return sum(self._counts.values())
 
+    def count_with_incomplete(self) -> int:
+        """Return the number for this node's report, which is all that makes an older node pause garbage collection."""
+        return self.count() + self.alarm.of_node(self._context.node).gone.count
+
     def findings(self) -> dict[NodeId, Findings]:
         """Return what each full node, including this one, has found."""
         return self.alarm.by_node(self.count())
@@ -231,7 +235,7 @@ class AbandonedFiles:
         known: dict[str, list[str]] = {}
         for name, keys in counted.items():
             known.setdefault(vault_of(Path(name)) or node.short, []).extend(keys)
-        before, shared = self.count(), self.alarm.of_node(node)
+        before, shared = self.count_with_incomplete(), self.alarm.of_node(node)
         counts = self._counts | {name: len(counted.get(name, ())) for name in self._read}
         files = {source: Files.of(sorted(keys)) for source, keys in known.items()}
         if unread := sum(counts.values()) - sum(map(len, known.values())):  # counted before their catalog was damaged
@@ -244,7 +248,7 @@ class AbandonedFiles:
                 await self.alarm.share(Findings(files, Files.of(gone), settled, is_open, progress.lifts))
         finally:  # garbage collection must pause even if the disk is full
             self._counts = counts
-        if self.count() > before:  # until older nodes have the count, they collect garbage
+        if self.count_with_incomplete() > before:  # until older nodes have the count, they collect garbage
             _log.error("%s", self.gc_pause_reason)
             for peer in sorted(self._context.peers.alive()):
                 await self._send_report(peer)

@@ -69,7 +69,7 @@ class FullNodeFacts:
             left_over=full.aborted_uploads.left_over_bytes(),
             left_over_on=full.aborted_uploads.left_over_on(),
             digests=full.catalog_digests(),
-            abandoned_files=full.recovery.abandoned_files.count(),
+            abandoned_files=full.recovery.abandoned_files.count_with_incomplete(),
             moving=full.moves.running_here(),
             alerts=full.alerts.checksum if full.alerts else "",
             choices=full.records.choices_checksum,
