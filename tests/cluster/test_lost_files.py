@@ -13,6 +13,8 @@ import pytest
 
 from dfs_core.catalog import missing_versions
 from dfs_core.client.texts.problem_list import problems_of
+from dfs_core.encoding.peer_messages import AskChunks
+from dfs_core.errors import PeerUnreachable
 from dfs_core.model.ids import Address
 from dfs_core.server.recovery import missing_files_api
 from dfs_core.store.deletion_hold_index import DeletionHoldIndex
@@ -190,6 +192,31 @@ async def test_a_silent_vault_blocks_nothing_and_is_compared_when_it_answers(wor
     await start_again(world, vault)
     await restart(world)
     assert await kinds(world) == set() and not world.node.full.recovery.gc_pause_reason
+
+
+async def test_a_peer_that_does_not_say_which_chunks_it_has_cannot_keep_files_from_pausing_deletion(world, monkeypatch):
+    (other,) = await join_voters(world, "full")
+    back_up(world.node)
+    await other.store("late", content("late"))
+    destroy(world, chunks_of(world, "late"))
+    await world.stop(world.node)
+    await world.stop(other)
+    restore_backup(world.node)
+    await succeed(world, "recovery", "force-quorum", "--destroyed", other.node_id, "--last-voter")
+    await restart(world)
+    await succeed(world, "recovery", "lift")
+    call = Mesh.call
+
+    async def failing(mesh, node, request, **how):
+        if isinstance(request, AskChunks):
+            raise PeerUnreachable(node.short, "the link broke")
+        return await call(mesh, node, request, **how)
+
+    monkeypatch.setattr(Mesh, "call", failing)
+    other = await rejoin(world, other)
+    await advance(10)
+    assert await kinds(world) == {"files_incomplete"} and world.node.full.recovery.gc_pause_reason
+    assert world.node.full.recovery.abandoned_files.alarm.reported() == {other.node_id: 1}, "0.15.0 reads only this"
 
 
 async def test_an_unreadable_snapshot_is_not_checked_and_the_restore_point_still_is(world):

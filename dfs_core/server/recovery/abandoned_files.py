@@ -175,7 +175,7 @@ class AbandonedFiles:
             if has_read or (self._list.files and (seen != self._seen or is_asking_due)):
                 await asyncio.to_thread(self._list.drop_settled, settled)
                 await self._count_whole_files()
-                if not returning and not self._ask_at:  # such a node is about to tell which chunks it has
+                if not returning:  # such a node is about to tell which chunks it has
                     await asyncio.to_thread(self._list.mark_gone)
                 await self._publish()
                 self._seen = seen
