@@ -219,6 +219,25 @@ async def test_a_peer_that_does_not_say_which_chunks_it_has_cannot_keep_files_fr
     assert world.node.full.recovery.abandoned_files.alarm.reported() == {other.node_id: 1}, "0.15.0 reads only this"
 
 
+async def test_the_incomplete_files_that_lift_has_given_up_raise_no_alarm_again(world):
+    (other,) = await join_voters(world, "full")
+    await with_vault(world)
+    async with forgotten(world, other):
+        await store(world, "edited")
+        await snapshot(world)
+        await store(world, "edited", "partial", version="new")
+        world.pause()
+        destroy(world, [*chunks_of(world, "edited"), *chunks_of(world, "partial")])
+        await world.client.take_snapshot()
+        await advance(3)
+    assert await missing(world) == {"edited": "recoverable", "partial": "lost"}
+    await succeed(world, "recovery", "lift")
+    await world.node.store("elsewhere", content("partialnew"))
+    found = [await kinds(world)]
+    await restart(world)
+    assert [*found, await kinds(world)] == [set(), set()]
+
+
 async def test_an_unreadable_snapshot_is_not_checked_and_the_restore_point_still_is(world):
     (other,) = await join_voters(world, "full")
     await with_vault(world)

@@ -171,7 +171,9 @@ class AbandonedFiles:
             has_read = self._has_new_catalogs and await self._read_new_catalogs()
             context, settled = self._context, self.alarm.settled()
             returning, is_asking_due = context.peers.returning(), 0 < self._ask_at <= context.clock.now()
-            seen = context.consensus.applied_index, self._chunks.reachable(), returning, settled
+            # Without an alarm, the listed files only wait for a node that may have their chunks.
+            applied = context.consensus.applied_index if self.count_with_incomplete() else 0
+            seen = applied, self._chunks.reachable(), returning, settled
             if has_read or (self._list.files and (seen != self._seen or is_asking_due)):
                 await asyncio.to_thread(self._list.drop_settled, settled)
                 await self._count_whole_files()
@@ -231,6 +233,8 @@ class AbandonedFiles:
     async def _publish(self) -> None:
         """Share the findings, and save what they rest on."""
         node, progress = self._context.node, self._list.progress
+        if self._asked >= self._context.members.layout.possible_holders:
+            await asyncio.to_thread(self._list.drop_named)
         counted, gone = await asyncio.to_thread(lambda: (self._list.counted_keys(), self._list.gone_keys()))
         known: dict[str, list[str]] = {}
         for name, keys in counted.items():
@@ -252,7 +256,7 @@ class AbandonedFiles:
             _log.error("%s", self.gc_pause_reason)
             for peer in sorted(self._context.peers.alive()):
                 await self._send_report(peer)
-        progress.catalogs = sorted({*progress.catalogs, *(self._unfinished - self._read)})
+        progress.catalogs = sorted({each.catalog for each in self._list.files} | (self._unfinished - self._read))
         for name, value in ((PROGRESS, progress), (DOCUMENT, self._counts)):
             if (document := msgspec.msgpack.encode(value)) != self._saved[name]:
                 await asyncio.to_thread(self._state.put, name, document)

@@ -33,7 +33,7 @@ class Progress(msgspec.Struct):
     catalogs: list[str] = []  # those that still list one, by relative path
     counted: Marks = {}  # all chunks were on reachable nodes
     gone: Marks = {}  # shown as lost for good
-    named: Marks = {}  # were shown so, and are not again; they are still counted if their chunks turn up
+    named: Marks = {}  # were shown so, and are not again; they are counted if a member that was off has their chunks
     settled: Marks = {}  # stored again, or given up with `recovery lift`
     lifts: int = 0  # how many of them this node has carried out
 
@@ -132,11 +132,14 @@ class LostFileList:
         for marks in (self.progress.settled, *elsewhere):
             self.files = [each for each in self.files if not each.is_in(marks)]
         left = {_mark(each.key) for each in self.files}
-        progress = self.progress
-        for marks in (progress.counted, progress.gone, progress.named):
+        for marks in (self.progress.counted, self.progress.gone):
             for mark in marks.keys() - left:
                 del marks[mark]
-        progress.catalogs = sorted({each.catalog for each in self.files})
+
+    def drop_named(self) -> None:
+        """Drop the files that were named as lost and are not counted. Another old catalog may still bring them back."""
+        progress = self.progress
+        self.files = [each for each in self.files if each.is_in(progress.counted) or not each.is_in(progress.named)]
 
     def _settle(self, pairs: Iterable[tuple[LostFile, Version]]) -> None:
         stored: dict[LostFile, list[Version]] = {}
@@ -165,11 +168,10 @@ class LostFileList:
         }
 
     def mark_gone(self) -> None:
-        """Show each file as lost for good that is not counted in any version, unless it was shown so before."""
-        counted = {key for keys in self.counted_keys().values() for key in keys}
+        """Mark each file as lost for good that is not counted, unless it was shown so before."""
         self.progress.gone = {}
         for file in self.files:
-            if file.key not in counted and not file.is_in(self.progress.named):
+            if not file.is_in(self.progress.counted) and not file.is_in(self.progress.named):
                 file.add_to(self.progress.gone)
 
     def counted_keys(self) -> dict[str, list[str]]:
