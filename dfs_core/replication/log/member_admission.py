@@ -143,7 +143,10 @@ def _invalid() -> NotAllowed:
 
 
 def _ended() -> NotAllowed:
-    problem = "this invitation is invalid, because the cluster has rotated its secret or had a theft since"
+    problem = (
+        "this invitation is invalid, because the cluster has rotated its secret or had a theft since, or because the"
+        " inviting node has been upgraded from 0.15.0 or earlier"
+    )
     return NotAllowed(explained(problem, GET_NEW_INVITATION()))
 
 
