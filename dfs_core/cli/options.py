@@ -14,7 +14,7 @@ import click
 from dfs_core.cli.command_hints import IGNORED, IN_MOUNT, is_marked_remote, plain_key
 from dfs_core.cli.run import QUEUED_ARGUMENTS, NodeSelector, with_client
 from dfs_core.cli.terminal import say
-from dfs_core.client.texts.timespec import parse_duration, parse_moment
+from dfs_core.client.texts.timespec import parse_any_moment, parse_duration, parse_moment
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import MIB
 from dfs_core.model.quantities import parse_size
@@ -270,12 +270,14 @@ local_options = functools.partial(node_options, operators=False)
 with_local_node = functools.partial(with_node, operators=False)
 
 
-at_option = click.option(
+_at_option = functools.partial(
+    click.option,
     "--at",
     metavar="TIME",
-    type=POINT_IN_TIME,
     help="Use the files as of this time: '2026-12-01 18:00:00' (local time), 2026-12-01, or 2d for two days ago.",
 )
+at_option = _at_option(type=POINT_IN_TIME)
+arrival_option = _at_option(type=_ParsedType("moment", parse_any_moment))  # by a vault's clock, which may be ahead
 
 
 def links_option(action: str = "store", default: str = "follow") -> Callable[[Command], Command]:

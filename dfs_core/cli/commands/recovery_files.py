@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.cli.options import KEY, PATH, at_option, json_option
+from dfs_core.cli.options import KEY, PATH, arrival_option, json_option
 from dfs_core.cli.output import out_table
 from dfs_core.cli.progress import PeriodicProgress, ProgressBar
 from dfs_core.cli.recovery_sheet_input import read_sheet
@@ -55,7 +55,7 @@ LOOK_HERE = "<- look here"
     required=True,
     help="Data directory, bucket URL or HOST:PORT of a vault or a full node; repeat for each one.",
 )
-@at_option
+@arrival_option
 @click.option("--to", "target", metavar="DIR", type=PATH, help="Directory to write the files to.")
 @click.option(
     "--only", "keys", metavar="KEY", type=KEY, multiple=True, help="Recover only this file or folder; repeatable."

@@ -26,19 +26,28 @@ def parse_moment(text: str) -> datetime:
     versions, means the end of that second, so that it selects the version with that name. Raises InvalidInput if the
     text has none of these forms, or if the time is in the future.
     """
-    now = datetime.fromtimestamp(time.time()).astimezone()  # the clock that the rest of the client reads
+    moment, now = parse_any_moment(text), _now()
+    if moment.replace(microsecond=0) > now:
+        raise InvalidInput(f"{text!r} is in the future; it is {now:%Y-%m-%d %H:%M:%S} now")
+    return moment
+
+
+def _now() -> datetime:
+    return datetime.fromtimestamp(time.time()).astimezone()  # the clock that the rest of the client reads
+
+
+def parse_any_moment(text: str) -> datetime:
+    """Parse a point in time like `parse_moment`, but accept the future, since another machine's clock may be ahead."""
     dotted = _DOTTED.fullmatch(text.strip())
     try:
         parsed = datetime.fromisoformat(dotted.expand(r"\1:\2:\3") if dotted else text.strip()).astimezone()
     except (ValueError, OverflowError):
         try:
-            return now - timedelta(seconds=parse_duration(text.strip().removesuffix("-ago")))
+            return _now() - timedelta(seconds=parse_duration(text.strip().removesuffix("-ago")))
         except (InvalidInput, OverflowError):
             raise InvalidInput(
                 f"invalid time {text!r}: write for example '2026-12-01 18:00:00', 2026-12-01, or 2d for two days ago"
             ) from None
-    if parsed > now:
-        raise InvalidInput(f"{text!r} is in the future; it is {now:%Y-%m-%d %H:%M:%S} now")
     return parsed.replace(microsecond=999_000) if dotted else parsed
 
 
