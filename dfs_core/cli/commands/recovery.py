@@ -405,16 +405,18 @@ def _report_restore(
         out(f"it is restored from {_snapshot_time_text(found)}; later changes are lost")
     if not place.is_system:
         say(how_to_start(data_dir))
-    if found.vaults:
-        say("the vaults that responded will connect automatically")
+    rejoin = (
+        "stop it, run 'dfs-core invite --role vault' here, and 'dfs-core recovery rejoin INVITATION' on its machine"
+    )
+    for vault in found.unlisted:
+        say(f"the snapshot does not list the vault {short_id(vault)}, so its files cannot be read yet: {rejoin}")
+    if set(found.vaults) - set(found.unlisted):
+        say(f"the {'other ' * bool(found.unlisted)}vaults that responded will connect automatically")
     absent = set(found.stored) - set(found.vaults)
     if absent & set(found.from_single_disks):
         say("the files cannot be read until a running node has these disks: add each one with 'dfs-core disk add PATH'")
     if absent - set(found.from_single_disks):
-        say(
-            "the files cannot be read until their vault is back. If it does not connect after a start, stop it, run"
-            " 'dfs-core invite --role vault' here, and 'dfs-core recovery rejoin INVITATION' on its machine"
-        )
+        say(f"the files cannot be read until their vault is back. If it does not connect after a start, {rejoin}")
     say(REPEAT_REVOCATIONS)
     say(FOLLOW_UP)
     return place.start_service() if place.is_system else 0

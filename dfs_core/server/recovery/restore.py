@@ -208,6 +208,12 @@ class _Remains(VaultSources):
             listed += [each.node for each in layout.members if each.role == "vault" and each.listed and each.capacity]
         return tuple(str(node) for node in dict.fromkeys(listed) if str(node) not in read)
 
+    def unlisted_vaults(self, layout: Layout) -> tuple[str, ...]:
+        """Return the ids of the responding vaults that are no members in `layout`, which is that of the snapshot."""
+        listed = {each.node for each in layout.members if each.listed}
+        vaults = (each.node for each in self.survivors.found if each.role == "vault")
+        return tuple(str(node) for node in vaults if node not in listed)
+
 
 async def _rescue_newest(
     sheet: RecoverySheet,
@@ -310,6 +316,7 @@ class SnapshotSummary:
     undecrypted: int = 0  # snapshots from after a rotation that the sheet does not know of
     missing_disks: tuple[MissingDisk, ...] = ()
     from_single_disks: tuple[str, ...] = ()  # those of `stored` whose disks were read without their data directory
+    unlisted: tuple[str, ...] = ()  # vaults that responded, but joined after the snapshot, and so must rejoin
 
 
 @dataclass(frozen=True, slots=True)
@@ -614,6 +621,7 @@ async def _complete(
         found,
         keys=found.keys - sum(each.current and not is_hidden(each.key) for each in left_out),
         silent=silent,
+        unlisted=remains.unlisted_vaults(layout),
         missing_disks=missing_disks,
         from_single_disks=remains.from_single_disks,
         earlier=tuple(replacements.earlier),

@@ -123,6 +123,15 @@ def test_a_restored_cluster_is_started_in_the_folder_that_was_given(run, tmp_pat
     assert (ended.code, f"'dfs-core node --data-dir {tmp_path}'" in ended.err) == (0, True)
 
 
+@pytest.mark.parametrize("is_listed", [True, False])
+def test_a_restore_says_whether_a_vault_connects_or_must_rejoin(run, tmp_path, monkeypatch, is_listed):
+    found = WHOLE if is_listed else replace(WHOLE, unlisted=WHOLE.vaults)
+    made = RestoreResult("ab" * 32, "cd" * 16, str(tmp_path), found)
+    monkeypatch.setattr("dfs_core.server.recovery.restore.restore", lambda *_, **__: made)
+    said = run("recovery", "restore", *SHEET.text().split(), "--data-dir", str(tmp_path)).err
+    assert ("connect automatically" in said, "recovery rejoin" in said) == (is_listed, not is_listed)
+
+
 LOST, SURVIVOR = (NodeId(letter * 32) for letter in (b"l", b"f"))
 UNREADABLE = UnreadableFile("film", 7, True, (LOST,))
 PLAN = Plan(NodeId(b"m" * 32), 1, 1234, 5, lost=(LOST,), survivors=(SURVIVOR,), unreadable=(UNREADABLE,))
