@@ -7,6 +7,8 @@ from random import Random
 
 import pytest
 
+from dfs_core.catalog import snapshot as catalog_snapshot
+from dfs_core.catalog.apply_rollback import VERSIONS_GAP
 from dfs_core.client import Client
 from dfs_core.client.api.shared_certificates import shared_certificates
 from dfs_core.limits import CHUNK_BYTES_MIN
@@ -226,6 +228,41 @@ def test_no_version_is_given_up_if_its_chunks_belong_on_a_vault_that_is_off(tmp_
         assert await cluster.ask(new, new.ready.retrieve("file")) == FILES["plain"] + FIRST
 
     simulated(tmp_path, scenario, vaults=2)
+
+
+def test_a_vault_that_rejoins_from_a_rival_restore_has_its_files_named(tmp_path, monkeypatch):
+    async def scenario(cluster: RecoveryCluster) -> None:
+        _, one, other = cluster.nodes
+        await store_all(cluster, "old")
+        await snapshot_catalog(cluster)
+        await asyncio.sleep(5.0)
+        sheet = sheet_of(cluster)
+
+        async def restore_from(vault: SimNode, first_version: int) -> SimNode:
+            for node in cluster.nodes:
+                await cluster.kill(node, silently=False)
+            await cluster.start(vault)
+            monkeypatch.setattr(catalog_snapshot, "first_free_version", lambda *_: first_version)
+            await cluster.start(node := await cluster.restore(sheet, [vault]))
+            await asyncio.sleep(8.0)
+            return node
+
+        async def missing() -> list[tuple[str, str]]:
+            await asyncio.sleep(5.0)
+            found = await cluster.command(new, lambda client: client.missing_files())
+            return [(each.key, each.state) for each in found.files]
+
+        rival = await restore_from(one, VERSIONS_GAP + 2000)  # by chance, its numbers may be the higher ones
+        for draft in range(30):  # its log becomes the longer one
+            await cluster.ask(rival, rival.ready.store("new", b"draft %d" % draft))
+        await cluster.command(rival, lambda client: client.take_snapshot())
+        new = await restore_from(other, VERSIONS_GAP + 1000)
+        await cluster.rejoin(one, new)
+        assert await missing() == [("new", "recoverable")]
+        await cluster.ask(new, new.ready.store("new", b"draft 29"))
+        assert await missing() == []
+
+    simulated(tmp_path, scenario, vaults=2, copies=3)
 
 
 def test_a_restore_has_the_newest_authority_of_the_shared_address(tmp_path):

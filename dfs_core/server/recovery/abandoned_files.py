@@ -207,6 +207,8 @@ class AbandonedFiles:
 
     def _is_behind(self, name: str) -> bool:
         """Return whether the current catalog is still behind an old one in the log."""
+        if vault_of(Path(name)):  # it may be from a rival's log, which can be longer
+            return False
         with closing(CatalogReader(self._data_dir / name)) as old:
             return self._context.catalog.applied()[0] < old.applied()[0]
 

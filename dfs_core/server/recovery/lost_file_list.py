@@ -89,12 +89,13 @@ class LostFileList:
         """Add the files of the catalog `name`, one of `old_catalogs`. Raises StoreError if it cannot be read."""
         path = self._data_dir / name
         added = []
+        newest = self._reader.catalog.last_version()  # the numbers of a rival restore may be higher
         for each in versions_only_in(path, self._data_dir / CATALOG_NAME):
             added.append(LostFile(name, each.key, each.number))
             if each.is_stored_again:
                 added[-1].add_to(self.progress.settled)
         self.files += added
-        self._read_until = min((each.number - 1 for each in self.files), default=0)
+        self._read_until = min([newest, *(each.number - 1 for each in self.files)])
         for other in old_catalogs:
             if other != name:
                 with suppress(StoreError):  # a deleted or damaged catalog must not hide the files of another

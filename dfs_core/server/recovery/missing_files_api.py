@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.untrusted_snapshot import changed_keys
 from dfs_core.encoding.admin_messages import FindMissingFiles, MissingFile, MissingFilesFound
-from dfs_core.errors import DfsError, NotFound, PeerError, StoreFull
+from dfs_core.errors import DfsError, NotFound
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
@@ -112,11 +112,6 @@ async def _last_before(snapshots: VaultSnapshots, before_ms: int) -> tuple[Vault
     await snapshots.find_snapshots()
     states = [state for state in reversed(snapshots.snapshots) if state.had_arrived(before_ms)]
     for state in states:
-        try:
-            await snapshots.catalog(state)
-        except (PeerError, StoreFull):
-            raise
-        except DfsError:
-            continue
-        return state, state == states[0] and not snapshots.unreadable_after(state.root, before_ms)
+        if await snapshots.catalog_if_readable(state):
+            return state, state == states[0] and not snapshots.unreadable_after(state.root, before_ms)
     raise NotFound("it has no readable snapshot from before that time")

@@ -3,6 +3,7 @@
 The leader reads each vault's newest usable snapshot and restore point from before the recovery, as soon as the vault
 responds, even after `recovery lift`. It keeps those that are ahead of the cluster like its own old catalogs, so that
 `abandoned_files.py` raises the alarm and `recovery files` gets the files. Nothing is adopted, or waits for this.
+The same applies to the snapshots of a rival restore, on a vault that has rejoined from it.
 """
 
 from __future__ import annotations
@@ -10,18 +11,18 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 
 import msgspec
 
 from dfs_core.catalog.given_up import is_ahead, keep_vault_snapshot
-from dfs_core.catalog.query import GenerationRecord
+from dfs_core.catalog.query import CatalogReader, GenerationRecord
 from dfs_core.catalog.snapshot import GAP
 from dfs_core.catalog.untrusted_snapshot import has_given_up
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.disk.io_error_classification import translate_os_errors
-from dfs_core.errors import DfsError, NotFound, PeerError, StoreFull
+from dfs_core.errors import DfsError, NotFound
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.databases.db_repair import CATALOG_NAME
@@ -191,7 +192,8 @@ class VaultComparison:
                 raise snapshots.fetch_error
             roots: list[bytes] = []
             is_complete = not (snapshots.later or snapshots.unopened)
-            for states in await asyncio.to_thread(list, self._earlier_logs(snapshots.snapshots)):
+            earlier = await asyncio.to_thread(list, self._earlier_logs(snapshots.snapshots))
+            for states in (await self._rival_log(snapshots), *earlier):
                 point = [each for each in states if each.root.digest in points][:1]
                 for choice in filter(None, ([*states[:UNREADABLE_MAX], *point], point)):
                     used = await self._keep_first_readable(vault, snapshots, choice, {*compared, *roots})
@@ -200,6 +202,21 @@ class VaultComparison:
             if snapshots.has_unusable_roots:
                 is_complete = is_complete and bool(roots) and not snapshots.unreadable_after(Address(roots[0]), None)
         return roots, is_complete
+
+    async def _rival_log(self, snapshots: VaultSnapshots) -> list[VaultSnapshot]:
+        """Return the snapshots of a rival of the current log, newest first. Both logs use the same indexes."""
+        unknown = await asyncio.to_thread(self._unknown_in_current_log, snapshots.snapshots)
+        for at, state in enumerate(unknown[:UNREADABLE_MAX]):
+            path = await snapshots.catalog_if_readable(state)
+            if path and await asyncio.to_thread(_generation_id, path) != self._log.generation_id:
+                return unknown[at:]
+        return []
+
+    def _unknown_in_current_log(self, states: Sequence[VaultSnapshot]) -> list[VaultSnapshot]:
+        catalog = self._context.catalog
+        own = {each.root for each in catalog.snapshots()}
+        others = (state for state in reversed(states) if state.root.digest not in own)
+        return [state for state in others if catalog.generation(state.taken_at).number >= self._log.number]
 
     def _earlier_logs(self, states: Sequence[VaultSnapshot]) -> Iterator[list[VaultSnapshot]]:
         """Yield the snapshots of each log before the current one, both newest first. Does blocking I/O.
@@ -223,17 +240,17 @@ class VaultComparison:
         for state in states:
             if state.root.digest in compared:
                 return state
-            try:
-                path = await snapshots.catalog(state)
-            except (PeerError, StoreFull):
-                raise
-            except DfsError:
-                continue
-            await asyncio.to_thread(self._keep_if_ahead, path, vault)
-            return state
+            if path := await snapshots.catalog_if_readable(state):
+                await asyncio.to_thread(self._keep_if_ahead, path, vault)
+                return state
         return None
 
     def _keep_if_ahead(self, snapshot: Path, vault: NodeId) -> None:
         current = self._data_dir / CATALOG_NAME
         if not has_given_up(current, snapshot) and is_ahead(snapshot, current):
             keep_vault_snapshot(snapshot, self._data_dir, vault)
+
+
+def _generation_id(catalog: Path) -> bytes:
+    with closing(CatalogReader(catalog)) as reader:
+        return reader.generation().generation_id

@@ -324,6 +324,15 @@ class VaultSnapshots:
         self._unpacked[state] = path
         return path
 
+    async def catalog_if_readable(self, state: VaultSnapshot) -> Path | None:
+        """Return what `catalog` does, or None for an unusable snapshot. Raises DfsError if a retry may succeed."""
+        try:
+            return await self.catalog(state)
+        except (PeerError, StoreFull):
+            raise
+        except DfsError:
+            return None
+
     async def take_catalog(self, state: VaultSnapshot) -> Path:
         """Return the catalog of a snapshot as `catalog` does, but outside the cache, so that it may be changed."""
         path = await self.catalog(state)
