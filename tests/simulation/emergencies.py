@@ -4,7 +4,7 @@ This module causes the emergencies. `procedures.py` has the owner's steps and th
 instead of a day, so that garbage collection deletes whatever it would ever delete before a run ends.
 
 The hardest cases need a node without a vote that knows more than the remaining voters. Chance rarely produces them, so
-every tenth seed does (`VoterEmergencies`).
+every tenth seed does (`VoterEmergencies`). Odd seeds end with `fires.py`.
 """
 
 from collections.abc import Sequence
@@ -13,8 +13,10 @@ from random import Random
 
 from dfs_core.limits import LOG_KEPT_BYTES
 from tests.simulation.cluster import SimNode, has_groups, run_seed
+from tests.simulation.fires import Fires
 from tests.simulation.procedures import SIZES, Owner
 from tests.simulation.recovery_cluster import RecoveryCluster
+from tests.simulation.recovery_oracle import DiskReader, RecoveryOracle
 
 SETTINGS = {"grace_ms": 2_000}
 
@@ -133,6 +135,7 @@ class Emergencies:
 
     async def _bring_back(self, node: SimNode) -> None:
         self._owner.note("returns", node)
+        self._owner.look_at_disks(node)
         await self._cluster.start(node)
         self._owner.expect_listed_files()
         await self._owner.maybe_crash()
@@ -318,7 +321,7 @@ async def _run(seed: int, folder: Path) -> list[str]:
     strikes_voters = seed % 10 == 0
     cluster = (VoterEmergencies.cluster if strikes_voters else random_cluster)(seed, folder, random)
     await cluster.found()
-    owner = Owner(cluster, random)
+    owner = Owner(cluster, random, RecoveryOracle(DiskReader(folder)))
     try:
         with cluster.sheet_connections():
             for size in SIZES:
@@ -327,6 +330,7 @@ async def _run(seed: int, folder: Path) -> list[str]:
             for _ in range(1 if strikes_voters else random.choice((1, 1, 2))):
                 await (VoterEmergencies if strikes_voters else Emergencies)(owner, random).strike()
             await owner.purge(await owner.store_new(SIZES[1]))
+            situations = await Fires(seed, owner).run() if seed % 2 else []
     except Exception as error:
         error.add_note(f"after: {', '.join(owner.steps)}")
         for node in cluster.nodes:
@@ -335,9 +339,9 @@ async def _run(seed: int, folder: Path) -> list[str]:
         raise
     finally:
         await cluster.close()
-    return owner.steps
+    return [*owner.steps, *situations]
 
 
 def simulate_recovery(seed: int) -> tuple[list[str], str]:
-    """Run one seed, and return its steps and its trace. Raises AssertionError, with notes, if a check fails."""
+    """Run one seed, and return its steps and situations, and its trace. Raises AssertionError if a check fails."""
     return run_seed(seed, lambda folder: _run(seed, folder))

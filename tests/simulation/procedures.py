@@ -5,6 +5,7 @@ The owner decides by what the nodes report and by the advice in errors. The chec
 - A file that a running node could read before a step can be read after it, with the same content.
 - A file that a remaining catalog lists, and whose chunks are on remaining disks, is readable at the end.
 - No version number is given to two uploads.
+- The cluster itself returns or names every file that `recovery_oracle.py` finds on the surviving disks.
 """
 
 import asyncio
@@ -24,9 +25,11 @@ from dfs_core.server.recovery import rejoin
 from tests.simulation.cluster import NodeDied, SimNode
 from tests.simulation.contents import edited, new_content
 from tests.simulation.recovery_cluster import RecoveryCluster
+from tests.simulation.recovery_oracle import RecoveryOracle
 
 WITHIN_S = 60.0
 ELECTION_S = 15.0  # after this time without a leader, the owner gives up on the missing voters
+NAMED_WITHIN_S = 40.0
 POLL_S = 0.25
 CRASH_PROBABILITY = 0.2
 SIZES = (100, 5_000, 140_000)  # in the catalog, one chunk, and three chunks
@@ -43,9 +46,11 @@ def _sheet_on(node: SimNode) -> RecoverySheet:
 class Owner:
     """Stores files, carries out the recovery procedures, and raises AssertionError if one of them loses a file."""
 
-    def __init__(self, cluster: RecoveryCluster, random: Random) -> None:
-        self.cluster, self._random = cluster, random
-        self.sheet = _sheet_on(cluster.nodes[0])
+    def __init__(
+        self, cluster: RecoveryCluster, random: Random, oracle: RecoveryOracle, sheet: RecoverySheet | None = None
+    ) -> None:
+        self.cluster, self._random, self.oracle = cluster, random, oracle
+        self.sheet = sheet or _sheet_on(cluster.nodes[0])
         self.steps: list[str] = []
         self.readable: set[str] = set()
         self._recoverable: set[str] = set()
@@ -54,6 +59,12 @@ class Owner:
         self._drafts: dict[str, bytes] = {}  # the first versions of edited files, which need not survive
         self._chunks: dict[str, set[Address]] = {}
         self._numbers: set[int] = set()
+
+    def successor(self, random: Random) -> "Owner":
+        """Return an owner who continues with other random numbers, and leaves the earlier files to the oracle."""
+        owner = Owner(self.cluster, random, self.oracle, self.sheet)
+        owner.steps = self.steps
+        return owner
 
     def note(self, step: str, *nodes: SimNode) -> None:
         self.steps.append(" ".join([step, *(str(node.number) for node in nodes)]))
@@ -154,6 +165,7 @@ class Owner:
             catalog = node.ready.full.catalog
             self._chunks[key] = {Address(each) for each, _ in catalog.chunks_of(catalog.current(key).version_id)}
 
+        self.oracle.record(key, self._contents[key])
         await self.retry(attempt, "the cluster can store")
         self.readable.add(key)
 
@@ -187,6 +199,7 @@ class Owner:
 
     async def assess_damage(self, kept: Sequence[SimNode] = ()) -> None:
         """Find out what an emergency has left. `kept` are the stopped machines whose chunks will be available."""
+        self.look_at_disks(is_new_emergency=True)
         running = [node for node in self.cluster.nodes if node.running]
         self.readable = await self._read(self._with_all_chunks(running), self.serving)
         self._recoverable = set()
@@ -212,6 +225,47 @@ class Owner:
             raise
         running = [node for node in self.cluster.nodes if node.running]
         self.readable |= await self._read(self._with_all_chunks(running) - self.readable, self.serving)
+
+    def look_at_disks(self, *returning: SimNode, is_new_emergency: bool = False) -> None:
+        """Show the oracle the running machines, and those that are about to start."""
+        machines = [node for node in self.cluster.nodes if node.running or node in returning]
+        self.oracle.look_at(self.sheet, machines, is_new_emergency=is_new_emergency)
+
+    async def _missing_files(self) -> dict[str, str]:
+        found = await self._command(lambda client: client.missing_files(), "the missing files are listed")
+        return {each.key: each.state for each in found.files}
+
+    async def _newest_readable(self, key: str) -> bytes | None:
+        """Read a file. If chunks are missing, its history counts too, unless a restore has failed to name the file."""
+        node, restored = self.leader, self.cluster.restored
+        is_named = restored is None or any(each.key == key for each in restored.lost_files)
+        for version in node.ready.full.catalog.history(key, 100 if is_named else 1):
+            if version.removed:
+                break
+            with suppress(DfsError):
+                return await self.cluster.ask(node, node.ready.retrieve(key, version=version.number))
+        return None
+
+    async def check_recovery(self) -> None:
+        """Check that the leader returns each file that the oracle expects, or names it as recoverable."""
+        self.look_at_disks()
+        returned: dict[str, bytes | None] = {}
+        deadline = self.cluster.loop.time() + NAMED_WITHIN_S
+        while True:
+            for key, contents in self.oracle.owed().items():
+                with suppress(DfsError, NodeDied):
+                    if returned.get(key) not in contents:
+                        returned[key] = await self._newest_readable(key)
+            missing = await self._missing_files()
+            named = {key for key, state in missing.items() if state == "recoverable"}
+            running = [node for node in self.cluster.nodes if node.running]
+            unmet = self.oracle.unmet(self.sheet, running, returned, named)
+            if not unmet:
+                return
+            assert self.cluster.loop.time() < deadline, (
+                f"on the disks, but neither returned nor named with a way to get them: {unmet}; named: {missing}"
+            )
+            await self.pause(1.0)
 
     # -- crashes
 
@@ -283,6 +337,7 @@ class Owner:
                 destroyed += [each for each in self.cluster.nodes if each.node_id.short in names]
         else:
             raise AssertionError("force-quorum keeps refusing")
+        self.cluster.restored = None
         self.note("force-quorum --last-voter" if last_voter else "force-quorum", node, *destroyed)
         await self.cluster.start(node)
         return node
@@ -411,12 +466,17 @@ class Owner:
     async def finish(self) -> None:
         """Check that everything that could be recovered is readable through the leader, and lift the GC pause."""
         await self.follow_alarms()
+        await self.check_recovery()
         for key in sorted(self._fetched):
             await self._store(key)
         self._fetched.clear()
         self.readable |= self._recoverable
         await self.until_all_follow()
         await self.check(only_on=[self.leader])
+        await self.lift()
+
+    async def lift(self) -> None:
+        self.oracle.give_up(await self._missing_files())
 
         async def lift() -> bool:
             if self.leader.ready.full.recovery.gc_pause_reason:
@@ -430,6 +490,7 @@ class Owner:
         """Purge a file, and wait until garbage collection has deleted its chunks and every older orphan."""
         self.note("purge")
         self.readable.remove(key)
+        self.oracle.record(key, None)
         garbage = self._chunks.pop(key)
         await self._command(lambda client: client.remove(key, purge=True), "a file is purged")
         running = [node for node in self.cluster.nodes if node.running]

@@ -8,6 +8,8 @@ The exit code is 1 if no seed exposes a rule.
 
 import asyncio
 import sys
+from itertools import islice
+from operator import attrgetter
 
 from dfs_core.model import raft
 from dfs_core.replication.log import snapshots
@@ -17,8 +19,10 @@ from dfs_core.replication.log.voters import VoterManager
 from dfs_core.server.members import abandoned_log
 from dfs_core.server.members.peer_screening import PeerScreening
 from dfs_core.server.quorum_recovery.quorum_survey import QuorumSurvey
+from dfs_core.server.recovery import restore, vault_snapshots
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.chunk_import import ChunkImportApi
+from dfs_core.server.recovery.vault_comparison import VaultComparison
 from tests.simulation.ablation_search import print_first_failures
 
 
@@ -28,6 +32,14 @@ def _nothing(*_: object) -> None:
 
 async def _finds_none(_: object) -> bool:
     return False
+
+
+def _by_wall_clock(snapshots):
+    return sorted(snapshots, key=attrgetter("since_ms"))
+
+
+def _only_last_log(comparison, snapshots, all_logs=VaultComparison._earlier_logs):
+    return islice(all_logs(comparison, snapshots), 1)
 
 
 # Each rule has the owner of a function, the name of that function, and a replacement that omits the rule.
@@ -44,6 +56,10 @@ ABLATIONS = {
     "the levels of offline members are saved": (NumberSkip, "run", lambda _: asyncio.sleep(0)),
     "a learner that has just died is not promoted": (VoterManager, "_outdated_learners", lambda _: set()),
     "an import supplies missing chunks": (ChunkImportApi, "_under_replicated", lambda *_: asyncio.sleep(0, set())),
+    "a restore looks for incomplete files": (restore, "lost_versions", lambda *_: asyncio.sleep(0, ())),
+    "a vault that is ahead raises an alarm": (VaultComparison, "_keep_if_ahead", _nothing),
+    "no wall clock orders the snapshots": (vault_snapshots, "_in_order_taken", _by_wall_clock),
+    "a second recovery compares the logs before the first": (VaultComparison, "_earlier_logs", _only_last_log),
 }
 
 if __name__ == "__main__":

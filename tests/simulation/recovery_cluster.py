@@ -18,13 +18,13 @@ from dfs_core.model.raft_types import RaftSettings
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.server.config import CONFIG_NAME, NodeConfig, render_config
 from dfs_core.server.node import Node
-from dfs_core.server.recovery import restore, secret_and_snapshot_upkeep, surviving_nodes
+from dfs_core.server.recovery import restore, secret_and_snapshot_upkeep, surviving_nodes, vault_snapshots
 from dfs_core.server.recovery.directory_catalogs import catalogs_in, copy_catalog
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.offline_chunk_scan import FoundChunk
 from dfs_core.transport.listener import LinkCallbacks
-from tests.simulation.cluster import CAPACITY_BYTES, SimCluster, SimNode, address_of
+from tests.simulation.cluster import CAPACITY_BYTES, SimClock, SimCluster, SimNode, address_of
 from tests.simulation.simulation import SurvivingChunks
 from tests.support.memory_network import MemoryDoor
 
@@ -38,6 +38,7 @@ class RecoveryCluster(SimCluster):
         super().__init__(*arguments, **options)
         self.rejected: list[SimNode] = []  # the caller stops them, as their process would exit
         self.restored: restore.SnapshotSummary | None = None  # what the last `restore` showed to the user
+        self.owners_clock = SimClock(self.loop)  # of the machine that reads snapshots with the sheet
 
     async def _serve(self, node: SimNode, instance: Node) -> None:
         async def notice_rejection() -> None:
@@ -62,6 +63,7 @@ class RecoveryCluster(SimCluster):
             return await door.dial(f"{host}:{port}", callbacks, expected=expected, role=role)
 
         with ExitStack() as stack:
+            stack.enter_context(patch.object(vault_snapshots, "SystemClock", lambda: self.owners_clock))
             for module in (surviving_nodes, secret_and_snapshot_upkeep):
                 stack.enter_context(patch.object(module, "connect_tls", connect))
                 stack.enter_context(patch.object(module, "recovery_context", lambda _: None))

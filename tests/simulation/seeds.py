@@ -17,6 +17,7 @@ import os
 import sys
 import time
 import traceback
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -26,7 +27,9 @@ from pathlib import Path
 from dfs_core.errors import DfsError
 from tests.simulation.alerts import simulate_alerts
 from tests.simulation.attacks import attack
+from tests.simulation.cluster import NodeDied
 from tests.simulation.emergencies import simulate_recovery
+from tests.simulation.fires import SITUATIONS
 from tests.simulation.simulation import simulate
 from tests.simulation.vault_copies import simulate_vaults
 
@@ -43,6 +46,7 @@ class SeedResult:
     error: str  # the traceback, or empty if the seed passed
     cpu_s: float
     details: str = ""
+    situations: tuple[str, ...] = ()
 
 
 def try_seed(seed: int, fault_phase_s: float | None = None, *, kind: str = "faults") -> SeedResult:
@@ -54,9 +58,10 @@ def try_seed(seed: int, fault_phase_s: float | None = None, *, kind: str = "faul
             return SeedResult(seed, "", time.process_time() - began, trace[:16])
         others = {"recovery": simulate_recovery, "vaults": simulate_vaults, "alerts": simulate_alerts}
         stats, trace = others[kind](seed) if kind in others else simulate(seed, fault_phase_s=fault_phase_s)
-    except _FAILURES:
+    except (*_FAILURES, NodeDied):
         return SeedResult(seed, traceback.format_exc(), time.process_time() - began)
-    return SeedResult(seed, "", time.process_time() - began, f"{trace[:16]} {stats}")
+    situations = tuple(each for each in SITUATIONS if each in stats)
+    return SeedResult(seed, "", time.process_time() - began, f"{trace[:16]} {stats}", situations)
 
 
 def _init_worker() -> None:
@@ -87,9 +92,11 @@ def run(seeds, results, log=None):
     failed = [seed for seed in seeds if known.get(seed) == "failed"]
     left = [seed for seed in seeds if seed not in known]
     count = 0
+    situations = Counter[str]()
     with log.open("a", encoding="utf-8") if log is not None else nullcontext() as log_file:
         for count, result in enumerate(results(left), 1):
             cpu_s += result.cpu_s
+            situations.update(result.situations)
             if log_file is not None:
                 print(
                     result.seed,
@@ -105,6 +112,8 @@ def run(seeds, results, log=None):
                 print(result.seed, result.details)
             if count % _PROGRESS_EVERY == 0:
                 print(_summary(count, began, cpu_s, failed), flush=True)
+    for situation, seeds_with_it in situations.most_common():
+        print(f"{seeds_with_it} seeds had {situation}")
     print(_summary(count, began, cpu_s, failed))
     return sorted(failed)
 

@@ -3,9 +3,16 @@
 import pytest
 
 from tests.simulation.emergencies import simulate_recovery
+from tests.simulation.fires import SITUATIONS
 
 
 @pytest.mark.parametrize("seed", [4, 80])
 @pytest.mark.model
 def test_no_recovery_procedure_makes_a_readable_file_unreadable(seed):
     simulate_recovery(seed)
+
+
+@pytest.mark.model
+def test_a_recovery_returns_or_names_every_file_on_the_surviving_disks():
+    steps, _ = simulate_recovery(3)
+    assert set(SITUATIONS) <= set(steps), "the seed has moved: choose an odd one that has all situations"

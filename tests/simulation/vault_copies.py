@@ -3,7 +3,8 @@
 An owner changes files while vaults are absent or full, leaders change, a quorum is forced and secrets are rotated. At
 random moments the vaults are copied. Afterwards the cluster is destroyed, and each copy must have the files that the
 owner had at the log index of its receipt. Some copies are started and restored with the real command. No file is read
-there before all deletion holds have expired, because a read takes chunks out of the hold.
+there before all deletion holds have expired, because a read takes chunks out of the hold. With even seeds, the
+cluster itself ends with `fires.py`.
 """
 
 import asyncio
@@ -31,10 +32,12 @@ from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSource
 from dfs_core.store.deletion_hold import CHECK_INTERVAL_S
 from dfs_core.store.deletion_hold_index import HELD_NAME
 from dfs_core.store.restore_point_index import read_receipts
-from tests.simulation.cluster import CAPACITY_BYTES, SimNode, address_of, has_groups, run_seed
+from tests.simulation.cluster import CAPACITY_BYTES, SimClock, SimNode, address_of, has_groups, run_seed
 from tests.simulation.contents import edited, new_content
+from tests.simulation.fires import Fires
 from tests.simulation.procedures import Owner
 from tests.simulation.recovery_cluster import RecoveryCluster
+from tests.simulation.recovery_oracle import DiskReader, RecoveryOracle
 from tests.simulation.simulation import restored_files
 
 HOLD_S = 15.0
@@ -63,6 +66,7 @@ class VaultCopy:
     receipts: list[Receipt]  # newest first
     superseded: list[Receipt]  # less than the hold time ago
     changes: int  # the number of states that the owner had recorded
+    oracle: RecoveryOracle
 
     def needed_for(self, receipt: Receipt) -> list[SimNode]:
         """Return the vaults that have the restore point together, or one that has it alone."""
@@ -99,6 +103,7 @@ class VaultSimulation:
             placement_groups=has_groups(seed),
         )
         self._files: Files = {}
+        self._oracle = RecoveryOracle(DiskReader(folder))
         self._states: list[tuple[int, Files]] = [(0, {})]  # the files after each change, and a log index after it
         self._issued: dict[NodeId, list[Receipt]] = {}
         self._kept_until: dict[tuple[Offer, tuple[bytes, ...]], tuple[Receipt, float]] = {}
@@ -108,11 +113,13 @@ class VaultSimulation:
     async def run(self) -> None:
         """Raise AssertionError, with the steps in a note, if a check fails."""
         await self._cluster.found()
-        self._owner = Owner(self._cluster, self._random)
+        self._owner = Owner(self._cluster, self._random, self._oracle)
         try:
             try:
                 with self._cluster.sheet_connections():
                     await self._live()
+                    if self._seed % 2 == 0:
+                        await self._burn()
             finally:
                 await self._cluster.close()
             for copy in self._copies:
@@ -142,6 +149,13 @@ class VaultSimulation:
             self._copy_vaults()
             watching.cancel()
 
+    async def _burn(self) -> None:
+        for vault in self._vaults:
+            vault.store.set_capacity(CAPACITY_BYTES)
+            if not vault.running:
+                await self._cluster.start(vault)
+        self.stats.update(await Fires(self._seed, self._owner).run())
+
     # -- the owner's steps
 
     @property
@@ -161,6 +175,7 @@ class VaultSimulation:
         before = self._files.get(key, b"")
         is_edit = len(before) > CHUNK_BYTES_MIN and self._random.random() < 0.7
         content = edited(self._random, before) if is_edit else new_content(self._random, self._random.choice(SIZES))
+        self._oracle.record(key, content)
         await self._command(lambda client: client.store(key, content, mtime_ns=1), "a file is stored")
         self._files[key] = content
         self._record()
@@ -168,6 +183,8 @@ class VaultSimulation:
     async def move(self) -> None:
         source, target = self._random.sample(KEYS, 2)
         if source in self._files:
+            self._oracle.record(target, self._files[source])
+            self._oracle.record(source, None)
             await self._command(lambda client: client.move(source, target), "a file is moved")
             self._files[target] = self._files.pop(source)
             self._record()
@@ -175,12 +192,14 @@ class VaultSimulation:
     async def purge(self, *, purge: bool = True) -> None:
         if self._files:
             key = self._random.choice(sorted(self._files))
+            self._oracle.record(key, None)
             await self._command(lambda client: client.remove(key, purge=purge), "a file is removed")
             del self._files[key]
             self._record()
 
     async def free(self) -> None:
         await self.purge(purge=False)
+        self._oracle.record_free()
         await self._command(
             lambda client: client.free(("versions", "removed", "deleted"), report=False), "space is freed"
         )
@@ -279,12 +298,12 @@ class VaultSimulation:
         vaults = []
         for vault in self._vaults:
             path = shutil.copytree(vault.data_dir, self._folder / f"copy {len(self._copies)}" / f"n{vault.number}")
-            vaults.append(SimNode(vault.number, path, vault.node_id, vault.clock, "vault"))
+            vaults.append(SimNode(vault.number, path, vault.node_id, SimClock(self._cluster.loop), "vault"))
             vaults[-1].store.chunks.update(vault.store.chunks)
         receipts = _complete({vault.node_id: read_receipts(vault.data_dir / HELD_NAME) for vault in vaults})
         kept = [receipt for receipt, until in self._kept_until.values() if until > self._cluster.loop.time()]
         superseded = [receipt for receipt in kept if receipt not in receipts]
-        self._copies.append(VaultCopy(vaults, receipts, superseded, len(self._states)))
+        self._copies.append(VaultCopy(vaults, receipts, superseded, len(self._states), self._oracle.copy()))
 
     # -- checking
 
@@ -321,6 +340,8 @@ class VaultSimulation:
                 indexes = [vault.ready.hold.store.index for vault in vaults]
                 await cluster.until(lambda: not any(each.due(math.inf, 1) for each in indexes), "the holds end", 600.0)
                 at_ms = await _arrival_ms(sheet, vaults, copy.receipts[0]) if is_chosen else None
+                owner = Owner(cluster, self._random, copy.oracle, sheet)
+                owner.look_at_disks(is_new_emergency=True)
                 node = await cluster.restore(sheet, vaults, at_ms=at_ms)
                 await cluster.start(node)
                 peers = node.ready.context.peers
@@ -331,6 +352,8 @@ class VaultSimulation:
                 keys = node.ready.full.catalog.names("", "", len(KEYS))
                 keys = [key for key in keys if not (cluster.restored.removed_later and key in lost)]
                 files = {key: await cluster.ask(node, node.ready.retrieve(key)) for key in keys}
+                if not is_chosen:  # else the later files are given up, and the others are compared below
+                    await owner.check_recovery()
         finally:
             await cluster.close()
         if is_chosen:
