@@ -64,11 +64,12 @@ def snapshot_lag(cover: VaultCover, vault: str) -> str:
     return f"vault {short_id(vault)} lacks the current catalog snapshot, number {cover.snapshot}; {has}"
 
 
-def fill_progress(vault: str, fill: VaultFill) -> str:
+def fill_progress(vault: str, fill: VaultFill, *, with_size: bool = True) -> str:
     """Say how far the vault with this name is filled, and how long the rest will take."""
     percent = 100 * fill.done_bytes // (fill.done_bytes + fill.left_bytes)
     end = f", done in {format_duration(fill.eta_s)}" if fill.eta_s >= 0 else ""
-    return f"{vault} has {percent}% of its data, {format_size(fill.left_bytes)} left{end}"
+    left = f", {format_size(fill.left_bytes)} left" if with_size else ""
+    return f"{vault} has {percent}% of its data{left}{end}"
 
 
 def stuck_snapshot(vault: str, lag: str) -> Problem:

@@ -23,7 +23,7 @@ from dfs_tui.cluster.state import Connection
 from dfs_tui.home.health_layout import Entry, Statement, fitted
 from dfs_tui.home.outage import files_sentence, nodes_sentence, subject
 from dfs_tui.home.problem_list import all_problems, short_advice
-from dfs_tui.home.storage import room_text
+from dfs_tui.home.storage import fill_texts, room_text
 from dfs_tui.nodes.load_graphs import overload_summary
 from dfs_tui.nodes.state import (
     NodeState,
@@ -58,7 +58,7 @@ def health_lines(
 ) -> list[Cell]:
     """Return one line if all is well, and otherwise up to `most` lines about the problems, the gravest first.
 
-    `with_room` adds the free space, for a screen without the Storage box.
+    `with_room` adds a vault's fill and the free space, for a screen without the Storage box.
     """
     view, glyphs = view_model.view, view_model.glyphs
     if (report := view.reference) is None:
@@ -208,6 +208,8 @@ def _summary(view_model: ViewModel, report: NodeStatus, width: int, *, with_room
     if full := overload_summary(node_rows(view_model.view)):
         spare = width - len(text_of(line)) - 3
         remarks.append(cell(fmt.clip(f"{glyphs.attention} {full}", spare, glyphs.ellipsis), "warn"))
+    if with_room:
+        remarks += [cell(each, "dim") for each in fill_texts(report)]
     if with_room and (room := room_text(report)):
         remarks.append(cell(room, "dim"))
     for remark in remarks:

@@ -53,6 +53,13 @@ def room_text(report: NodeStatus) -> str:
     return f"room for {fmt.size(report.room.free_bytes)} more" if report.room.free_bytes >= 0 else ""
 
 
+def fill_texts(report: NodeStatus) -> list[str]:
+    """Return the progress of each vault that is being filled. It has no size, so that the end fits into one line."""
+    names = {peer.node: fmt.printable(peer.name) for peer in report.peers}
+    fills = report.vaults.fills.items()
+    return [fill_progress(names.get(node) or short_id(node), fill, with_size=False) for node, fill in fills]
+
+
 def _vault_summary(report: NodeStatus) -> str:
     """Return a sentence on whether the vaults alone could restore the cluster, or "" if that is unknown or needless.
 
@@ -65,8 +72,7 @@ def _vault_summary(report: NodeStatus) -> str:
         is_suggested = report.problems is None or any(each.kind == NO_VAULT.name for each in report.problems)
         return "No vault: a fire could destroy all copies." if is_suggested else ""
     answer = vaults.summary or decode_vault_summary(vaults.text)
-    names = {peer.node: fmt.printable(peer.name) for peer in report.peers}
-    fills = [fill_progress(names.get(node) or short_id(node), fill) for node, fill in vaults.fills.items()]
+    fills = fill_texts(report)
     if vaults.restorable:
         return "; ".join((f"Vaults alone can restore {answer}", *fills))
     if fills:  # the box may have only two lines to spare

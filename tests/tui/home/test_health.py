@@ -239,13 +239,19 @@ def test_a_practice_cluster_gives_no_warnings_about_disasters_until_another_mach
         (VaultCover(vaults=1, missing_chunks=2, text="no: 2 chunks are on no vault"), "yet: some files"),
         (
             VaultCover(vaults=1, missing_chunks=2, text="no", fills={"ab" * 32: VaultFill(3 << 40, 1 << 40, 2e5)}),
-            "has 75% of its data, 1.00 TiB left, done in 2 d",
+            "has 75% of its data, done in 2 d",
         ),
         (VaultCover(text="no, there is no vault: if all 3 are lost"), "No vault: a fire could destroy all copies."),
     ],
 )
 def test_the_vault_status_is_shown_as_a_sentence(vaults, words):
     assert words in " ".join(map(text_of, storage_lines(picture_of(reporting(vaults=vaults)), 44, 6)))
+
+
+def test_a_screen_without_the_storage_box_shows_the_fill_of_a_vault():
+    vaults = VaultCover(vaults=1, missing_chunks=2, text="no", fills={"ab" * 32: VaultFill(3 << 40, 1 << 40, 2e5)})
+    (line,) = health_lines(picture_of(reporting(vaults=vaults)), 78, 3, UnderReplicatedKeys(), with_room=True)
+    assert "has 75% of its data, done in 2 d" in text_of(line)
 
 
 @pytest.mark.parametrize(("offered", "is_shared", "full"), [(3000, False, "10% full"), (1200, True, "25% full")])
