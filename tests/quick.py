@@ -12,20 +12,19 @@ This module is also a pytest plugin, which skips the remaining tests when the ti
 """
 
 import json
-import os
 import re
 import subprocess
 import sys
 import time
+from functools import cache
 from pathlib import Path
 
 import pytest
 
-SECONDS = 25.0  # tests that have started by then take a few seconds more
+SECONDS = 20.0  # tests that have started by then take a few seconds more
 FOLDERS = ("tests/unit", "tests/contract", "tests/tui", "tests/vectors", "tests/cluster")
 ACROSS_PACKAGES = (Path("tests/unit"), Path("tests/cluster"))  # their names are not those of a package
 MUTANTS = Path("tests/mutants.json")
-ENDS_AT = "DFS_QUICK_ENDS_AT"
 
 
 def changed_since(base: str) -> list[str]:
@@ -64,9 +63,15 @@ def _imported(source: str) -> set[str]:
     return found
 
 
+@cache
+def _ends_at() -> float:
+    """Return the deadline. It counts from the first test, so that a slow collection cannot skip them all."""
+    return time.monotonic() + SECONDS
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup() -> None:
-    if time.time() > float(os.environ[ENDS_AT]):
+    if time.monotonic() > _ends_at():
         pytest.skip("out of time; 'make check' runs this test")
 
 
@@ -76,7 +81,6 @@ def main() -> int:
     if not tests:
         print("No test is related to the changed files; 'make check' runs all quick tests")
         return 0
-    os.environ[ENDS_AT] = str(time.time() + SECONDS)
     return subprocess.run(
         [sys.executable, "-m", "pytest", "-n", "2", "--dist", "loadgroup", "-p", "tests.quick", "-rs", *tests]
     ).returncode
