@@ -323,7 +323,8 @@ async def test_the_review_of_a_theft_asks_when_it_happened_and_names_what_has_ch
     await world.client.report_theft()
     await world.client.rotate_secret()
     await store(world, "back")
-    assert "not checked" in (await world.run("recovery", "missing", given="no terminal"))[1]
+    output = (await world.run("recovery", "missing", given="no terminal"))[1]
+    assert "not checked" in output and "nothing is missing" not in output
     asked = []
     monkeypatch.setattr(click, "prompt", lambda text, **how: asked.append(text) or how["type"](theft))
     code, output = await world.run("recovery", "missing")

@@ -58,6 +58,9 @@ async def test_a_fire_during_the_fill_leaves_the_files_that_have_arrived_and_the
         await restored.full.recovery.introducer.step()
         await advance_until(restored.full.context.peers.alive)
         assert {key: await restored.retrieve(key) for key in back} == back
+        await advance_until(lambda: world.run("status", node=restored), lambda ran: "LOST" in ran[1], pause_s=2)
+        _, said = await world.run("recovery", "missing", node=restored)
+        assert "'dfs-core lost' names them" in said and "nothing is missing" not in said
 
 
 async def test_a_vault_that_is_behind_gets_the_catalog_first_and_nothing_while_rebalance_is_paused(tmp_path):

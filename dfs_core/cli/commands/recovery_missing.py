@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 import click
+from msgspec.structs import replace
 
 from dfs_core.cli.options import POINT_IN_TIME, with_node
 from dfs_core.cli.terminal import out, printable, say
@@ -37,12 +38,15 @@ async def missing(client: Client, since: datetime | None) -> None:
     With --since, it takes the last snapshot that reached a vault before that time, and names its files that were since
     removed, purged or replaced, also by you. During the review of a theft, it asks for that time.
     """
-    if since is None and any(each.kind == THEFT_REVIEW.name for each in problems_of(await client.status())):
+    status = await client.status()
+    unchecked = ["some listed files have lost their data: 'dfs-core lost' names them"] if status.lost_chunks else []
+    if since is None and any(each.kind == THEFT_REVIEW.name for each in problems_of(status)):
         if sys.stdin.isatty():
             since = click.prompt(THEFT_TIME, type=POINT_IN_TIME, err=True)
         else:
-            say("warning: the thief's changes are not checked: say with --since when it happened")
+            unchecked.append("the thief's changes are not checked: say with --since when it happened")
     found = await client.missing_files(last_ms(since) if since else None)
+    found = replace(found, unchecked=[*unchecked, *found.unchecked])
     for each in found.files:
         out(f"{each.state}: {printable(each.key)}")
     for why in found.unchecked:
