@@ -115,29 +115,30 @@ async def test_the_files_that_only_a_vault_lists_are_named_and_the_remedy_ends_t
         await snapshot(world)
         await world.client.remove("removed")
         await world.client.remove("purged", purge=True)
-        await store(world, "edited", "partial", version="new")
+        await store(world, "draft")  # it is in no restore point
+        await store(world, "draft", "edited", "partial", version="new")
         world.pause()
-        destroy(world, [*chunks_of(world, "edited"), *chunks_of(world, "partial")])
+        destroy(world, [address for key in ("draft", "edited", "partial") for address in chunks_of(world, key)])
         await world.client.take_snapshot()
         await advance(3)
-    assert await missing(world) == {"edited": "recoverable", "partial": "lost", "wedding": "recoverable"}
+    assert await missing(world) == dict.fromkeys(("draft", "edited", "wedding"), "recoverable") | {"partial": "lost"}
     assert [each.key for each in (await world.client.page_keys()).entries] == ["old"], "nothing is adopted"
-    assert (await world.client.status()).abandoned_files == {str(vault.node_id): 2}
+    assert (await world.client.status()).abandoned_files == {str(vault.node_id): 3}
     health = " ".join((await world.run("health"))[1].split())
-    assert re.search(r"knows 2 files .* Missing: edited, wedding", health) and "Lost: partial" in health, health
+    assert re.search(r"knows 3 files .* Missing: draft, edited, wedding", health) and "Lost: partial" in health, health
     code, output = await world.run("recovery", "lift", given="no terminal")
-    assert code == 2 and "knows 2 files" in output
+    assert code == 2 and "knows 3 files" in output
 
     remedy = re.search(r"'dfs-core (recovery files .*?)'", health)[1]
     remedy = remedy.replace("SHEET", "sheet.txt").replace("NODE", world.node.ready_line["listen"])
     write = (await world.run(*shlex.split(remedy)))[1].splitlines()[-1]
     assert "dfs-core put -r" in (await world.run(*shlex.split(write)[1:]))[1].splitlines()[-1]
     back = {path.name: path.read_bytes() for path in Path("back").iterdir()}
-    assert back == {key: content(key) for key in ("edited", "wedding")}
+    assert back == {key: content(key) for key in ("draft", "edited", "wedding")}
     await store(world, *back)
     assert await kinds(world) == {"files_incomplete"}
     code, output = await world.run("recovery", "lift", given="no terminal")
-    assert code == 2 and "has lost 2 files" in output, output
+    assert code == 2 and "has lost 3 files" in output, output
     await succeed(world, "recovery", "lift")
     await restart(world)
     assert await kinds(world) == set()

@@ -55,27 +55,29 @@ class DiskReader:
         self._unpacked: dict[Address, tuple[Path, list[bytes]]] = {}  # by root, with the chunks that this took
         self._contents: dict[bytes, bytes] = {}  # by version id
 
-    def files(
-        self, sheet: RecoverySheet, machines: Sequence[SimNode], *, in_snapshots: bool = True
-    ) -> set[Change] | None:
+    def files(self, sheet: RecoverySheet, machines: Sequence[SimNode], *, as_remedy=False) -> set[Change] | None:
         """Return the current files of all catalogs, or None if there is no catalog.
+
+        `as_remedy` reads what the alarm's remedy does: only the catalog files, but with earlier versions.
 
         The simulation stands still meanwhile, so the disks are those of one moment, and its schedule is not changed.
         """
 
         def read() -> set[Change] | None:
             with asyncio.Runner(loop_factory=VirtualLoop) as runner:
-                return runner.run(self._files(sheet, machines, in_snapshots))
+                return runner.run(self._files(sheet, machines, as_remedy))
 
         with ThreadPoolExecutor(1) as thread:
             return thread.submit(read).result()
 
-    async def _files(self, sheet: RecoverySheet, machines: Sequence[SimNode], in_snapshots: bool) -> set[Change] | None:
+    async def _files(self, sheet: RecoverySheet, machines: Sequence[SimNode], as_remedy: bool) -> set[Change] | None:
         catalogs = [path for machine in machines for path in self._copies_of_catalogs(machine)]
-        if in_snapshots:
+        if not as_remedy:
             catalogs += await self._snapshots(sheet, machines)
         chunks = _RecordingChunks(machines)
-        found = {file for path in catalogs for file in await self._files_in(path, sheet, chunks)}
+        found = {
+            file for path in catalogs for file in await self._files_in(path, sheet, chunks, 100 if as_remedy else 1)
+        }
         return found if catalogs else None
 
     def _copies_of_catalogs(self, machine: SimNode) -> Iterator[Path]:
@@ -104,16 +106,17 @@ class DiskReader:
             found.append(self._unpacked[address][0])
         return found
 
-    async def _files_in(self, path: Path, sheet: RecoverySheet, chunks: SurvivingChunks) -> list[Change]:
+    async def _files_in(self, path: Path, sheet: RecoverySheet, chunks: SurvivingChunks, depth: int) -> list[Change]:
         found = []
         with closing(CatalogReader(path)) as catalog:
             reader = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=chunks, catalog=catalog)
-            for version in catalog.list(limit=1000):
+            rows = (row for key in catalog.names("", "", 1000) for row in catalog.history(key, depth, heads=True))
+            for version in (row for row in rows if not row.removed):
                 if await chunks.lacking([address for address, _ in catalog.chunks_of(version.version_id)]):
                     found.append(Change(version.key, None))
                     continue
                 if version.version_id not in self._contents:
-                    parts = reader.stream(await reader.open(catalog.current(version.key)), 0, None)
+                    parts = reader.stream(await reader.open(version), 0, None)
                     self._contents[version.version_id] = b"".join([bytes(part) async for part in parts])
                 found.append(Change(version.key, self._contents[version.version_id]))
         return found
@@ -171,11 +174,8 @@ class RecoveryOracle:
         return found
 
     def unmet(self, sheet: RecoverySheet, machines: Sequence[SimNode], returned: Mapping, named: set) -> list[str]:
-        """Return the owed files that are neither among the `returned` ones, nor `named` with a way that works.
-
-        The way that the alarm names is to read the catalogs in a full node's directory.
-        """
+        """Return the owed files that are neither among the `returned` ones, nor `named` with a way that works."""
         lacking = {key: contents for key, contents in self.owed().items() if returned.get(key) not in contents}
-        offered = self.disks.files(sheet, machines, in_snapshots=False) if lacking.keys() & named else set()
+        offered = self.disks.files(sheet, machines, as_remedy=True) if lacking.keys() & named else set()
         fetched = {key for key, content in offered if key in named and content in lacking.get(key, ())}
         return sorted(lacking.keys() - fetched)

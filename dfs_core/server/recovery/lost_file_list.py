@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
@@ -44,7 +45,7 @@ class Progress(msgspec.Struct):
 
 
 class LostFile(NamedTuple):
-    """The version `number` of `key`, which is current in the old `catalog`."""
+    """The version `number` of `key` in the old `catalog`. It is current there, unless that is a vault's snapshot."""
 
     catalog: str
     key: str
@@ -94,6 +95,8 @@ class LostFileList:
             added.append(LostFile(name, each.key, each.number))
             if each.is_stored_again:
                 added[-1].add_to(self.progress.settled)
+        if vault_of(path):
+            added += self._earlier_versions(name, added, newest)
         self.files += added
         self._read_until = min([newest, *(each.number - 1 for each in self.files)])
         for other in old_catalogs:
@@ -103,6 +106,19 @@ class LostFileList:
                     self._drop_removed(other, name)
         if vault_of(path):
             self._mark_named_by_restore(added)
+
+    def _earlier_versions(self, name: str, files: Iterable[LostFile], newest: int) -> list[LostFile]:
+        """Return the earlier versions of `files` that the cluster, whose last version is `newest`, never had.
+
+        A snapshot can reach a vault before the chunks of a file. `recovery files` then writes an earlier version.
+        """
+        gaps, found = self._reader.catalog.version_gaps(), []
+        with closing(CatalogReader(self._data_dir / name)) as catalog:
+            for file in files:
+                for row in takewhile(lambda row: not row.removed, catalog.history(file.key, _PAGE, file.number)):
+                    if row.number > newest or any(gap.first <= row.number <= gap.last for gap in gaps):
+                        found.append(LostFile(name, file.key, row.number))
+        return found
 
     def _drop_removed(self, name: str, later: str) -> None:
         """Drop the files of a vault's snapshot that were removed or purged before the catalog `later` was given up."""
