@@ -217,10 +217,12 @@ class Fires:
         owner = self._owner
         await owner.maybe_crash()
         await owner.regain_majority()
-        for vault in [node for node in self._cluster.nodes if node.is_vault and node.running]:
-            if not await self._connects(vault):
-                await self._cluster.stop(vault)
-                await owner.rejoin(vault)
+        vaults = [node for node in self._cluster.nodes if node.is_vault and node.running]
+        unconnected = [vault for vault in vaults if not await self._connects(vault)]
+        for vault in unconnected:
+            await self._cluster.stop(vault)
+        for vault in unconnected:
+            await owner.rejoin(vault)
         await owner.follow_alarms()
         await owner.check_recovery()
 
