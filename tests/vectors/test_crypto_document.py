@@ -1,4 +1,4 @@
-"""crypto.md against the code: its statements have tests, and the markers and contexts that it prints exist."""
+"""crypto.md and format.md against the code: their statements have tests, and they print all markers and contexts."""
 
 import re
 from pathlib import Path
@@ -8,10 +8,11 @@ from dfs_core.crypto import identity, invitation, recovery, seal, secrets, signe
 from dfs_core.model import manifest
 
 ROOT = Path(__file__).parents[2]
-TEXT = " ".join((ROOT / "docs/internals/crypto.md").read_text().split())
+PAGES = (ROOT / "docs/internals/crypto.md", ROOT / "docs/internals/format.md")
+TEXT = " ".join(word for page in PAGES for word in page.read_text(encoding="utf-8").split())
 
 
-CHECKED = {  # section of the document → the tests of what it states
+CHECKED = {  # section of either page → the tests of what it states
     "The recovery sheet": ("test_the_authority_of_the_latest_epoch_counts_and_that_of_the_own_catalog_most",),
     "Autolock": ("test_the_raw_image_of_a_disk_reveals_marks_only_without_autolock",),
     "Equal chunks": ("test_equal_chunks_seal_equally_inside_one_cluster_and_epoch_and_nowhere_else",),
@@ -54,12 +55,13 @@ CHECKED = {  # section of the document → the tests of what it states
         "test_a_damaged_frame_is_refused_in_little_memory",
         "test_many_saves_make_no_chain_and_get_a_new_base_in_time",
     ),
-    "Sealed part of a manifest": (
+    "Sealed part": (
         "test_a_part_opens_for_its_own_cluster_key_version_and_place_only",
+        "test_a_root_opens_for_its_own_cluster_number_and_epochs_secret_only",
         "test_a_flipped_bit_anywhere_is_noticed",
     ),
     "Log entry for a witness": ("test_entries_sealed_for_a_witness_hide_file_names_and_round_trip",),
-    "Head and page, before sealing": (
+    "Head": (
         "test_a_head_has_one_encoding",
         "test_a_page_has_one_encoding",
         "test_a_mangled_page_is_refused_unless_it_is_the_one_encoding_of_another_page",
@@ -72,8 +74,7 @@ CHECKED = {  # section of the document → the tests of what it states
         "test_the_qr_code_on_a_terminal_contains_the_sheet",
         "test_any_single_wrong_letter_is_detected",
     ),
-    "Catalog snapshot: root and pointer": (
-        "test_a_root_opens_for_its_own_cluster_number_and_epochs_secret_only",
+    "Snapshot pointer": (
         "test_a_flipped_bit_anywhere_is_noticed",
         "test_only_whole_pointers_that_a_listed_full_node_signed_are_kept",
     ),

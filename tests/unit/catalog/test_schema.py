@@ -41,7 +41,7 @@ from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import CONFIGURATION, Configuration, LogEntry
 from dfs_core.model.receipt import Receipt
 
-DOCUMENT = Path(__file__).parents[3] / "docs/internals/catalog.md"
+INTERNALS = Path(__file__).parents[3] / "docs/internals"
 
 
 @pytest.fixture
@@ -104,7 +104,10 @@ def test_frequent_queries_use_an_index(connection, question, index):
 
 
 def test_the_document_names_every_table_column_and_counter():
-    text = DOCUMENT.read_text(encoding="utf-8").split("\n## The catalog's tables\n")[1].split("\n## ")[0]
+    text = "".join(
+        (INTERNALS / page).read_text(encoding="utf-8").split(f"\n## {heading}\n")[1].split("\n## ")[0]
+        for page, heading in (("catalog.md", "The catalog's tables"), ("format.md", "5 The catalog"))
+    )
     for table in EVERY_TABLE:
         (line,) = re.findall(rf"^\| `{table.name}` \|.*$", text, re.MULTILINE)
         documented = re.findall(r"`([a-z_]+)`", line.split("|")[2])
