@@ -13,6 +13,7 @@ TEXT = " ".join(word for page in PAGES for word in page.read_text(encoding="utf-
 
 
 CHECKED = {  # section of either page → the tests of what it states
+    "The stored format of dfs": ("test_a_newer_format_is_named_in_the_error",),
     "The recovery sheet": ("test_the_authority_of_the_latest_epoch_counts_and_that_of_the_own_catalog_most",),
     "Autolock": ("test_the_raw_image_of_a_disk_reveals_marks_only_without_autolock",),
     "Equal chunks": ("test_equal_chunks_seal_equally_inside_one_cluster_and_epoch_and_nowhere_else",),
@@ -61,10 +62,13 @@ CHECKED = {  # section of either page → the tests of what it states
         "test_a_flipped_bit_anywhere_is_noticed",
     ),
     "Log entry for a witness": ("test_entries_sealed_for_a_witness_hide_file_names_and_round_trip",),
+    "Page": ("test_a_mangled_page_is_refused_unless_it_is_the_one_encoding_of_another_page",),
+    "The fields of a root": ("test_a_root_of_a_newer_format_asks_for_an_upgrade",),
+    "Parity chunks": ("test_any_lost_chunk_is_reconstructed",),
+    "From the pages to the file": ("test_a_wrong_hash_harms_only_the_file_that_was_made_with_it",),
     "Head": (
         "test_a_head_has_one_encoding",
         "test_a_page_has_one_encoding",
-        "test_a_mangled_page_is_refused_unless_it_is_the_one_encoding_of_another_page",
         "manifest.json",
         "test_pages_must_fit_their_head",
     ),
