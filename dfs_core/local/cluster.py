@@ -46,7 +46,7 @@ from dfs_core.paths import DATA_NAME, local_root
 from dfs_core.problems.advice import with_labels
 from dfs_core.problems.released_texts import WAS_REMOVED
 from dfs_core.store.data_dir import MARKER_NAME
-from dfs_core.store.disk_list import added_disks
+from dfs_core.store.disk_list import added_disks, delete_readme_beside
 from dfs_core.util.format import short_id
 from dfs_core.util.shield import shield
 
@@ -513,6 +513,7 @@ def _delete(directory: Path, *, user_chosen: bool) -> None:
     """Delete a node's directory. If the user chose the directory (`user_chosen`), delete only the node's own files."""
     for disk in added_disks(data_dir := directory / DATA_NAME):
         shutil.rmtree(disk.directory(data_dir), ignore_errors=True)  # it may be missing
+        delete_readme_beside(disk.directory(data_dir))
     if not user_chosen:
         shutil.rmtree(directory)
         return

@@ -40,6 +40,7 @@ from dfs_core.server.config import (
 from dfs_core.server.databases.db_repair import watch_for_damage
 from dfs_core.server.dispatch import Dispatcher
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
+from dfs_core.server.maintenance.reader_copies import ReaderCopies
 from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.addresses import LanDiscovery, uses_mdns
 from dfs_core.server.members.port_mapping import PortMapping, check_mapping, find_router
@@ -238,6 +239,7 @@ class Node:
             if self._environment.network is None:
                 self._load_meter = LoadMeter(data_dir, parts.announcer.listen, self._clock)
                 group.create_task(self._load_meter.run(parts.context, parts.transfers.jobs), name="load")
+                group.create_task(ReaderCopies(local.info).run(), name="reader copies")
                 if uses_mdns(self._config):
                     discovery = LanDiscovery(
                         parts.context,

@@ -9,6 +9,7 @@
     autolock                                      the wrapped key of an encrypted directory (`dfs_core.autolock`)
     identity/  secrets/                           0600, written once
     chunks/  quarantine/  tmp/                    the chunk store; tmp/ is emptied at each start
+    README-dfs.txt …                              for reading the chunks without dfs (`dfs_core.reader`)
 
 An unmounted disk looks like an empty directory. A node that started there would report all its chunks as lost and fill
 the disk underneath the mount point. A directory without a marker is therefore never opened.
@@ -38,6 +39,7 @@ from typing import Literal, Self
 import msgspec
 from blake3 import blake3
 
+from dfs_core import reader
 from dfs_core.autolock import conversion_commit
 from dfs_core.autolock.disk_key import available_key, key_of, using_key
 from dfs_core.autolock.encrypted_file import from_stored, to_stored
@@ -595,7 +597,7 @@ def check_unused(path: Path) -> None:
             f"{path} is already a data directory; nothing was changed. {next_step[0].upper()}{next_step[1:]}"
         )
     allowed = {*IGNORED_NAMES, *_STAMPS, "node.toml"} | (_OWN | _LEFTOVERS if UNFINISHED_NAME in names else {LOCK_NAME})
-    foreign = sorted(names - allowed)
+    foreign = sorted(names.difference(allowed, reader.FILE_NAMES))
     if foreign:
         raise StoreError(f"{path} is not empty (it contains {foreign[0]!r}); choose a new or empty directory")
 

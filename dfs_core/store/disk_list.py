@@ -3,6 +3,7 @@
     DATA_DIR/disks.json             the list; identity/ has a copy. Without it, all chunks are in the data directory
     PATH/dfs-<id>/owner.json        names the node and its cluster; locked (flock) while the disk is in use
     PATH/dfs-<id>/chunks/ …         a complete chunk store
+    PATH/README-dfs.txt             for a person who finds the disk; it is written in dfs-<id>/tmp and then moved
 
 Only `create_disk_directory` creates a directory `dfs-<id>`, and every path that a node writes to leads through it. If
 the disk is not mounted, or another one is mounted in its place, these paths do not exist, so nothing is written.
@@ -26,6 +27,7 @@ import msgspec
 from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import read_or_empty, translate_os_errors
 from dfs_core.errors import InvalidInput, StoreError
+from dfs_core.reader import README_NAME
 from dfs_core.store.data_dir import DISKS_NAME, IGNORED_NAMES, MARKER_NAME, DataDir, marker_of
 from dfs_core.store.durable_io import Disk
 from dfs_core.util.format import shell_word, short_id
@@ -158,7 +160,7 @@ def find_usable_disk(path: Path, owner: DiskOwner, known_ids: Collection[str], m
             return ""
         if not presence.is_dir(path):
             raise InvalidInput(f"{path} is not a directory; choose a new or empty one")
-        names = {each.name for each in path.iterdir()} - IGNORED_NAMES
+        names = {each.name for each in path.iterdir()} - IGNORED_NAMES - {README_NAME}
         for disk_id, directory in disk_directories_in(path):
             found = read_owner(directory)
             if found == owner or disk_id in known_ids:
@@ -223,3 +225,10 @@ def delete_disk_directory(directory: Path, data_dir: Path) -> None:
         if presence.is_file(path):
             shutil.move(path, data_dir / "quarantine" / f"{path.name.partition('.')[0]}.{secrets.token_hex(4)}")
     shutil.rmtree(directory)
+    delete_readme_beside(directory)
+
+
+def delete_readme_beside(directory: Path) -> None:
+    """Delete the README at the top of a disk whose `directory` is gone. Never raises an error."""
+    with suppress(OSError):
+        (directory.parent / README_NAME).unlink()

@@ -55,6 +55,7 @@ class NodeDisks:
         self._movers: dict[NodeDisk, DiskMover] = {}
         self._must_plan = asyncio.Event()
         self._has_other_disks = asyncio.Event()
+        self.have_changed = asyncio.Event()  # a disk was added, removed, lost or has returned; one waiter clears it
         self.store = MultiDiskStore(self._set_capacity)
         self.snapshot_copies = SnapshotCopies(self.store, data_dir.path)
         self.store.disks = [self._new_disk(entry) for entry in disks.disks]
@@ -86,12 +87,14 @@ class NodeDisks:
 
     def _chunks_changed(self) -> None:
         self._must_plan.set()
+        self.have_changed.set()
         for callback in self._listeners:
             callback()
 
     def _list_changed(self) -> None:
         self._set_capacity(self._layout_capacity)
         self._must_plan.set()
+        self.have_changed.set()
         self._movers = {}
         if not self._list.is_only_data_dir:
             self._has_other_disks.set()

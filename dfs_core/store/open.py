@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from dfs_core.errors import ConfigError, DfsError
 from dfs_core.store.base import ChunkStore, Durability
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.object_url import ObjectUrl
+
+if TYPE_CHECKING:
+    from dfs_core.store.object_backend import ObjectClient
 
 
 async def open_store(
@@ -76,13 +80,15 @@ def claimed_objects(address: str, node: str) -> Iterator[None]:
         raise
 
 
-def check_objects_owner(address: str, node: str) -> None:
-    """Raise StoreError unless the object storage at URL `address` is reachable and belongs to `node`."""
+def owned_objects(address: str, node: str) -> ObjectClient:
+    """Return a client of the object storage at URL `address`. Raises StoreError unless that belongs to `node`."""
     url = ObjectUrl.parse(address)
     url.check_library()
     from dfs_core.store.object_backend import check_owner, open_client
 
-    check_owner(open_client(url), url, node)
+    objects = open_client(url)
+    check_owner(objects, url, node)
+    return objects
 
 
 def take_over_objects(address: str, node: str, cluster: str) -> None:

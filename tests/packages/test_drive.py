@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from PIL import Image, ImageCms
 
-from dfs_core import __version__
+from dfs_core import __version__, reader
 from tests.support.cli import draw_base_port
 from tests.support.pictures import encoded, iphone_photo
 from tests.support.waiting import eventually_sync
@@ -73,6 +73,9 @@ def test_a_node_serves_the_page_and_takes_an_upload(install, tmp_path):
         run("mkdir", "family")
         secret = json.loads(run("access", "create", "anna", "--bucket", "family", "--json"))["secret_access_key"]
         eventually_sync(lambda: json.loads(run("peers", "--json"))["drives"])
+        for name in reader.FILE_NAMES:  # like the page, these are shipped as they are
+            (copy,) = eventually_sync(lambda name=name: [*tmp_path.glob(f".local/share/dfs/local/**/{name}")])
+            assert copy.read_bytes() == (ROOT / "dfs_core/reader" / name).read_bytes()
         assert b"/joined.js" in fetch("/")
         for file in {*PAGE.iterdir()} - {PAGE / "index.html"}:
             assert fetch(f"/.page/{file.name}") == file.read_bytes()

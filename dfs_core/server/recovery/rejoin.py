@@ -45,7 +45,7 @@ from dfs_core.server.members.heartbeat import load_members
 from dfs_core.server.node_names import name_at_start
 from dfs_core.store.data_dir import MARKER_NAME, DataDir, marker_of
 from dfs_core.store.node_state import NodeState
-from dfs_core.store.open import check_objects_owner, take_over_objects
+from dfs_core.store.open import owned_objects, take_over_objects
 
 FORMER_PREFIX = "former-"  # followed by a number: a directory with the files of an earlier member
 NEXT_IDENTITY_NAME = "next.pem"  # in identity/
@@ -174,7 +174,7 @@ def _check_object_storage(directory: DataDir, config: NodeConfig) -> None:
             )
         return
     if not presence.exists(directory.path / REJOINING_NAME):
-        check_objects_owner(config.chunks, str(directory.marker.node))
+        owned_objects(config.chunks, str(directory.marker.node))
 
 
 def _warnings(data_dir: Path, config: NodeConfig) -> list[str]:
