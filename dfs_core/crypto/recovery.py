@@ -32,9 +32,10 @@ import base64
 import binascii
 import re
 import struct
+import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from difflib import SequenceMatcher
 from itertools import accumulate, islice
 
@@ -53,6 +54,7 @@ from dfs_core.errors import InvalidInput, SealBroken
 from dfs_core.limits import CHUNK_BYTES_MAX, SEAL_OVERHEAD_BYTES
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.model.manifest import EPOCH_MAX
+from dfs_core.reader import LIBRARIES, READER_NAME, README_NAME
 
 PREFIX = "dfsr1-"
 TITLE = "dfs recovery sheet"
@@ -69,6 +71,20 @@ _COPIED_PREFIX = re.compile(r"dfs ?r ?[1li]")
 _COPIES_MAX, _COPY_CHARACTERS_MAX = 8, 8192  # these bound the search in a large file that is no sheet
 # A code has no 0, 1, 8 or 9, so these digits stand for the letters that they resemble.
 _LOOKALIKES = (str.maketrans("0189", "olbg"), str.maketrans("0189", "oibg"))
+# The "r" of any text that `parse` of some release could take for the prefix of a code.
+_FALSE_PREFIX = re.compile(r"(d[^a-z0-9-]*f[^a-z0-9-]*s[^a-z0-9-]*)(r)(?=[^a-z0-9-]*[1liİ])", re.ASCII | re.IGNORECASE)
+_LINE_WIDTH = 78
+_PURPOSE_TEXT = "This sheet opens all files that the program dfs keeps, encrypted, on the disks of this cluster."
+_README_TEXT = (
+    f"To get the files without dfs, follow {README_NAME} in the dfs folder of such a disk, often /var/lib/dfs. Opening"
+    f" it may take administrator rights. The reader there, {READER_NAME}, needs Python and only these libraries:"
+    f" {', '.join(LIBRARIES)} (before Python 3.14)."
+)
+_WARNING_TEXT = (
+    "Warning: a vault's machine could have changed the reader. Prefer a copy that was kept with this sheet, or is on a"
+    " full node (the owner's machine). Otherwise install the libraries, go offline before running it, and never give"
+    " the disk back to its host: a changed reader could write the code onto it."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +96,8 @@ class RecoverySheet:
 
     cluster: ClusterId
     secrets: ClusterSecrets
+    # The name and the addresses of each vault. They are printed for people, and `parse` does not read them.
+    vaults: Sequence[tuple[str, Sequence[str]]] = field(default=(), compare=False)
 
     def code(self) -> str:
         """Return the recovery code as one string without spaces."""
@@ -102,18 +120,31 @@ class RecoverySheet:
         return self.code().upper()
 
     def text(self) -> str:
-        """Format the sheet as text, to print or to copy by hand."""
+        """Format the sheet as text, to print or to copy by hand. Only the lines of the code are indented."""
         letters = self.code()[len(PREFIX) :]
         groups = [letters[at : at + _GROUP] for at in range(0, len(letters), _GROUP)]
         lines = [" ".join(groups[at : at + _GROUPS_A_LINE]) for at in range(0, len(groups), _GROUPS_A_LINE)]
+        return "\n".join([*self.heading(), f"  {PREFIX}", *(f"  {line}" for line in lines)])
+
+    def heading(self) -> list[str]:
+        """Return the lines above the code: the title and the explanation.
+
+        Every release accepts them, because the title is first, and no line is empty, which would end a typed sheet.
+        """
         without = f", WITHOUT {epochs_text(self.gaps)}" if self.gaps else ""
-        return "\n".join(
-            [
-                f"{TITLE} of cluster {self.cluster}, epoch {self.secrets.current}{without}",
-                f"  {PREFIX}",
-                *(f"  {line}" for line in lines),
-            ]
-        )
+        lines = [f"{TITLE} of cluster {self.cluster}, epoch {self.secrets.current}{without}"]
+        for paragraph in (f"{_PURPOSE_TEXT} {self._vaults_text()}", _README_TEXT, _WARNING_TEXT):
+            lines += textwrap.wrap(paragraph, _LINE_WIDTH, break_long_words=False, break_on_hyphens=False)
+        return lines
+
+    def _vaults_text(self) -> str:
+        """Name the vaults. A vault chooses its own name and addresses, so they must never pass for a second code."""
+        if not self.vaults:
+            return "No vault (backup machine) was known when it was printed."
+        named = (f"{name} at {', '.join(addresses) or 'an unknown address'}" for name, addresses in self.vaults)
+        text = "".join(each if each.isprintable() else "?" for each in "; ".join(named))
+        text = _FALSE_PREFIX.sub(lambda found: f"{found[1]}%{ord(found[2]):x}", text)  # as in a URL
+        return f"Its vaults (backup machines) when it was printed: {text}."
 
     @classmethod
     def parse(cls, text: str) -> RecoverySheet:
@@ -166,7 +197,9 @@ def is_valid_code(text: str) -> bool:
 
 def resembles_code(text: str) -> bool:
     """Return whether `text` is meant as a recovery code, although even its prefix may be wrong or missing."""
-    return has_code_prefix(text) or len("".join(_groups(text))) >= _CODE_LETTERS[0]
+    if has_code_prefix(text):
+        return True
+    return TITLE not in text.lower() and len("".join(_groups(text))) >= _CODE_LETTERS[0]  # not just the explanation
 
 
 def with_retyped_part(text: str, part: str) -> str:

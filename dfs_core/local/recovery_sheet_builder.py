@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.errors import InvalidInput, NodeLocked, NotAllowed
 from dfs_core.system_node import is_administrator, system_node_in
+from dfs_core.util.format import short_id
 
 if TYPE_CHECKING:
     import segno
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_core.crypto.recovery import RecoverySheet
     from dfs_core.encoding.admin_messages import SecretEpochEntry
+    from dfs_core.encoding.control_messages import PeerStatus
 
 QUIET_ZONE = 4  # modules of empty space around the code, as the standard requires
 BYTES_MAX = 3391  # capacity of the largest alphanumeric QR code at error correction level M
@@ -46,10 +48,11 @@ async def read_recovery_sheet(client: Client) -> RecoverySheet:
 async def sheet_builder(client: Client) -> Callable[[], RecoverySheet]:
     """Return a blocking function that builds the sheet. It raises NodeLocked if this process lacks the disk key."""
     status, listed = await client.status(), await client.secret_epochs()
-    return partial(_read, status.cluster, Path(status.data_dir), listed.epochs)
+    vaults = [peer for peer in await client.peers() if peer.role == "vault" and peer.member_state != "removed"]
+    return partial(_read, status.cluster, Path(status.data_dir), listed.epochs, vaults)
 
 
-def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochEntry]) -> RecoverySheet:
+def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochEntry], vaults: list[PeerStatus]) -> RecoverySheet:
     from dfs_core.catalog.query import SecretEpochRecord
     from dfs_core.client.api.sheet_checks import missing_from, required_epochs
     from dfs_core.crypto.recovery import RecoverySheet
@@ -62,7 +65,8 @@ def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochEntry]) -> Recov
         raise NotAllowed("only root may read the system node's secrets: run the same command with sudo")
     keyring = Keyring(ReadOnlyDataDir(data_dir))
     keyring.follow([SecretEpochRecord(each.number, bytes.fromhex(each.hash), b"", False, 0) for each in epochs])
-    sheet = RecoverySheet(ClusterId.parse(cluster), keyring.secrets)
+    named = sorted((vault.name or short_id(vault.node), vault.addresses) for vault in vaults)
+    sheet = RecoverySheet(ClusterId.parse(cluster), keyring.secrets, named)
     if missing := missing_from(sheet, required_epochs(epochs)):
         raise InvalidInput(
             f"this node lacks version {missing[0]} of the cluster secret (epoch): start the other full nodes, or run"

@@ -5,6 +5,7 @@ It shows the sheet and its QR code on request, and lets the user confirm that th
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import ClassVar
@@ -16,7 +17,7 @@ from textual.containers import Horizontal
 from dfs_tui.cluster.shared_value_types import Sheet
 from dfs_tui.widgets.answers import Answer, Question
 from dfs_tui.widgets.cells import Cell, Glyphs, cell, text_of
-from dfs_tui.widgets.dialog import MARGIN
+from dfs_tui.widgets.dialog import MARGIN, Prose
 from dfs_tui.widgets.format import printable
 from dfs_tui.widgets.qr_code import Code, QrCode, size_of
 from dfs_tui.widgets.text_lines import Lines
@@ -30,6 +31,7 @@ _ABOUT = (
 )
 _KEEP_SAFE = "Print it or write it down, and keep it away from these machines."
 _SAVE = "Press s to save the sheet or its QR code to a file."
+_EXPLAIN = "Press e for its explanation."
 
 
 class SheetDialog(Question[str]):
@@ -39,7 +41,10 @@ class SheetDialog(Question[str]):
     secret, so the dialog discards it on closing and before a screenshot.
     """
 
-    BINDINGS: ClassVar[list[BindingType]] = [Binding("s", "dismiss('save')", show=False)]
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("s", "dismiss('save')", show=False),
+        Binding("e", "explain", show=False),
+    ]
     cancel_label = "Close"
 
     def __init__(
@@ -52,9 +57,11 @@ class SheetDialog(Question[str]):
         self._error = ""
         self._text, self._below, self._code = Lines("sheet-text"), Lines("sheet-below"), QrCode()
         self._sides = Horizontal(self._text, self._code, id="sheet")
+        self._explanation = Prose("sheet-explanation")  # replaces the code on request, as both do not always fit
+        self._is_explaining = False
 
     def compose(self) -> ComposeResult:
-        self._frame = self.frame("Recovery sheet", self._sides, self._below)
+        self._frame = self.frame("Recovery sheet", self._sides, self._explanation, self._below)
         yield self._frame
 
     def on_mount(self) -> None:
@@ -69,6 +76,11 @@ class SheetDialog(Question[str]):
     def hide_secrets(self) -> None:
         """Discard and hide the sheet. The user can show it again."""
         self._sheet = None
+        self._is_explaining = False
+        self.draw()
+
+    def action_explain(self) -> None:
+        self._is_explaining = self._sheet is not None and not self._is_explaining
         self.draw()
 
     def answers(self) -> list[Answer]:
@@ -95,23 +107,39 @@ class SheetDialog(Question[str]):
     # -- drawing
 
     def draw(self) -> None:
-        if self._sheet is None:
-            lines, beside, width = self._about(), False, CLOSED_WIDTH
-            code: Code = ()
-        else:
-            heading, *letters = self._sheet.text.splitlines()
-            lines = [*self.paragraphs([heading], TEXT_WIDTH), *(cell(line, "strong") for line in letters)]
-            code, beside = self._fit_code(self._sheet.code, len(lines))
+        lines, beside, width = self._about(), False, CLOSED_WIDTH
+        code: Code = ()
+        if self._sheet is not None and self._is_explaining:
+            self._explanation.set_lines(_parts_of(self._sheet)[1])
+        elif self._sheet is not None:
+            lines, code, beside = self._layout(self._sheet)
             width = TEXT_WIDTH + (GAP + size_of(code)[0]) * beside
-            why = "" if self.glyphs.box == "ascii" else "The window is too small for the QR code. "
-            lines += [(), *self.paragraphs([_KEEP_SAFE, *([] if code else [why + _SAVE])], TEXT_WIDTH)]
-        below = self.answer_lines(("s", "Save"))
+        below = self.answer_lines(("e", "Code") if self._is_explaining else ("s", "Save"))
+        self._explanation.display = self._is_explaining
+        self._sides.display = not self._is_explaining
         self._frame.styles.width = MARGIN + max(width, *(len(text_of(line)) for line in below))
         self._text.styles.width = TEXT_WIDTH + GAP if beside else "100%"
         self._sides.styles.layout = "horizontal" if beside else "vertical"
         self._code.set_code(code)
         self._text.set_lines(lines)
         self._below.set_lines(below)
+
+    def _layout(self, sheet: Sheet) -> tuple[list[Cell], Code, bool]:
+        """Return the lines of text, and the result of `_fit_code`. The explanation is left out if it does not fit."""
+        title, explanation, letters = _parts_of(sheet)
+        above = self.paragraphs([title], TEXT_WIDTH)
+        lines = [cell(line, "strong") for line in letters]
+        code, beside = self._fit_code(sheet.code, len(above) + len(lines))
+        why = "" if self.glyphs.box == "ascii" else "The window is too small for the QR code. "
+        saving = [] if code else [why + _SAVE]
+        explained = self.paragraphs(explanation, TEXT_WIDTH)
+        whole = [*above, *explained, *lines, (), *self.paragraphs([_KEEP_SAFE, *saving], TEXT_WIDTH)]
+        if len(whole) + (0 if beside else size_of(code)[1]) + BUTTON_LINES <= self._height():
+            return whole, code, beside
+        return [*above, *lines, (), *self.paragraphs([f"{_KEEP_SAFE} {_EXPLAIN}", *saving], TEXT_WIDTH)], code, beside
+
+    def _height(self) -> int:
+        return int(self.app.size.height * HIGHEST) - FRAME_LINES
 
     def _about(self) -> list[Cell]:
         """Return the explanation that the dialog shows while the sheet is hidden."""
@@ -126,9 +154,17 @@ class SheetDialog(Question[str]):
         Returns the code (empty if it does not fit), and whether to place it next to the text instead of below it.
         """
         wide, high = size_of(code)
-        width, height = int(self.app.size.width * WIDEST) - MARGIN, int(self.app.size.height * HIGHEST) - FRAME_LINES
+        width, height = int(self.app.size.width * WIDEST) - MARGIN, self._height()
         if self.glyphs.box == "ascii" or wide > width:
             return (), False
         beside = TEXT_WIDTH + GAP + wide <= width and high + BUTTON_LINES <= height
         fits = beside or lines + SAFE_LINES + high + BUTTON_LINES <= height
         return (code, beside) if fits else ((), False)
+
+
+def _parts_of(sheet: Sheet) -> tuple[str, list[str], list[str]]:
+    """Return the title, the paragraphs of the explanation without their line breaks, and the lines of the code."""
+    title, *lines = sheet.text.splitlines()
+    explanation = "\n".join(line for line in lines if not line.startswith(" "))
+    paragraphs = [part.replace("\n", " ") for part in re.split(r"(?<=\.)\n", explanation)]
+    return title, paragraphs, [line for line in lines if line.startswith(" ")]

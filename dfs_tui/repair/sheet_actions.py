@@ -75,6 +75,7 @@ class SheetActions(Controller):
         try:
             found = await bridge.source.call(read_recovery_sheet)
             bridge.end(bridge.begin("dfs-core recovery show", ":recovery"), "shown")
+            printed = found.text()
         except SourceError as error:
             if not isinstance(error.__cause__, NotAllowed):
                 return str(error)
@@ -83,8 +84,9 @@ class SheetActions(Controller):
             if outcome.code:
                 return "The sheet was not read: the command failed or was interrupted."
             found = parse_sheet(outcome.output)
+            printed = outcome.output.strip()  # `found` lacks the vaults
         text = found.qr_text()
-        return Sheet(found.text(), tuple(map(tuple, qr_matrix(text))) if len(text) <= BYTES_MAX else ())
+        return Sheet(printed, tuple(map(tuple, qr_matrix(text))) if len(text) <= BYTES_MAX else ())
 
     def do_save_sheet(self) -> None:
         if self._with_secrets().machine or not self.app.terminal.can_hand_over:

@@ -65,7 +65,7 @@ async def test_a_waiting_node_takes_a_secret_that_appears_nowhere(own_world, wit
         await drive.sees("nodes 2/2")
         everything = f"{shown} {seen} {drive.app.preferences.saved_state} {caplog.text}"
     assert "marked" not in everything
-    assert sheet.splitlines()[2].strip() not in everything
+    assert sheet.splitlines()[-2].strip() not in everything
     assert "does not answer any more" not in everything
     assert "could not be listed" not in everything
 
@@ -81,7 +81,7 @@ async def test_a_sheet_that_replaces_another_is_confirmed_with_its_code(own_worl
         await drive.press("enter")
         await drive.sees("lacks secret epoch 2")
         sheet = (await read_recovery_sheet(own_world.client)).text()
-        group = sheet.splitlines()[3].split()[2]
+        group = sheet.splitlines()[-3].split()[2]
         await drive.press("ctrl+u")
         await drive.paste(sheet.replace(group, group[1:]))
         await drive.press("enter")

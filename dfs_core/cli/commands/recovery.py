@@ -153,12 +153,15 @@ def confirm(where: NodeSelector) -> int:
 def export(file: Path, where: NodeSelector) -> int:
     """Write the recovery sheet to FILE. Only the file's owner can read it.
 
-    If FILE ends in .svg or .png, it gets the QR code, and otherwise the text. An existing FILE is never overwritten.
-    Keep the file away from the cluster's machines.
+    If FILE ends in .svg or .png, it shows the code as a QR code, and otherwise as text. An existing FILE is never
+    overwritten. Keep the file away from the cluster's machines.
     """
 
     sheet = _sheet_of(where)
-    content = qr_image(sheet.qr_text(), file.suffix[1:].lower()) if is_image(file) else f"{sheet.text()}\n".encode()
+    if is_image(file):
+        content = qr_image(sheet.qr_text(), file.suffix[1:].lower(), sheet.heading())
+    else:
+        content = f"{sheet.text()}\n".encode()
     _write_new(file, content)
     say(f"the recovery sheet is in {file}; move it to a safe place, then run 'dfs-core recovery confirm'")
     return 0
@@ -696,6 +699,7 @@ def _sheet_of(where: NodeSelector) -> RecoverySheet:
 
 
 _PNG_END = b"\0\0\0\0IEND"
+_MODULE_PX, _MARGIN_PX, _FONT_PX, _LINE_PX = 8, 32, 16, 22
 
 _BLACK_ON_WHITE, _RESET_COLOURS = "\x1b[30;107m", "\x1b[0m"
 
@@ -716,18 +720,55 @@ def qr_lines(text: str) -> list[str]:
     ]
 
 
-def qr_image(text: str, kind: str) -> bytes:
-    """Render `text` as a QR code image. `kind` is "svg" or "png".
+def qr_image(text: str, kind: str, heading: Sequence[str] = ()) -> bytes:
+    """Render `text` as a QR code image, below the lines of `heading`. `kind` is "svg" or "png".
 
     The text is also embedded in the image's metadata, so that it can be read without a scanner.
     """
-    import io
+    return _svg_image(text, heading) if kind == "svg" else _png_image(text, heading)
 
+
+def _svg_image(text: str, heading: Sequence[str]) -> bytes:
+    from html import escape
+
+    code = qr_code(text)
+    side = code.symbol_size(_MODULE_PX, QUIET_ZONE)[0]
+    top = _MARGIN_PX + _LINE_PX * len(heading)
+    letters = max(map(len, heading), default=0)
+    width = max(side, 2 * _MARGIN_PX + letters * _FONT_PX * 5 // 8)  # the width of a letter in a monospaced font
+    parts = [
+        '<?xml version="1.0" encoding="utf-8"?>',
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{top + side}" font-family="monospace"'
+        f' font-size="{_FONT_PX}">',
+        '<rect width="100%" height="100%" fill="white"/>',
+    ]
+    for number, line in enumerate(heading, 1):
+        parts.append(f'<text x="{_MARGIN_PX}" y="{_MARGIN_PX + _LINE_PX * number}">{escape(line)}</text>')
+    inner = code.svg_inline(scale=_MODULE_PX, border=QUIET_ZONE, desc=text)
+    parts.append(f'<g transform="translate(0 {top})">{inner}</g></svg>\n')
+    return "\n".join(parts).encode()
+
+
+def _png_image(text: str, heading: Sequence[str]) -> bytes:
+    import io
+    import unicodedata
+
+    from PIL import Image, ImageDraw, ImageFont
+
+    code = io.BytesIO()
+    qr_code(text).save(code, kind="png", scale=_MODULE_PX, border=QUIET_ZONE)
+    square = Image.open(code)
+    font = ImageFont.load_default(_FONT_PX)
+    top = _MARGIN_PX + _LINE_PX * len(heading)
+    width = max([square.width, *(2 * _MARGIN_PX + int(font.getlength(line)) for line in heading)])
+    page = Image.new("L", (width, top + square.height), "white")
+    page.paste(square, (0, top))
+    for number, line in enumerate(heading):
+        parts = unicodedata.normalize("NFKD", line)
+        plain = "".join(each for each in parts if not unicodedata.combining(each))  # the font has no accents
+        ImageDraw.Draw(page).text((_MARGIN_PX, _MARGIN_PX + _LINE_PX * number), plain, "black", font)
     buffer = io.BytesIO()
-    if kind == "svg":
-        qr_code(text).save(buffer, kind=kind, scale=8, border=QUIET_ZONE, desc=text)
-        return buffer.getvalue()
-    qr_code(text).save(buffer, kind=kind, scale=8, border=QUIET_ZONE)
+    page.save(buffer, "png")
     return buffer.getvalue().replace(_PNG_END, _png_comment(text) + _PNG_END)
 
 

@@ -36,7 +36,7 @@ async def test_text_and_code_are_shown_on_demand(size):
         assert "Anyone who has it can read every stored file" in " ".join(dialog.text.split())
         assert not shows_letters(dialog)
         await dialog.press("y")
-        for line in REAL.text().splitlines()[1:]:
+        for line in REAL.text().splitlines()[len(REAL.heading()) :]:
             assert line.strip() in dialog.text
         assert RecoverySheet.parse(scanned(dialog.text)) == REAL
         await dialog.press("c")
@@ -54,6 +54,16 @@ async def test_without_space_for_the_code_the_text_is_complete(glyphs, size, why
         assert "▀" not in dialog.text
         assert why in " ".join(dialog.text.split())
         assert "It is kept safe" in dialog.text and "esc Close" in dialog.text
+
+
+@pytest.mark.parametrize(("size", "keys"), [((120, 36), "y"), ((80, 24), "y e")])
+async def test_the_explanation_is_shown_with_the_code_or_on_a_page_of_its_own(size, keys):
+    async with shown(lambda: SheetDialog(read, UNICODE), size) as dialog:
+        await dialog.press(*keys.split())
+        assert set(" ".join(REAL.heading()[1:]).split()) <= set(dialog.text.split())
+        assert "esc Close" in dialog.text
+        await dialog.press(*keys.split()[1:])
+        assert shows_letters(dialog)
 
 
 async def test_the_reason_is_shown_if_there_is_no_sheet():

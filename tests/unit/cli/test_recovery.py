@@ -5,6 +5,7 @@ import json
 import sys
 from dataclasses import replace
 from pathlib import Path
+from xml.etree import ElementTree
 
 import pytest
 import zxingcpp
@@ -19,6 +20,7 @@ from dfs_core.server.quorum_recovery import force_quorum
 from dfs_core.server.quorum_recovery.force_quorum import ForceResult, Plan
 from dfs_core.server.quorum_recovery.quorum_survey import UnreadableFile
 from dfs_core.server.recovery.restore import DrillResult, LostVersion, RestoreResult, SnapshotSummary
+from tests.support.virtual_time import advance_until
 
 
 def typed(monkeypatch: pytest.MonkeyPatch, text: str, *, terminal: bool = False) -> None:
@@ -39,6 +41,21 @@ async def test_a_sheet_is_confirmed_when_the_user_says_so(own_at, own_world, mon
         ended = await own_at("recovery", "show", terminal=True)
         assert "▀" in ended.out and "safe place" in ended.err, "with a QR code"
         assert await is_confirmed(own_world) == confirms
+
+
+async def test_the_sheet_names_the_vaults_also_without_a_leader(own_world):
+    world = own_world
+    vault = await world.join("vault", name="shed")
+    others = [await world.join("full") for _ in range(2)]
+    await advance_until(lambda: len(world.node.voters) == 3)
+    (address,) = next(peer.addresses for peer in await world.client.peers() if peer.name == "shed")
+    for node in (vault, *others):
+        await world.stop(node)
+    await advance_until(world.client.peers, lambda peers: not any(peer.leader for peer in peers), pause_s=1)
+    code, shown = await world.run("recovery", "show")
+    assert code == 0 and f"when it was printed: shed at {address}." in " ".join(shown.split())
+    assert (await world.run("recovery", "export", str(world.place / "sheet.svg")))[0] == 0
+    assert address in "".join(ElementTree.parse(world.place / "sheet.svg").getroot().itertext())
 
 
 async def test_a_typed_sheet_is_checked(own_at, own_world, tmp_path, monkeypatch):

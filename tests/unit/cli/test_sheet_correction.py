@@ -15,7 +15,7 @@ from dfs_core.model.ids import ClusterId
 
 SHEET = RecoverySheet(ClusterId(bytes(range(16))), ClusterSecrets({1: bytes(range(32)), 2: bytes(range(32, 64))}, 2))
 TEXT = SHEET.text()
-LINES = [line.strip() for line in TEXT.splitlines()[2:]]
+LINES = [line.strip() for line in TEXT.splitlines()[len(SHEET.heading()) + 1 :]]
 ONE, OTHER = LINES[2].split()[3], LINES[3].split()[0]
 WRONG_LETTER = TEXT.replace(ONE, f"7{ONE[1:]}")
 MISTAKES = {

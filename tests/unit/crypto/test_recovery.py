@@ -24,6 +24,7 @@ from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import InvalidInput, SealBroken
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.replication.snapshot_content import Root
+from tests.support.odd_vaults import ODD_VAULTS
 
 CLUSTER = ClusterId(bytes(range(16)))
 SECRETS = ClusterSecrets({1: b"\x11" * 32, 2: b"\x22" * 32}, 2)
@@ -37,8 +38,8 @@ def test_a_sheet_restores_the_cluster_id_and_the_secrets_of_all_epochs():
 
 
 def test_the_sheet_is_printed_in_groups_of_five_on_short_lines():
-    first, prefix, *lines = SHEET.text().splitlines()
-    assert str(CLUSTER) in first
+    prefix, *lines = SHEET.text().splitlines()[len(SHEET.heading()) :]
+    assert str(CLUSTER) in SHEET.text().splitlines()[0]
     assert prefix.strip() == PREFIX
     groups = [group for line in lines for group in line.split()]
     assert "".join(groups) == SHEET.code()[len(PREFIX) :]
@@ -61,13 +62,27 @@ PRINTED = f"{SHEET.text()}\n\nPrint this sheet or write it down\nand keep it\n" 
         "=\n".join(SHEET.code()[at : at + 70] for at in range(0, 400, 70)).encode(),
         json.dumps({"recovery_sheet": SHEET.text(), "data_dir": "x"}).encode(),
         f"{RecoverySheet(CLUSTER, ClusterSecrets({1: SECRETS.epochs[1]}, 1)).text()}\n{PRINTED}".encode(),
-        qr_image(SHEET.qr_text(), "svg"),
-        qr_image(SHEET.qr_text(), "png"),
+        qr_image(SHEET.qr_text(), "svg", SHEET.heading()),
+        qr_image(SHEET.qr_text(), "png", SHEET.heading()),
     ],
     ids=["text", "BOM and CRLF", "UTF-16", "UTF-16 BE", "mail", "wrapped", "soft breaks", "JSON", "two", "SVG", "PNG"],
 )
 def test_a_sheet_is_read_from_text_and_picture_files(saved):
     assert RecoverySheet.read(saved) == SHEET
+
+
+def test_no_vault_can_disturb_the_code_with_its_name_or_address():
+    text = RecoverySheet(CLUSTER, SECRETS, ODD_VAULTS).text()
+    assert "dfs-remote at shed.example:7420, [fe80::1%eth0]:7420;" in " ".join(text.split())
+    assert all(line and line.isprintable() for line in text.split("\n"))
+    assert RecoverySheet.parse(text) == SHEET
+    with pytest.raises(InvalidInput, match="of line 6 has 4 letters"):
+        RecoverySheet.parse(text.replace(line := text.splitlines()[-1], line.strip()[1:]))
+
+
+def test_a_sheet_without_the_explanation_stays_valid():
+    lines = SHEET.text().splitlines()
+    assert RecoverySheet.parse("\n".join([lines[0], *lines[len(SHEET.heading()) :]])) == SHEET
 
 
 def test_a_picture_without_text_is_refused_with_the_advice_to_scan_it():
@@ -195,8 +210,8 @@ def test_a_pointer_of_a_later_generation_is_always_newer():
 )
 def test_a_typing_mistake_is_reported_with_its_position(mistake, where):
     lines = SHEET.text().splitlines()
-    typed = lines[3].strip()
-    lines[3] = mistake(typed)
+    second = len(SHEET.heading()) + 2
+    lines[second] = mistake(lines[second].strip())
     with pytest.raises(InvalidInput, match=where) as refused:
         RecoverySheet.parse("\n".join(lines))
     assert "\n" not in str(refused.value)
