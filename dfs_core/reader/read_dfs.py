@@ -22,12 +22,13 @@ import sys
 import tempfile
 import time
 import zlib
+from collections import namedtuple
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from hashlib import file_digest
 from pathlib import Path
 from subprocess import list2cmdline
 from typing import Any, NamedTuple
-from unicodedata import normalize
 
 try:
     import msgpack
@@ -44,8 +45,8 @@ except ImportError as missing:
     sys.exit(f"the library {missing.name} is missing. Run: {sys.executable} -m pip install {libraries}")
 
 NONCE = bytes(12)  # each secret encrypts only one text
+NUMBERS_MAX = 3_000_000  # a snapshot each minute for five years
 READ_BYTES_MAX = 9 << 20  # more than a chunk or a sheet has
-PATH_BYTES_MAX = {"win32": 32_000, "linux": 4000}.get(sys.platform, 1000)
 FORMATS = WHOLE, DELTA, SEGMENT = 1, 2, 3  # of a snapshot
 PAGES, CURRENT, GONE, SOURCE_GONE, STORED = 1, 2, 4, 8, 16  # the effects of a command
 ASSUMED_EFFECTS = dict.fromkeys(("commit", "commit_locked"), PAGES | CURRENT | STORED)
@@ -55,6 +56,7 @@ FOLDER_ENTRY = "‛folder"  # an empty file of this name stands for its folder
 UNPORTABLE = re.compile(r'(?i)[\x00-\x1f\x7f"*:<>?\\|\ud800-\udfff]|[. ]$|^(con|prn|aux|nul|com\d|lpt\d)(?=\.|$)')
 ADD_DISKS = "Add the directories of the other disks and nodes to the command"
 NEWER_READER = "a newer dfs has written it. Use the read_dfs.py that is on the disk"
+Version = namedtuple("Version", "key version_id size mtime_ns mode page_count head")  # `key` is the file's path
 counts = {"problems": 0}
 
 
@@ -83,6 +85,13 @@ def read(path: Path, at: int = 0, size: int = READ_BYTES_MAX) -> bytes:
         file.seek(at)
         return file.read(size)
     return bytes(size) if size <= 512 else read(path, at, size // 2) + read(path, at + size // 2, size - size // 2)
+
+
+def hash_of(path: Path) -> bytes:
+    if path.is_symlink():
+        return blake3(os.readlink(bytes(path))).digest()  # noqa: PTH115  # a Path would change the text
+    with path.open("rb") as file:
+        return file_digest(file, blake3).digest()  # type: ignore[type-var]
 
 
 def entries(directory: Path, pattern: str) -> list[Path]:
@@ -146,43 +155,7 @@ def read_sheet(path: Path | None) -> Sheet:
             text = file.read(READ_BYTES_MAX).replace(b"\0", b"").decode("latin-1")  # UTF-16 adds zeros
     if not (sheets := list(sheets_in(text))):
         raise Unreadable("the code is mistyped or incomplete. Type it into a file, from dfsr1- on, and use --sheet")
-    if len({sheet.cluster for sheet in sheets}) > 1:
-        raise Unreadable("these are the sheets of several clusters. Give only one")
     return max(sheets, key=lambda sheet: max(sheet.secrets))
-
-
-def find_disks(given: list[Path], cluster: bytes) -> Iterator[Path]:
-    """Yield the cluster's directories with chunks: those given, their subdirectories dfs-<id>, and added disks."""
-    if wrong := [each for each in given if not entries(each, r"chunks|packs|disks\.json|dfs-[0-9a-f]{12}")]:
-        raise Unreadable(f"found no chunks in {wrong[0]}. Give the directory that contains 'chunks'")
-    found = [disk.resolve() for each in given for disk in (each, *entries(each, "dfs-[0-9a-f]{12}"))]
-    for path in (each / name for each in given for name in ("disks.json", "identity/disks.json")):
-        with suppress(OSError, ValueError, LookupError, TypeError):
-            added = [Path(each["path"], f"dfs-{each['id']}") for each in json.loads(read(path))["disks"] if each["id"]]
-            found += [disk for disk in added if disk.name not in {each.name for each in found}]
-    for disk in dict.fromkeys(found):
-        owners = b"".join(read(path, 0, 4096) for path in entries(disk, r"marker|(dfs-)?owner\.json"))
-        named = re.search(rb'cluster(?:\xc4\x10(.{16})|": ?"([0-9a-f]{32}))', owners, re.DOTALL)
-        owner = (named[1] or bytes.fromhex(named[2].decode())) if named else cluster
-        if owner[:8] != cluster[:8] and owner[8:] != cluster[8:]:  # one half may be damaged
-            say(f"{disk} belongs to another cluster than this sheet. Look for its own sheet", is_problem=True)
-        elif not entries(disk, ".*"):
-            say(f"the disk {disk} is missing. Connect it, and add its directory to the command", is_problem=True)
-        else:
-            yield disk
-
-
-def pack_records(path: Path, end: int) -> Iterator[tuple[bytes, int, int]]:
-    """Yield the address, offset and size of each chunk in a pack."""
-    pack, at = bytes.fromhex(path.name), 0
-    while at + 52 <= end:
-        header = read(path, at, 52)
-        size, address = int.from_bytes(header[8:12]), header[16:48]
-        if header[:8] != pack or header[48:] != zlib.crc32(header[:48]).to_bytes(4):
-            content = read(path, at + 52).partition(pack)[0]  # it may be intact, and ends where a record begins
-            size, address = len(content), blake3(content).digest()
-        yield address, at + 52, size
-        at += 52 + size
 
 
 class Chunk(NamedTuple):
@@ -192,19 +165,6 @@ class Chunk(NamedTuple):
     length: int
     frame: int = 0  # its compressed length, if it is compressed
     bases: tuple["Chunk", ...] = ()  # if it is a delta
-
-
-def chunks_in(addresses: bytes, page: bytes) -> Iterator[Chunk]:
-    """Decode a page of a manifest, which lists chunks and then their bases."""
-    marker, epoch, count = struct.unpack_from(">5sxIH", page)
-    if marker not in (b"dfsM1", b"dfsM3"):
-        raise Unreadable(NEWER_READER)
-    entry = struct.Struct(">32sII20x3H" if marker == b"dfsM3" else ">32sI")
-    end = 12 + count * entry.size
-    rows = [*entry.iter_unpack(page[12:end]), *struct.iter_unpack(">32sII", page[end:])]
-    chunks = [Chunk(addresses[32 * at : 32 * at + 32], epoch, *row[:3]) for at, row in enumerate(rows)]
-    for chunk, row in zip(chunks[:count], rows, strict=False):
-        yield chunk._replace(bases=tuple(chunks[count + number - 1] for number in row[3:] if number))
 
 
 def decompress(frame: bytes, prefix: bytes) -> bytes:
@@ -229,7 +189,7 @@ class Store:
         self.sheet, self.db = sheet, db
         self.roots: dict[bytes, float] = {}  # by address: a time by which the root had arrived
         db.execute("CREATE TABLE place (address, path, at, size, PRIMARY KEY (address, path, at)) WITHOUT ROWID")
-        for disk in find_disks(directories, sheet.cluster):
+        for disk in self.find_disks(directories, sheet.cluster):
             deleted = set(re.findall(rb"(?s).{20}", b"".join(map(read, entries(disk / "packs", "deleted")))))
             others = [disk / name for name in ("snapshots", "snapshot-copy", "packs")]
             for directory in others + entries(disk / "chunks", "[0-9a-f]{3}"):
@@ -240,15 +200,48 @@ class Store:
                         say(f"cannot read {path}: {error.strerror}", is_problem=True)
         db.commit()
 
+    def find_disks(self, given: list[Path], cluster: bytes) -> Iterator[Path]:
+        """Yield the cluster's directories with chunks: those given, their subdirectories dfs-<id>, and added disks."""
+        if wrong := [each for each in given if not entries(each, r"chunks|packs|disks\.json|dfs-[0-9a-f]{12}")]:
+            raise Unreadable(f"found no chunks in {wrong[0]}. Give the directory that contains 'chunks'")
+        found = [disk.resolve() for each in given for disk in (each, *entries(each, "dfs-[0-9a-f]{12}"))]
+        for path in (each / name for each in given for name in ("disks.json", "identity/disks.json")):
+            with suppress(OSError, ValueError, LookupError, TypeError):
+                added = [Path(it["path"], f"dfs-{it['id']}") for it in json.loads(read(path))["disks"] if it["id"]]
+                found += [disk for disk in added if disk.name not in {each.name for each in found}]
+        for disk in dict.fromkeys(found):
+            owners = b"".join(read(path, 0, 4096) for path in entries(disk, r"marker|(dfs-)?owner\.json"))
+            named = re.search(rb'cluster(?:\xc4\x10(.{16})|": ?"([0-9a-f]{32}))', owners, re.DOTALL)
+            owner = (named[1] or bytes.fromhex(named[2].decode())) if named else cluster
+            if owner[:8] != cluster[:8] and owner[8:] != cluster[8:]:  # one half may be damaged
+                say(f"{disk} belongs to another cluster than this sheet. Look for its own sheet", is_problem=True)
+            elif not entries(disk, ".*"):
+                say(f"the disk {disk} is missing. Connect it, and add its directory to the command", is_problem=True)
+            else:
+                yield disk
+
     def scan(self, path: Path, deleted: set[bytes]) -> None:
-        """Index a pack or a chunk file. Note the roots, also those that are damaged, or only named in snapshots/."""
+        """Index a pack or a chunk file. A root begins with dfsN1, but for one damaged byte, or is in snapshots/."""
         name, facts = bytes.fromhex(path.name), path.stat()
-        for address, at, size in pack_records(path, facts.st_size) if len(name) == 8 else [(name, 0, facts.st_size)]:
+        for address, at, size in self.records(path, facts.st_size) if len(name) == 8 else [(name, 0, facts.st_size)]:
             slot = name + struct.pack(">I4x", at)
             if slot + zlib.crc32(slot).to_bytes(4) not in deleted:
                 self.db.execute("REPLACE INTO place VALUES (?, ?, ?, ?)", (address, bytes(path), at, size))
                 if path.parent.name == "snapshots" or sum(map(int.__eq__, read(path, at, 7), b"dfsN1\0\0")) >= 6:
                     self.roots.setdefault(address, facts.st_mtime)
+
+    def records(self, path: Path, end: int) -> Iterator[tuple[bytes, int, int]]:
+        """Yield the address, offset and size of each chunk in a pack."""
+        pack, at = bytes.fromhex(path.name), 0
+        while at + 52 <= end:
+            header = read(path, at, 52)
+            size, address = int.from_bytes(header[8:12]), header[16:48]
+            if header[:8] != pack or header[48:] != zlib.crc32(header[:48]).to_bytes(4):
+                rest = read(path, at + 52, 2 << 20)  # the chunk may be intact, and ends where the next record begins
+                size = rest.find(pack) if pack in rest else min(len(rest), (2 << 20) - 60)  # the next search overlaps
+                address = blake3(rest[:size]).digest()
+            yield address, at + 52, size
+            at += 52 + size
 
     def sealed(self, address: bytes) -> bytes:
         """Return an intact copy of a chunk, still encrypted."""
@@ -258,6 +251,18 @@ class Store:
                     return data
         raise Unreadable(f"the chunk {address.hex()[:8]} is missing or damaged. {ADD_DISKS}")
 
+    def chunks_in(self, addresses: bytes, page: bytes) -> Iterator[Chunk]:
+        """Decode a page of a manifest, which lists chunks and then their bases."""
+        marker, epoch, count = struct.unpack_from(">5sxIH", page)
+        if marker not in (b"dfsM1", b"dfsM3"):
+            raise Unreadable(NEWER_READER)
+        entry = struct.Struct(">32sII20x3H" if marker == b"dfsM3" else ">32sI")
+        end = 12 + count * entry.size
+        rows = [*entry.iter_unpack(page[12:end]), *struct.iter_unpack(">32sII", page[end:])]
+        chunks = [Chunk(addresses[32 * at : 32 * at + 32], epoch, *row[:3]) for at, row in enumerate(rows)]
+        for chunk, row in zip(chunks[:count], rows, strict=False):
+            yield chunk._replace(bases=tuple(chunks[count + number - 1] for number in row[3:] if number))
+
     def content(self, chunk: Chunk) -> bytes:
         header = b"dfsC1" + chunk.epoch.to_bytes(4) + self.sheet.cluster
         plain = AESGCM(chunk.secret).decrypt(NONCE, self.sealed(chunk.address), header)
@@ -266,7 +271,7 @@ class Store:
 
     def unpack(self, root: dict[str, Any], path: Path) -> Path:
         """Write the chunks that a root lists to `path`. Parity replaces one lost chunk in each group."""
-        chunks = [chunk for addresses, page in root["pages"] for chunk in chunks_in(addresses, page)]
+        chunks = [chunk for addresses, page in root["pages"] for chunk in self.chunks_in(addresses, page)]
         with path.open("wb") as file:
             for at, chunk in enumerate(chunks):
                 try:
@@ -285,7 +290,7 @@ class Store:
 
     def snapshots(self) -> list[Snapshot]:
         """Return the snapshots, newest first. Name each root that does not open, unless it is known to be older."""
-        found, unopened, number, reach = [], [], 0, 3_000_000  # a snapshot each minute for five years
+        found, unopened, number, reach = [], [], 0, NUMBERS_MAX
         for address, arrived in sorted(self.roots.items(), key=lambda item: item[1]):
             sealed = b""
             try:
@@ -302,16 +307,6 @@ class Store:
         return found
 
 
-class Version(NamedTuple):
-    key: str  # the file's path
-    version_id: bytes
-    size: int
-    mtime_ns: int
-    mode: int
-    page_count: int
-    head: bytes
-
-
 class Catalog:
     """The files of one snapshot at a time. Its tables are in the directory `work`, and attached to the store's."""
 
@@ -319,6 +314,34 @@ class Catalog:
         self.store, self.db, self.work, self.base_hash = store, store.db, work, b""
         self.number = 1 << 62  # of the last version from a segment; these are newer than all others
         self.db.execute("ATTACH ':memory:' AS catalog")
+
+    def count_files(self, snapshots: list[Snapshot], first: int) -> dict[Snapshot, int]:
+        """Count the files of the `first` snapshots, the last, and ever fewer between them. There may be thousands."""
+        counted = {}
+        for at, snapshot in enumerate(snapshots, 1):
+            if at <= first or at.bit_count() == 1 or at == len(snapshots):
+                with suppress(Unreadable):
+                    counted[snapshot] = self.load(snapshot)
+        return counted
+
+    def choose(self, snapshots: list[Snapshot], choice: str | None) -> list[Snapshot]:
+        """Load the chosen or else the newest readable snapshot, and return those before it."""
+        for at, snapshot in enumerate(snapshots, 1):
+            if choice in (None, snapshot.address.hex()[:8]):
+                try:
+                    files = self.load(snapshot)
+                except Unreadable as error:
+                    say(f"the snapshot {snapshot} is unreadable: {error}", is_problem=True)
+                    continue
+                say(f"using the snapshot {snapshot}, with {files:,} files")
+                if not self.is_verified:
+                    say("warning: its recent changes are unverified, because an older dfs did not record their effects")
+                counted = self.count_files(snapshots[at:], 1)
+                if counted and files < 0.9 * counted[most := max(counted, key=counted.__getitem__)]:
+                    say(f"warning: the earlier snapshot {most} has {counted[most]:,} files. Choose it with --snapshot")
+                self.load(snapshot)
+                return snapshots[at:]
+        raise Unreadable(f"--snapshots lists no readable snapshot {choice}" if choice else "no snapshot is readable")
 
     def load(self, snapshot: Snapshot) -> int:
         """Switch to a snapshot, and return its number of files."""
@@ -343,6 +366,8 @@ class Catalog:
                 while header := delta.read(16):
                     start, length, frame = struct.unpack(">QII", header)
                     whole.write(decompress(delta.read(frame), read(base, start, length)))
+        if hash_of(path) != root["hash"]:
+            raise Unreadable("its catalog has the wrong hash")
         self.db.execute("DETACH catalog")
         self.db.execute("ATTACH ? AS catalog", (os.fsencode(path.replace(self.work / "catalog")),))
         self.db.execute("CREATE TABLE IF NOT EXISTS catalog.move (key, number, source, target, arrival, start)")
@@ -399,13 +424,14 @@ class Catalog:
         WHERE number > start AND number <= end AND NOT removed AND version_id != :version_id ORDER BY number DESC"""
         yield from map(Version._make, self.db.execute(query, current._asdict()))
 
-    def part(self, version: Version, number: int, sealed: bytes) -> bytes:
+    def part(self, version: Version, number: int = 0, page: bytes = b"") -> bytes:
         """Decrypt a part of a version's manifest: the head, which has the number 0, or a page."""
-        return self.store.sheet.unseal(sealed, "manifest", version.key.encode(), version.version_id, number.to_bytes(4))
+        fields = version.key.encode(), version.version_id, number.to_bytes(4)
+        return self.store.sheet.unseal(page or version.head, "manifest", *fields)
 
     def content(self, version: Version) -> Iterator[bytes]:
         """Yield a version's content in pieces. It is verified only after the last one."""
-        head = self.part(version, 0, version.head)
+        head = self.part(version)
         if head[:5] not in (b"dfsM1", b"dfsM2"):
             raise Unreadable(NEWER_READER)
         whole = blake3(piece := head[51 : 51 + version.size] if head[50] else b"")  # a small file is in its head
@@ -413,11 +439,30 @@ class Catalog:
         query = "SELECT * FROM page WHERE version_id = :version_id AND number <= :page_count ORDER BY number"
         for _, number, addresses, chunk_bytes, _, sealed in self.db.execute(query, version._asdict()):
             sizes = 0 if chunk_bytes else len(addresses) // 8  # a page with compressed chunks begins with their sizes
-            for chunk in chunks_in(addresses, self.part(version, number, sealed[sizes:])):
+            for chunk in self.store.chunks_in(addresses, self.part(version, number, sealed[sizes:])):
                 whole.update(piece := self.store.content(chunk))
                 yield piece
         if whole.digest() != head[18:50]:
             raise Unreadable("its content has the wrong hash")
+
+    def recover(self, current: Version, destination: "Destination | None") -> bool:
+        """Write or only verify the newest intact version of a file. Return whether the current one is incomplete."""
+        reason = ""
+        for version in self.versions(current):
+            try:
+                destination.write(current.key, version) if destination else sum(map(len, self.content(version)))
+                if reason:
+                    say(f"earlier version, of {date(version.mtime_ns / 1e9)}: {current.key}: {reason}", is_problem=True)
+            except Unreadable as error:
+                reason = reason or str(error)
+                continue
+            except (OSError, ValueError) as error:
+                if getattr(error, "errno", 0) in (errno.ENOSPC, errno.EDQUOT):
+                    raise Unreadable("the destination is full. Make room, and run the same command again") from None
+                say(f"not written: {current.key}: {error}", is_problem=True)
+            return bool(reason)
+        say(f"lost: {current.key}: {reason}", is_problem=True)
+        return True
 
 
 class Destination:
@@ -426,20 +471,22 @@ class Destination:
     def __init__(self, catalog: Catalog) -> None:
         self.catalog, self.db, self.work, self.root = catalog, catalog.db, catalog.work, catalog.work.parent
         self.folders = [("", self.root, 0)]  # the open folder and its parents: key prefix, path, final mode
+        self.key_bytes_max = {"win32": 32_000, "linux": 4000}.get(sys.platform, 1000) - len(bytes(self.root))
         self.ignores_case = (self.work / "CATALOG").exists()
         catalog.db.execute("CREATE TABLE taken (folded PRIMARY KEY, key)")
 
     def place(self, parent: Path, key: str, *, is_taken: bool = False) -> Path:
         """Return the path for the last part of `key`, with a substitute name if it cannot have its own."""
-        escaped = key.rpartition("/")[2].encode()
-        raw = re.sub("‛x([89A-F][0-9A-F])".encode(), lambda byte: bytes([int(byte[1], 16)]), escaped)
+        raw = re.sub("‛x([89A-F][0-9A-F])".encode(), lambda it: bytes([int(it[1], 16)]), key.split("/")[-1].encode())
         name = raw.decode(errors="surrogateescape")
-        if not is_taken and self.is_possible(name, key):
+        is_possible = len(key.encode()) <= self.key_bytes_max and self.is_possible(name, key)
+        if is_possible and not is_taken:
             return parent / name
         plain = Path(UNPORTABLE.sub("_", name))
         stem, ending = (plain.stem, plain.suffix) if len(plain.suffix) <= 11 else (plain.name, "")
-        path = parent / f"{stem.encode()[:100].decode(errors='ignore')}~{blake3(raw).hexdigest()[:8]}{ending}"
-        say(f"{key} cannot have its name here, and is called {path}")
+        mark = blake3(f"/{key}".encode() if is_taken and not is_possible else raw).hexdigest()[:8]  # keeps them apart
+        path = parent / f"{stem.encode()[:100].decode(errors='ignore')}~{mark}{ending}"
+        say(f"a name that is impossible here was changed: {key} is now {path}")
         return path
 
     def is_possible(self, name: str, key: str) -> bool:
@@ -451,8 +498,8 @@ class Destination:
                 (self.work / "names" / name).rmdir()
             except (OSError, ValueError):
                 return False
-        claim = "INSERT INTO taken VALUES (?1, ?2) ON CONFLICT DO UPDATE SET key = key WHERE key = ?2"
-        return not self.ignores_case or self.db.execute(claim, (normalize("NFC", key).lower(), key)).rowcount > 0
+        claim = "INSERT INTO taken VALUES (?, ?) ON CONFLICT DO UPDATE SET key = key WHERE key = excluded.key"
+        return not self.ignores_case or self.db.execute(claim, (key.lower(), key)).rowcount > 0
 
     def open_folder(self, wanted: str) -> Path:
         """Return the path of the folder with the key prefix `wanted`. A folder gets its mode when it is left."""
@@ -477,94 +524,37 @@ class Destination:
         if name == FOLDER_ENTRY and not version.size:
             self.open_folder(folder + slash)
             return
-        if len(bytes(self.root)) + len(key.encode()) > PATH_BYTES_MAX:
-            path = self.place(self.root, key.replace("/", "_"), is_taken=True)
-        else:
-            is_folder = any(each.key != key for each in self.catalog.files(key))
-            path = self.place(self.open_folder(folder + slash), key, is_taken=is_folder)
-        is_link, new = stat.S_ISLNK(version.mode) and 0 < version.size < 4096, self.work / "new"
+        is_too_deep = len(key.encode()) > self.key_bytes_max
+        is_taken = is_too_deep or any(each.key != key for each in self.catalog.files(key))  # by a folder
+        path = self.place(self.root if is_too_deep else self.open_folder(folder + slash), key, is_taken=is_taken)
+        new, content = self.work / "new", self.catalog.content(version)  # it gets its name once it is verified
+        kind = stat.S_IFLNK if stat.S_ISLNK(version.mode) and 0 < version.size < 4096 else stat.S_IFREG
         if not os.path.lexists(path):
             new.unlink(missing_ok=True)
-            if is_link:
-                new.symlink_to(os.fsdecode(b"".join(self.catalog.content(version))))
+            if kind == stat.S_IFLNK:
+                new.symlink_to(os.fsdecode(b"".join(content)))
             else:
                 with new.open("xb") as file:
-                    file.writelines(self.catalog.content(version))
+                    file.writelines(content)
             with suppress(OSError, NotImplementedError):  # not every file system has dates and modes
-                os.utime(new, ns=(version.mtime_ns, version.mtime_ns), follow_symlinks=not is_link)
-                if version.mode and not is_link:
+                os.utime(new, ns=(version.mtime_ns, version.mtime_ns), follow_symlinks=kind == stat.S_IFREG)
+                if version.mode and not stat.S_ISLNK(version.mode):
                     new.chmod(version.mode & 0o777)
         if not os.path.lexists(path):  # again, because a large file takes long
             new.rename(path)
-        elif path.is_symlink() != is_link or self.hash_of(path) != self.catalog.part(version, 0, version.head)[18:50]:
+        elif stat.S_IFMT(path.lstat().st_mode) != kind or hash_of(path) != self.catalog.part(version)[18:50]:
             raise FileExistsError(f"{path} has other content, and is not replaced")
-
-    def hash_of(self, path: Path) -> bytes:
-        whole = blake3(os.readlink(bytes(path)) if path.is_symlink() else b"")  # noqa: PTH115  # keeps the text
-        for at in () if path.is_symlink() else range(0, path.stat().st_size, READ_BYTES_MAX):
-            whole.update(read(path, at))
-        return whole.digest()
-
-
-def recover(catalog: Catalog, current: Version, destination: Destination | None) -> bool:
-    """Write or only verify the newest intact version of a file. Return whether the current version is incomplete."""
-    reason = ""
-    for version in catalog.versions(current):
-        try:
-            destination.write(current.key, version) if destination else sum(map(len, catalog.content(version)))
-            if reason:
-                say(f"earlier version, of {date(version.mtime_ns / 1e9)}: {current.key}: {reason}", is_problem=True)
-        except Unreadable as error:
-            reason = reason or str(error)
-            continue
-        except (OSError, ValueError) as error:
-            if getattr(error, "errno", 0) in (errno.ENOSPC, errno.EDQUOT):
-                raise Unreadable("the destination is full. Make room, and run the same command again") from None
-            say(f"not written: {current.key}: {error}", is_problem=True)
-        return bool(reason)
-    say(f"lost: {current.key}: {reason}", is_problem=True)
-    return True
-
-
-def count_files(catalog: Catalog, snapshots: list[Snapshot], first: int) -> dict[Snapshot, int]:
-    """Count the files of the `first` snapshots, the last, and ever fewer between them. There may be thousands."""
-    counted = {}
-    for at, snapshot in enumerate(snapshots, 1):
-        if at <= first or at.bit_count() == 1 or at == len(snapshots):
-            with suppress(Unreadable):
-                counted[snapshot] = catalog.load(snapshot)
-    return counted
-
-
-def choose(catalog: Catalog, snapshots: list[Snapshot], choice: str | None) -> list[Snapshot]:
-    """Load the chosen or else the newest readable snapshot, and return those before it."""
-    for at, snapshot in enumerate(snapshots, 1):
-        if choice in (None, snapshot.address.hex()[:8]):
-            try:
-                files = catalog.load(snapshot)
-            except Unreadable as error:
-                say(f"the snapshot {snapshot} is unreadable: {error}", is_problem=True)
-                continue
-            say(f"using the snapshot {snapshot}, with {files:,} files")
-            if not catalog.is_verified:
-                say("warning: its recent changes are unverified, because an older dfs did not record their effects")
-            counted = count_files(catalog, snapshots[at:], 1)
-            if counted and files < 0.9 * counted[most := max(counted, key=counted.__getitem__)]:
-                say(f"warning: the earlier snapshot {most} has {counted[most]:,} files. Choose it with --snapshot")
-            catalog.load(snapshot)
-            return snapshots[at:]
-    raise Unreadable(f"--snapshots lists no readable snapshot {choice}" if choice else "no snapshot is readable")
 
 
 def run(options: argparse.Namespace, catalog: Catalog) -> None:
     if not (snapshots := catalog.store.snapshots()):
         raise Unreadable("found no snapshot that this sheet opens" + ("" if counts["problems"] else f". {ADD_DISKS}"))
     if options.snapshots:
-        counted = count_files(catalog, snapshots, 16)
+        counted = catalog.count_files(snapshots, 16)
         for each in reversed(snapshots):
             print(f"{each}, log index {each.log_index}" + (f", {counted[each]:,} files" if each in counted else ""))
         return
-    earlier, folder = choose(catalog, snapshots, options.snapshot), options.folder.strip("/")
+    earlier, folder = catalog.choose(snapshots, options.snapshot), options.folder.strip("/")
     if folder and not any(catalog.files(folder)):
         raise Unreadable(f"this snapshot has no folder {folder}. Omit --to and --folder to list its files")
     destination = Destination(catalog) if options.to else None
@@ -572,7 +562,7 @@ def run(options: argparse.Namespace, catalog: Catalog) -> None:
         mode = stat.filemode(file.mode if stat.S_IFMT(file.mode) else file.mode | stat.S_IFREG)
         print(mode, f"{file.size:15,}", date(file.mtime_ns / 1e9), printable(file.key.removesuffix(FOLDER_ENTRY)))
     say(f"writing the files to {options.to}" if destination else "verifying the files; --to DESTINATION writes them")
-    incomplete = sum(recover(catalog, file, destination) for file in catalog.files(folder))
+    incomplete = sum(catalog.recover(file, destination) for file in catalog.files(folder))
     if destination:
         destination.open_folder("")
     say(f"finished, but see the problems above: {counts['problems']:,}" if counts["problems"] else "all files verified")
@@ -600,10 +590,11 @@ def main(arguments: list[str] | None = None) -> int:
             work = Path(re.sub(r"^(?=\w:\\)", r"\\\\?\\", os.path.realpath(name)))  # allows long paths on Windows
             with closing(sqlite3.connect(work / "index")) as db:
                 run(options, Catalog(Store(options.directories, sheet, db), work))
-    except (Unreadable, OSError, sqlite3.Error, KeyboardInterrupt) as error:
+    except (Unreadable, OSError, ValueError, sqlite3.Error, KeyboardInterrupt) as error:
         say(f"stopped: {str(error) or 'interrupted'}", is_problem=True)
     return 1 if counts["problems"] else 0
 
 
 if __name__ == "__main__":
+    sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
     sys.exit(main())
