@@ -1,0 +1,454 @@
+"""The reader gets the files back from a vault's directory, names all that it cannot, and never writes a wrong file."""
+
+import ast
+import asyncio
+import errno
+import io
+import os
+import re
+import shlex
+import shutil
+import stat
+import struct
+import subprocess
+import sys
+import tomllib
+import tracemalloc
+from pathlib import Path
+from random import Random
+
+import pytest
+from blake3 import blake3
+
+from dfs_core.client.filename_key_mapping import key_part
+from dfs_core.client.local_files.substitute_names import substitute_name
+from dfs_core.client.transfers.upload import new_upload_id
+from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.crypto.seal import seal, seal_manifest_part
+from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.encoding.control_messages import SmallFile
+from dfs_core.limits import MIB
+from dfs_core.model.chunking import pad
+from dfs_core.model.ids import Address, ClusterId, VersionId, split_addresses
+from dfs_core.model.manifest import ChunkRef, Head, Page, encode_head, encode_page
+from dfs_core.reader import read_dfs
+from dfs_core.store.durable_io import Disk
+from dfs_core.store.pack_deletions import PackDeletions
+from dfs_core.util.zstd import zstd
+from tests.reader.stored_cluster import FILES, FIRST, MTIME_NS, StoredCluster, files_in, stored_cluster, take_snapshot
+from tests.support.chunks_on_disk import chunks_on_disk
+from tests.support.contents import noise
+from tests.support.virtual_time import VirtualTimeLoop, virtual_time
+from tests.world import CHUNK, World
+
+SOURCE = Path(read_dfs.__file__).read_text(encoding="utf-8")
+LINK = stat.S_IFLNK | 0o777
+
+
+class Heir:
+    """Runs the reader on a copy of the vault. `said` and `printed` are its last standard error and output."""
+
+    def __init__(self, cluster: StoredCluster, place: Path, capsys) -> None:
+        self.cluster, self.place, self.capsys = cluster, place, capsys
+        self.sheet, self.back, self.directories = place / "sheet.txt", place / "back", [cluster.vault]
+        self.sheet.write_text(cluster.sheet.text())
+
+    def run(self, *words) -> int:
+        code = read_dfs.main([str(word) for word in words])
+        self.printed, self.said = self.capsys.readouterr()
+        return code
+
+    def read(self, *options) -> int:
+        return self.run(*self.directories, "--sheet", self.sheet, *options)
+
+    def recover(self, *options) -> tuple[int, dict[str, bytes]]:
+        return self.read("--to", self.back, *options), files_in(self.back)
+
+    def add_files(self, files: dict[str, bytes], modes: dict[str, int] | None = None) -> None:
+        """Add a snapshot that also has these small files. No node checks their keys."""
+        sheet, versions = self.cluster.sheet, []
+        sealing = {"secrets": sheet.secrets, "epoch": 1, "cluster_id": sheet.cluster, "part": 0}
+        for key, content in files.items():
+            version_id = VersionId(blake3(key.encode()).digest(16))
+            plain = encode_head(Head(CHUNK, len(content), blake3(content).digest(), content))
+            head = seal_manifest_part(plain, key=key, version_id=version_id, **sealing)
+            versions.append([key, version_id.digest, len(content), 0, (modes or {}).get(key, 0), 0, head])
+        self.cluster.add_root(self.cluster.root(2) | {"reverted": versions})
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory) -> StoredCluster:
+    with virtual_time(), asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
+        return runner.run(stored_cluster(tmp_path_factory.mktemp("cluster")))
+
+
+@pytest.fixture
+def cluster(original, tmp_path) -> StoredCluster:
+    return original.copy(tmp_path / "vault")
+
+
+@pytest.fixture
+def heir(cluster, tmp_path, capsys) -> Heir:
+    return Heir(cluster, tmp_path, capsys)
+
+
+def chunks_of(root) -> list[str]:
+    return [address.hex() for addresses, _ in root["pages"] for address in split_addresses(addresses)]
+
+
+def test_the_reader_is_short_and_imports_only_the_libraries_that_it_declares():
+    assert len(SOURCE.splitlines()) <= 600
+    assert "E501" not in SOURCE and "fmt:" not in SOURCE, "ruff keeps its lines short and plain"
+    (block,) = re.findall(r"(?ms)^# /// script\n(.*?)^# ///$", SOURCE)
+    declared = {re.match(r"\w+", each)[0] for each in tomllib.loads(re.sub("(?m)^# ", "", block))["dependencies"]}
+    nodes = list(ast.walk(ast.parse(SOURCE)))
+    modules = [each.name for node in nodes if isinstance(node, ast.Import) for each in node.names]
+    modules += ["." * node.level + node.module for node in nodes if isinstance(node, ast.ImportFrom)]
+    assert {name.split(".")[0] for name in modules} - sys.stdlib_module_names - {"compression"} == declared
+
+
+def test_the_files_come_back_with_dates_modes_and_symlinks_and_the_vault_is_unchanged(heir, cluster):
+    before = files_in(cluster.vault)
+    assert heir.recover() == (0, FILES)
+    assert re.match(rf"using the snapshot {cluster.roots[1][:8]} of 20\d\d-.*, with {len(FILES)} files\n", heir.said)
+    assert "warning" not in heir.said
+    assert {(heir.back / key).lstat().st_mtime_ns for key in FILES} == {MTIME_NS}
+    modes = {"link": "lrwx", "private": "dr-x------", "private/notes": "-r--------", "empty": "drwxr-x---"}
+    modes |= {"docs": "drwxr-xr-x", "docs/photo": "-rwxr-xr-x", "nothing": "-rw-r--r--"}
+    assert {key: stat.filemode((heir.back / key).lstat().st_mode)[: len(mode)] for key, mode in modes.items()} == modes
+    assert set(os.listdir(heir.back)) == {"empty", *(key.split("/")[0] for key in FILES)}  # noqa: PTH208
+    assert files_in(cluster.vault) == before
+
+
+def test_without_a_destination_the_files_are_listed_and_verified(heir, cluster):
+    assert heir.read() == 0
+    assert [line.split(None, 4)[4] for line in heir.printed.splitlines()] == sorted(
+        [*FILES, "empty/", "private/"], key=order
+    )
+    assert re.search(r"(?m)^-rwsr-xr-x +131,079 2009-02-13 23:31:30 docs/photo$", heir.printed)
+    cluster.flip(cluster.chunks["docs/photo"][1])
+    assert heir.read() == 1
+    assert "lost: docs/photo" in heir.said
+
+
+def order(key: str) -> str:
+    return re.sub("/$", "/‛folder", key)
+
+
+def test_one_folder_or_file_can_be_chosen(heir):
+    assert heir.recover("--folder", "docs/") == (0, {key: FILES[key] for key in FILES if key.startswith("docs/")})
+    assert heir.recover("--folder", "log")[1].keys() == {"docs/photo", "docs/report", "docs/text", "log"}
+    assert heir.read("--folder", "doc") == 1
+    assert "has no folder doc." in heir.said
+
+
+def test_an_identical_file_is_skipped_and_nothing_is_replaced_or_followed(heir, tmp_path):
+    assert heir.recover() == (0, FILES)
+    kept = (heir.back / "edited").stat()
+    (tmp_path / "outside").mkdir()
+    shutil.rmtree(heir.back / "docs")
+    (heir.back / "docs").symlink_to(tmp_path / "outside")
+    for name in ("final", "link", "log", "log.1", "nothing"):
+        (heir.back / name).unlink()
+    (heir.back / "final").write_bytes(b"the heir's own")
+    (heir.back / "link").write_bytes(FILES["link"])
+    (heir.back / "log").symlink_to(tmp_path / "outside" / "log")
+    os.mkfifo(heir.back / "nothing")
+    before = files_in(heir.back)
+    assert heir.recover() == (1, before | {"log.1": FILES["log.1"]})
+    named = set(re.findall(r"not written: (\S+): .* is not replaced", heir.said))
+    assert named == {"docs/photo", "docs/report", "docs/text", "final", "link", "log", "nothing"}
+    assert os.path.samestat((heir.back / "edited").stat(), kept)
+    assert not any((tmp_path / "outside").iterdir())
+
+
+def test_hostile_and_awkward_names_stay_in_the_destination_and_lose_no_file(heir, tmp_path):
+    (outside := tmp_path / "outside").mkdir()
+    long_name, deep = "é" * 200 + ".txt", "d/" * 2040 + "deep.txt"
+    keys = ["../up", "docs/../../up", f"{outside}/absolute", "./dot", "zero\0byte", "way/through", "both", "both/in"]
+    keys += [
+        long_name,
+        f"{long_name}/in",
+        deep,
+        "line\nbreak\x1b[2J\x9b",
+        "‛top",
+        "‛folder/file",
+        "‛xE2‛x80‛x9Buploads/a",
+    ]
+    files = {key: f"content {number}".encode() for number, key in enumerate([*keys, key_part(b"gr\xf6\xdfe")])}
+    heir.add_files(files | {"way": bytes(outside)}, {"way": LINK})
+    code, found = heir.recover()
+    assert (code, sorted(found.values())) == (0, sorted([*FILES.values(), *files.values(), bytes(outside)])), heir.said
+    assert not any(outside.iterdir())
+    assert {path.name for path in tmp_path.iterdir()} == {"back", "outside", "sheet.txt", "vault"}
+    assert found[substitute_name("both")] == files["both"]
+    assert found[f"{substitute_name(long_name)}/in"] == files[f"{long_name}/in"]
+    assert {"both/in", "way/through", "‛top", "‛uploads/a"} < found.keys()
+    assert sys.platform != "linux" or os.fsdecode(b"gr\xf6\xdfe") in found
+    assert f"both is now {heir.back.resolve() / substitute_name('both')}" in heir.said
+    assert heir.recover() == (0, found)
+    assert heir.read() == 0
+    assert " line\\nbreak\\x1b[2J\\x9b\n" in heir.printed
+
+
+def test_names_that_differ_only_in_case_are_kept_apart_where_the_disk_ignores_it(heir, monkeypatch):
+    exists = Path.exists
+    monkeypatch.setattr(Path, "exists", lambda path: exists(path.with_name(path.name.lower())))
+    heir.add_files({"LOG": b"loud", "Docs/one": b"one"})
+    code, found = heir.recover()
+    assert (code, found["LOG"], found["Docs/one"]) == (0, b"loud", b"one")
+    assert found[substitute_name("log")] == FILES["log"]
+    assert found[f"{substitute_name('docs')}/text"] == FILES["docs/text"]
+
+
+@pytest.mark.needs("mount")
+def test_a_full_destination_stops_the_reader_and_leaves_no_partial_file(heir):
+    def mount(*options: str) -> None:
+        subprocess.run(["mount", "-t", "tmpfs", *options, "tmpfs", heir.back], check=True)
+
+    heir.back.mkdir()
+    mount("-o", "size=64k")
+    try:
+        outcomes = set()
+        for size in range(64, 1024, 32):
+            mount("-o", f"remount,size={size}k")
+            code, found = heir.recover()
+            assert found.items() <= FILES.items()
+            assert found == FILES if code == 0 else re.search("stopped: .*(is full|No space left)", heir.said)
+            outcomes.add((code, bool(found)))
+        assert outcomes == {(1, False), (1, True), (0, True)}
+    finally:
+        subprocess.run(["umount", heir.back], check=True)
+
+
+@pytest.mark.parametrize("fault", ["flip", "lose"])
+def test_an_incomplete_file_gets_its_newest_intact_version_and_a_lost_one_is_named(heir, cluster, fault):
+    for key in ("docs/photo", "docs/report", "edited", "final", "log", "purged", "recent"):
+        getattr(cluster, fault)(cluster.chunks[key][-1 if key.startswith("docs") else 0])
+    earlier = {"docs/report": FIRST["docs/report"], "edited": FIRST["edited"], "final": FIRST["draft"]}
+    earlier["recent"] = b"an earlier version in the same segment"
+    lost = {"docs/photo", "log", "purged"}  # not the file that was renamed from the one, or purged from the other
+    assert heir.recover() == (1, {key: content for key, content in (FILES | earlier).items() if key not in lost})
+    assert set(re.findall(r"(?m)^earlier version, of 2009.*?: (\S+): the chunk", heir.said)) == earlier.keys()
+    assert set(re.findall(r"(?m)^lost: (\S+): the chunk \w+ is missing or damaged", heir.said)) == lost
+    python, script, *words = shlex.split(heir.said.splitlines()[-1].removeprefix("This tries an earlier snapshot: "))
+    assert (python, script) == (sys.executable, read_dfs.__file__)
+    assert heir.run(*words) == 1
+    assert files_in(heir.place / "back-earlier") == {key: FIRST[key] for key in FIRST if key != "docs/photo"}
+
+
+def test_no_flipped_bit_gives_a_wrong_file_or_goes_unnoticed_if_it_costs_one(heir, cluster):
+    """One bit is flipped in each chunk, in the header of each record, and in the start of each root."""
+    random, known = Random(1), {*FILES.items(), *FIRST.items(), ("final", FIRST["draft"])}
+    known.add(("recent", b"an earlier version in the same segment"))
+    chunks, codes = chunks_on_disk(cluster.vault), []
+    places = [(chunk, random.randrange(chunk.size)) for chunk in chunks.values()]
+    places += [(chunk, -random.randrange(1, 53)) for chunk in chunks.values()]
+    places += [(chunks[cluster.roots[1]], at) for at in (0, 4, 8)]
+    shutil.rmtree(cluster.vault / "snapshots")  # a full node has none
+    for number, (chunk, at) in enumerate(places):
+        intact = chunk.pack.read_bytes()
+        at_in_pack = chunk.at + at
+        chunk.pack.write_bytes(intact[:at_in_pack] + bytes([intact[at_in_pack] ^ 16]) + intact[at_in_pack + 1 :])
+        heir.back = heir.place / f"back {number}"
+        code, found = heir.recover()
+        assert found.items() <= known
+        assert found == FILES if code == 0 else at >= 0 and "is missing or damaged" in heir.said
+        codes.append(code)
+        chunk.pack.write_bytes(intact)
+    assert codes[-3:] == [1, 1, 1]
+
+
+def test_a_bad_sector_or_a_hole_in_a_pack_hides_no_other_chunk(heir, cluster, monkeypatch):
+    chunk = chunks_on_disk(cluster.vault)[cluster.chunks["docs/photo"][0]]
+    data, start = chunk.pack.read_bytes(), chunk.at - 52
+    hole = bytes((2 << 20) + 48)  # the id of the next record is at the edge of the first search
+    chunk.pack.write_bytes(data[:start] + hole + data[start:])
+    real_open = Path.open
+
+    class BadSector(io.BufferedReader):
+        def read(self, size):
+            if self.tell() < start + 100 and start < self.tell() + size:
+                raise OSError(errno.EIO, "Input/output error")
+            return super().read(size)
+
+    def opened(path, *arguments, **named):
+        return BadSector(io.FileIO(path)) if path == chunk.pack else real_open(path, *arguments, **named)
+
+    monkeypatch.setattr(Path, "open", opened)
+    assert heir.recover() == (0, FILES)
+
+
+def test_a_deleted_record_is_skipped(heir, cluster):
+    root = chunks_on_disk(cluster.vault)[cluster.roots[1]]
+    deletions = PackDeletions(str(root.pack.parent), str(heir.place), Disk(), durable=False)
+    deletions.prepare(1)
+    deletions.add([(bytes.fromhex(root.pack.name), root.at)])
+    deletions.close()
+    (cluster.vault / "snapshots" / cluster.roots[1]).unlink()
+    assert heir.recover() == (0, FIRST)
+
+
+def test_parity_and_the_copy_on_each_disk_replace_chunks_of_a_snapshot(heir, cluster):
+    root = cluster.root(2)
+    base, own = chunks_of(root["base"]), chunks_of(root)
+    cluster.unpack()
+    cluster.lose(base[-1])
+    cluster.flip(own[0])
+    assert heir.recover() == (0, FILES)
+    (cluster.vault / "snapshot-copy").mkdir()
+    for address in (cluster.roots[1], root["spares"][0][0].hex()):
+        shutil.copy(chunks_on_disk(cluster.vault)[address], cluster.vault / "snapshot-copy")
+        cluster.flip(address)
+    assert heir.read() == 0
+
+
+def test_the_chunks_may_be_spread_over_nodes_disks_and_a_bucket(heir, cluster, tmp_path):
+    cluster.unpack()
+    stores = [tmp_path / name for name in ("listed/dfs-00000000000a", "moved/dfs-00000000000b", "bucket")]
+    for number, key in enumerate(("docs/photo", "docs/text", "log")):
+        path = chunks_on_disk(cluster.vault)[cluster.chunks[key][0]]
+        (stores[number] / "chunks" / path.parent.name).mkdir(parents=True)
+        path.rename(stores[number] / "chunks" / path.parent.name / path.name)
+    disks = [("", ""), ("00000000000a", tmp_path / "listed"), ("00000000000b", tmp_path / "mounted here before")]
+    listed = ", ".join(f'{{"id": "{name}", "path": "{path}"}}' for name, path in disks)
+    (cluster.vault / "disks.json").write_text("damaged")
+    (cluster.vault / "identity" / "disks.json").write_text(f'{{"disks": [{listed}]}}')
+    assert heir.read() == 1
+    assert "dfs-00000000000b is missing. Connect it" in heir.said
+    assert re.findall(r"(?m)^lost: (\S+):", heir.said) == ["docs/text", "log"]
+    heir.directories += [tmp_path / "moved", tmp_path / "bucket"]
+    assert heir.recover() == (0, FILES)
+    assert heir.run(tmp_path, "--sheet", heir.sheet) == 1
+    assert "Give the directory that contains 'chunks'" in heir.said
+
+
+def test_the_highest_log_index_wins_whatever_the_number_and_any_snapshot_can_be_chosen(heir, cluster):
+    repeated = cluster.add_root(cluster.root(1), number=1, later=10**6)
+    high = cluster.add_root(cluster.root(2), number=3000, later=10)
+    assert heir.recover() == (0, FIRST)
+    assert heir.read("--snapshots") == 0
+    listed = re.findall(r"(?m)^(\w+) of 20.*, (\d+) files$", heir.printed)
+    wanted = zip((*cluster.roots, high, repeated), (FIRST, FILES, FILES, FIRST), strict=True)
+    assert listed == [(root[:8], str(len(files))) for root, files in wanted]
+    heir.back = heir.place / "chosen"
+    assert heir.recover("--snapshot", high[:8]) == (0, FILES)
+    assert heir.read("--snapshot", "7") == 1
+    assert "--snapshots lists no readable snapshot 7" in heir.said
+
+
+def test_an_earlier_snapshot_with_far_more_files_is_pointed_out(heir, cluster):
+    heir.add_files({f"many/{number}": b"" for number in range(10)})
+    for number in range(4):
+        cluster.add_root(cluster.root(2), number=4 + number, later=2000 + number)
+    assert heir.recover() == (0, FILES)
+    assert re.search(rf"warning: the earlier snapshot \w+ of .* has {len(FILES) + 10} files", heir.said)
+
+
+@pytest.mark.parametrize("fault", ["damaged root", "lost root", "lost segment", "format", "effect", "rotation"])
+def test_an_unreadable_snapshot_that_may_be_newer_is_an_error_with_a_remedy(heir, cluster, fault):
+    root, files, remedy = cluster.root(2), FIRST, "Add the directories of the other disks"
+    if fault == "damaged root":
+        cluster.flip(cluster.roots[1])
+    elif fault == "lost root":
+        cluster.lose(cluster.roots[1])
+    elif fault == "lost segment":
+        cluster.lose(chunks_of(root)[0])
+        cluster.lose(root["spares"][0][0].hex())
+    elif fault == "rotation":
+        secrets = ClusterSecrets({**cluster.sheet.secrets.epochs, 2: bytes(range(32))}, 2)
+        address = cluster.add_root(root, secrets=secrets)
+        os.utime(chunks_on_disk(cluster.vault)[address], (0, 0))
+        files, remedy = FILES, "Look for a newer sheet"
+    else:
+        cluster.add_root(root | ({"format": 4} if fault == "format" else {"effects": zstd.compress(b" " * 1000)}))
+        files, remedy = FILES, "Use the read_dfs.py that is on the disk"
+    assert heir.recover() == (1, files)
+    assert re.search(f"snapshot .* unreadable: .*{remedy}", heir.said)
+
+
+def test_a_damaged_root_of_an_older_snapshot_does_not_matter(heir, cluster):
+    cluster.flip(cluster.roots[0])
+    assert heir.recover() == (0, FILES)
+
+
+def test_the_changes_in_a_segment_of_an_older_release_are_called_unverified(heir, cluster):
+    cluster.add_root({name: value for name, value in cluster.root(2).items() if name != "effects"})
+    assert heir.recover() == (0, FILES)
+    assert "warning: its recent changes are unverified" in heir.said
+
+
+def test_a_snapshot_that_is_a_delta_as_in_release_0_10_is_read(heir, cluster):
+    base, sheet = cluster.root(1), cluster.sheet
+    store = read_dfs.Store([cluster.vault], read_dfs.read_sheet(heir.sheet), db := read_dfs.sqlite3.connect(":memory:"))
+    catalog, delta = store.unpack(base, heir.place / "catalog").read_bytes(), b""
+    db.close()
+    for start, end in ((0, 5000), (5000, len(catalog))):
+        frame = zstd.compress(catalog[start:end], zstd_dict=zstd.ZstdDict(catalog[start:], is_raw=True).as_prefix)
+        delta += struct.pack(">QII", start, len(catalog), len(frame)) + frame
+    chunk = seal(pad(bytearray(delta), len(delta)), secrets=sheet.secrets, epoch=1, cluster_id=sheet.cluster)
+    address = Address.parse(cluster.add_chunk(bytes(chunk.data))).digest
+    pages = [[address, encode_page(Page(1, (ChunkRef(address, chunk.secret, len(delta)),)))]]
+    cluster.add_root(base | {"format": 2, "pages": pages, "base": base, "group": 0})
+    assert heir.recover() == (0, FIRST)
+
+
+@pytest.mark.parametrize("knows_owner", [True, False])
+def test_the_sheet_of_another_cluster_gives_a_clear_message_and_no_file(heir, cluster, monkeypatch, knows_owner):
+    heir.sheet.write_text(RecoverySheet(ClusterId(bytes(16)), ClusterSecrets.generate(Random(1).randbytes)).text())
+    if not knows_owner:
+        (cluster.vault / "marker").unlink()
+        monkeypatch.setattr(read_dfs, "NUMBERS_MAX", 1000)
+    assert heir.recover() == (1, {})
+    assert re.search("Look for (its own sheet|the sheet of its cluster)", heir.said)
+
+
+def test_a_damaged_marker_does_not_make_a_sheet_wrong(heir, cluster):
+    marker, digest = cluster.vault / "marker", cluster.sheet.cluster.digest
+    marker.write_bytes(marker.read_bytes().replace(digest, bytes([digest[0] ^ 1]) + digest[1:]))
+    assert heir.read() == 0
+
+
+class Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+def test_the_code_may_be_typed_or_piped_and_copied_by_hand(heir, cluster, monkeypatch):
+    whole = cluster.sheet.text()
+    code = whole[whole.rindex("dfsr1-") :]
+    by_hand = code.translate(str.maketrans("oibg ", "0189-")).upper()
+    for given in (Terminal(f"{whole}\nnot read"), Terminal(f"{by_hand}\nnot read")):
+        monkeypatch.setattr(sys, "stdin", given)
+        assert heir.run(cluster.vault) == 0
+        assert given.read() == "not read"
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(f"{code}\nmore words".encode("utf-16"))))
+    assert heir.run(cluster.vault) == 0
+    mistyped = code[:30] + ("a" if code[30] != "a" else "c") + code[31:]
+    for wrong in (mistyped, code[:-9], ""):
+        monkeypatch.setattr(sys, "stdin", Terminal(f"{wrong}\n\n\n{code}"))
+        assert heir.run(cluster.vault, "--to", heir.back) == 1
+        assert "the code is mistyped or incomplete" in heir.said
+    assert not heir.back.exists()
+
+
+@pytest.mark.slow
+async def test_the_memory_grows_neither_with_the_size_nor_with_the_number_of_files(tmp_path, monkeypatch):
+    async with World.running(tmp_path) as world:
+        world.on_disk.add("n2")
+        world.resume("resync", "rebalance")
+        (tmp_path / "bucket").mkdir()
+        await world.join("vault", chunks=f"file://{tmp_path}/bucket")
+        await world.client.store("large", noise(CHUNK) * 32)
+        await world.client.store_files([SmallFile(str(key), new_upload_id(), 0, 0, bytes(3000)) for key in range(500)])
+        await take_snapshot(world)
+        (tmp_path / "sheet").write_text(world.founded.recovery_sheet)
+    monkeypatch.setattr(read_dfs, "READ_BYTES_MAX", 2 * CHUNK)  # a buffer of the usual size would hide the growth
+    tracemalloc.start()
+    try:
+        assert read_dfs.main([f"{tmp_path}/bucket", f"--sheet={tmp_path}/sheet", f"--to={tmp_path}/back"]) == 0
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert len(files_in(tmp_path / "back")) == 501
+    assert peak < MIB

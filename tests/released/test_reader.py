@@ -1,0 +1,62 @@
+"""The reader rebuilds the files from each stored directory of a release that has a snapshot."""
+
+import shutil
+import tarfile
+from pathlib import Path
+
+import pytest
+from blake3 import blake3
+
+from dfs_core.cli.main import main
+from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet
+from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.reader import read_dfs
+from dfs_core.store.data_dir import MARKER_NAME, Marker
+from dfs_core.store.offline_chunk_scan import chunks_in_directory
+from tests.reader.stored_cluster import files_in
+
+from .archives import HERE, WRITTEN
+from .program import extract
+
+WITH_SNAPSHOTS = {"format-1", "held", "disks", "migrated", "recovered"}
+
+
+def has_snapshot(directory: Path) -> bool:
+    return any(chunk.read().startswith(ROOT_MARKER) for chunk in chunks_in_directory(directory, lambda *_: None))
+
+
+def sheet_of(home: Path) -> Path:
+    """Return the sheet in an archive. If there is none, print it from the secrets of the node."""
+    if not (path := home / "local" / "recovery-sheet.txt").exists():
+        marker = home / "node" / MARKER_NAME
+        secrets = ClusterSecrets.decode((home / "node" / "secrets" / "cluster").read_bytes())
+        (path := home / "sheet").write_text(
+            RecoverySheet(Marker.decode(marker.read_bytes(), marker).cluster, secrets).text()
+        )
+    return path
+
+
+@pytest.mark.smoke
+@pytest.mark.parametrize("name", sorted(path.name.removesuffix(".tar.xz") for path in HERE.glob("*.tar.xz")))
+def test_the_reader_gets_the_files_of_recovery_files(tmp_path, name):
+    with tarfile.open(HERE / f"{name}.tar.xz") as archive:
+        extract(archive, tmp_path)
+    homes = {home: [path.parent for path in home.rglob("chunks")] for home in tmp_path.iterdir()}
+    homes = {home: stores for home, stores in homes.items() if any(map(has_snapshot, stores))}
+    assert bool(homes) == (name in WITH_SNAPSHOTS)
+    for home, stores in homes.items():
+        sheet, ours, theirs = str(sheet_of(home)), home / "ours", home / "theirs"
+        assert read_dfs.main([*map(str, stores), "--sheet", sheet, "--to", str(ours)]) == 0
+        for path in [*home.rglob("catalog.sqlite*")]:  # `recovery files` would prefer them to the snapshots
+            path.unlink()
+        places = [word for store in stores for word in ("--from", str(store))]
+        assert main(["recovery", "files", sheet, *places, "--at", "2100-01-01", "--to", str(theirs)]) == 0
+        if name == "format-1":  # one path is too long for most programs, and the reader puts its file at the top
+            (key,), (moved,) = (key for key in WRITTEN[home.name] if len(key) > 4000), ours.glob("deep~*")
+            assert blake3(moved.read_bytes()).hexdigest() == WRITTEN[home.name][key][-1]["hash"]
+            moved.unlink()
+            shutil.rmtree(theirs / "deep")
+        assert files_in(ours) == files_in(theirs) != {}
+        for key in files_in(ours):
+            mine, other = (ours / key).lstat(), (theirs / key).lstat()
+            assert (mine.st_mode, mine.st_mtime_ns) == (other.st_mode, other.st_mtime_ns), key
