@@ -45,7 +45,7 @@ from dfs_core.catalog import (
 )
 from dfs_core.catalog import apply_cluster as apply_objects
 from dfs_core.catalog import apply_cluster as apply_recovery
-from dfs_core.catalog.apply_context import VOID, ApplyContext, ApplyResult, Outcomes
+from dfs_core.catalog.apply_context import VOID, ApplyContext, ApplyResult, Change, KeyChanged, Outcomes
 from dfs_core.catalog.query import count_deleted_versions, counter
 from dfs_core.catalog.reference_changes import ReferenceJournal
 from dfs_core.catalog.schema import (
@@ -201,6 +201,10 @@ def _is_purge(command: AnyCommand, outcome: Outcome) -> bool:
     return False
 
 
+def _is_new_current(change: Change) -> bool:
+    return isinstance(change, KeyChanged) and not change.removed
+
+
 class Applier:
     """Applies log entries to a node's catalog, and is its only writer.
 
@@ -220,6 +224,8 @@ class Applier:
 
     - `last_purge`: it has purged a file, or is the end of an installed snapshot that may have skipped a purge.
     - `last_miss`: it was refused because the file that it names does not exist, which a purge may have caused.
+    - `last_revert`: the index of one that has made an earlier version current again, or else of the last one that this
+      applier has not applied itself.
     """
 
     def __init__(self, path: Path | str) -> None:
@@ -240,6 +246,7 @@ class Applier:
         self.unused_space = UnusedSpace(self._connection, self._applying)
         self._reload()
         self.durable_index = self.applied_index  # opening the file has fsynced its content
+        self.last_revert = self.applied_index
         self.reference_journal.skip_to(self.applied_index)
 
     def _configure(self, connection: apsw.Connection) -> None:
@@ -488,6 +495,8 @@ class Applier:
                 self.last_purge = LogMoment(entry.index, log_ms)
             elif outcome.reason in ("missing", "source"):
                 self.last_miss = LogMoment(entry.index, log_ms)
+            if isinstance(command, EndVersion) and any(map(_is_new_current, context.changes)):
+                self.last_revert = entry.index
             results.append(ApplyResult(entry.index, command.id, outcome, tuple(context.changes)))
         self._outcomes.delete_expired(log_ms)
 
@@ -560,6 +569,7 @@ class Applier:
                 )
             if deleted != self.deleted_versions:  # a snapshot does not tell why they were deleted
                 self.last_purge = LogMoment(index, log_ms)
+            self.last_revert = index
             replace_content(self._connection.connected(), snapshot)
             self._reload()
             self.reference_journal.skip_to(self.applied_index)

@@ -66,9 +66,14 @@ class CatalogState(SnapshotInfo):
 def catalog_state(path: Path) -> CatalogState:
     """Read the state of a catalog, which may be in use. Raises StoreError if it cannot be read."""
     with closing(open_catalog(path)) as connection, translate_errors(path), snapshot(connection):
-        info = _read_info(connection, path)
-        size_bytes = page_usage(connection, path).used_bytes
-        log_ms, deleted = counter(connection, "log_ms"), count_deleted_versions(connection)
+        return read_state(connection, path)
+
+
+def read_state(connection: Connection, path: Path) -> CatalogState:
+    """Return the state of the catalog at `path` within the caller's transaction."""
+    info = _read_info(connection, path)
+    size_bytes = page_usage(connection, path).used_bytes
+    log_ms, deleted = counter(connection, "log_ms"), count_deleted_versions(connection)
     return CatalogState(info.index, info.term, info.digest, size_bytes, log_ms, deleted)
 
 

@@ -13,7 +13,8 @@ the recovery sheet are enough to restore the catalog.
 From feature level 10 on, a root may have format 3. Its chunks then hold a segment of the log (`snapshot_segments.py`).
 The further field `base` has the root of a whole snapshot, and `segments` has those of the segments in between. `hash`
 is then the digest of the catalog's rows, and `size` an estimate of its size. In format 2, which release 0.10.0 wrote,
-the chunks hold a delta against `base` (`snapshot_delta.py`).
+the chunks hold a delta against `base` (`snapshot_delta.py`). The fields `effects` and `reverted` of a segment are only
+for other programs (`catalog/command_effects.py`). Releases before 0.16.0 ignore them, and omit them when they write.
 
 The vaults may have only one copy of each chunk, and many snapshots share the chunks of a base, so one bad sector
 could damage every snapshot. Each group of consecutive chunks therefore has a parity chunk (a *spare* in the root), from
@@ -35,6 +36,7 @@ from blake3 import blake3
 
 from dfs_core.autolock.encrypted_file import open_private
 from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.command_effects import RecordedVersion
 from dfs_core.catalog.untrusted_snapshot import adopt_snapshot, check_untrusted, delete_catalog
 from dfs_core.crypto.recovery import open_root
 from dfs_core.crypto.seal import open_chunk
@@ -80,6 +82,8 @@ class Root(msgspec.Struct, frozen=True, omit_defaults=True):
     taken_ms: int = 0  # the creation time, by the creating node's clock
     base: Root | None = None  # unless the snapshot is whole
     segments: list[Root] = []  # between the base and its own segment, oldest first
+    effects: bytes = b""  # of the commands in its own segment
+    reverted: list[RecordedVersion] = []
 
     def chunks(self) -> list[tuple[Page, ChunkRef]]:
         """Return the snapshot's chunks in order, each with its manifest page. Raises InvalidInput if a page is

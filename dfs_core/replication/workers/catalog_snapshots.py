@@ -143,9 +143,11 @@ class SnapshotMaker:
                 state = await asyncio.to_thread(catalog_state, catalog)
                 request = UploadRequest(SNAPSHOT_KEY, VersionId(self._token(VersionId.size)), state.size_bytes, 0, 0)
                 epoch, needed = self._writer.epoch, self._writer.write_quorum(request)
-                segment = await self._segments.write(state, temp_path, self._secrets(), epoch, needed)
+                segment = await self._segments.write(catalog, state, temp_path, self._secrets(), epoch, needed)
                 if segment is None:
                     state = await asyncio.to_thread(_write_copy, catalog, state.size_bytes, temp_path)
+                else:
+                    state = segment.state
                 with await asyncio.to_thread(open_private, temp_path, "rb") as file:
                     number = await self._store(state, segment, epoch, request.version_id, file, used)
             finally:
@@ -191,6 +193,8 @@ class SnapshotMaker:
                 taken_ms=int(self._clock.wall() * 1000),
                 base=segment.base if segment else None,
                 segments=segment.earlier if segment else [],
+                effects=segment.effects if segment else b"",
+                reverted=segment.reverted if segment else [],
             )
             sealed = seal_root(
                 _encoded(root), secrets=self._secrets(), epoch=epoch, cluster=self._cluster, number=number

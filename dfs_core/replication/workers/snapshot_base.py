@@ -15,6 +15,8 @@ from typing import BinaryIO, NamedTuple
 import msgspec
 
 from dfs_core.autolock.encrypted_file import open_private
+from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.command_effects import RECORD_BYTES_MAX, EffectRecorder, RecordedVersion
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import KeptSnapshot
 from dfs_core.catalog.snapshot import CatalogState
@@ -25,6 +27,7 @@ from dfs_core.limits import KIB, MIB
 from dfs_core.model.ids import Address, split_addresses
 from dfs_core.model.layout import LEVEL_LOG_SEGMENTS
 from dfs_core.model.manifest import decode_page
+from dfs_core.model.raft_types import LogEntry
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.chunk_encoding import sealed_size
@@ -32,7 +35,7 @@ from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.snapshot_content import FORMAT_DELTA, Root, StoredContent, open_snapshot_root
-from dfs_core.replication.snapshot_segments import encode_entries
+from dfs_core.replication.snapshot_segments import decode_entries, encode_entries
 
 _log = logging.getLogger(__name__)
 
@@ -48,7 +51,10 @@ _WRITE_WAITS, _WRITE_WAIT_S = 40, 0.05
 class Segment(NamedTuple):
     """A segment in a local file, and the stored parts that precede it."""
 
+    state: CatalogState  # at its end
     size: int
+    effects: bytes
+    reverted: list[RecordedVersion]
     base: Root
     earlier: list[Root]
     base_deleted: int  # for the `SnapshotNote`
@@ -87,16 +93,19 @@ def has_old_purged_rows(note: SnapshotNote, deleted: int, wall_s: float) -> bool
 class SegmentMaker:
     """Writes the log entries since the cluster's last snapshot into a segment."""
 
-    def __init__(self, context: FullContext, writer: FileWriter, log: LogStore, levels: FeatureLevels) -> None:
+    def __init__(
+        self, context: FullContext, writer: FileWriter, log: LogStore, applier: Applier, levels: FeatureLevels
+    ) -> None:
         self._context, self._catalog, self._writer = context, context.catalog, writer
-        self._log, self._levels = log, levels
+        self._log, self._applier, self._levels = log, applier, levels
 
     async def write(
-        self, state: CatalogState, target: Path, secrets: ClusterSecrets, epoch: int, needed: int
+        self, catalog: Path, state: CatalogState, target: Path, secrets: ClusterSecrets, epoch: int, needed: int
     ) -> Segment | None:
-        """Write the segment that ends at `state` to `target`, and make sure that the parts before have `needed` copies.
+        """Write the newest segment to `target`, and make sure that the parts before it have `needed` copies.
 
-        Returns None if the snapshot must be stored whole, which includes every failure to read these parts.
+        The segment ends at `state` of `catalog`, or a little later. Returns None if the snapshot must be stored whole,
+        which includes every failure to read these parts.
         """
         try:
             found = await self._find_previous(state, secrets, epoch)
@@ -104,20 +113,30 @@ class SegmentMaker:
                 return None
             root, note = found
             base, earlier = root.base or root, [*root.segments]
-            with await asyncio.to_thread(open_private, target, "wb") as file:
-                if root.base and (size := root.stored_bytes()) < SEGMENT_BYTES_MIN:
-                    content = StoredContent(root, self._writer.chunks.fetcher.fetch, self._context.cluster)
-                    await asyncio.to_thread(file.write, await content.read(0, size))
-                elif root.base:
-                    earlier.append(msgspec.structs.replace(root, base=None, segments=[]))
-                allowed = max(SEGMENT_BYTES_MIN, base.size // SEGMENTS_PART_MAX)
-                allowed -= sum(each.stored_bytes() for each in earlier)
-                if len(earlier) > SEGMENTS_MAX or not await self._append(file, root.taken_at, state, allowed):
-                    return None
-                size = file.tell()
+            if root.base and root.stored_bytes() >= SEGMENT_BYTES_MIN:
+                earlier.append(msgspec.structs.replace(root, base=None, segments=[]))
+            if len(earlier) > SEGMENTS_MAX or not all(each.effects for each in earlier):  # older releases record none
+                return None
+            allowed = max(SEGMENT_BYTES_MIN, base.size // SEGMENTS_PART_MAX)
+            allowed -= sum(each.stored_bytes() for each in earlier)
+            after = [base, *earlier][-1].taken_at
+            repeated = await self._stored_entries(root, after) if after < root.taken_at else []
+            recorder = await asyncio.to_thread(EffectRecorder, catalog, self._applier, after)
+            try:
+                with await asyncio.to_thread(open_private, target, "wb") as file:
+                    if not await self._fill(file, recorder, repeated, root.taken_at, allowed):
+                        return None
+                    size = file.tell()
+            finally:
+                await asyncio.to_thread(recorder.close)
+            record = await asyncio.to_thread(recorder.record)
+            records = [record, *((each.effects, each.reverted) for each in earlier)]
+            if len(msgspec.msgpack.encode(records)) > RECORD_BYTES_MAX:
+                return None
             pages, writer = pages_of([base, *earlier]), self._writer
             as_of = await recount_copies(addresses_in(pages), needed, chunks=writer.chunks, window=writer.window)
-            return Segment(size, base, earlier, note.base[1] if note.base else note.deleted, pages, as_of)
+            base_deleted = note.base[1] if note.base else note.deleted
+            return Segment(recorder.state, size, *record, base, earlier, base_deleted, pages, as_of)
         except (DfsError, OSError) as error:
             _log.warning("the catalog snapshot is stored whole, because the last one cannot be extended: %s", error)
             return None
@@ -157,8 +176,24 @@ class SegmentMaker:
             await self._levels.raise_if_supported(LEVEL_LOG_SEGMENTS)
         return await asyncio.to_thread(self._catalog.level) >= LEVEL_LOG_SEGMENTS
 
-    async def _append(self, file: BinaryIO, after: int, state: CatalogState, size_max: int) -> bool:
-        """Write the entries from `after` to `state`. Return False if one is missing, or `file` exceeds `size_max`."""
+    async def _stored_entries(self, root: Root, after: int) -> list[LogEntry]:
+        """Fetch the entries of the segment of `root`, which follow the log index `after`."""
+        content = StoredContent(root, self._writer.chunks.fetcher.fetch, self._context.cluster)
+        return [entry async for entries in decode_entries(content.read, after) for entry in entries]
+
+    async def _fill(
+        self, file: BinaryIO, recorder: EffectRecorder, repeated: list[LogEntry], after: int, size_max: int
+    ) -> bool:
+        """Write and record the `repeated` entries, and then those of the log from `after` to the recorder's state.
+
+        Returns False if an entry is missing, `file` exceeds `size_max`, or the record is too large.
+        """
+
+        def add(entries: Sequence[LogEntry]) -> bool:
+            file.write(encode_entries(entries))
+            return file.tell() <= size_max and recorder.add(entries)
+
+        state = recorder.state
         for _ in range(_WRITE_WAITS):  # an entry may be applied before this node has written it
             last = await asyncio.to_thread(self._log.read, state.index, state.index, 0)
             if last and last[0].term == state.term:
@@ -166,10 +201,11 @@ class SegmentMaker:
             await self._context.clock.sleep(_WRITE_WAIT_S)
         else:
             return False
+        if not await asyncio.to_thread(add, repeated):
+            return False
         while after < state.index:
             entries = await asyncio.to_thread(self._log.read, after + 1, state.index, MIB)
-            await asyncio.to_thread(file.write, encode_entries(entries))
-            if not entries or file.tell() > size_max:
+            if not entries or not await asyncio.to_thread(add, entries):
                 return False
             after = entries[-1].index
         return True

@@ -319,7 +319,7 @@ class RecoveryService:
         self._members, self._peers = context.members, context.peers
         self._introduces = introduces
         self.rotation = Rotation(context, keyring, self.refresh)
-        segments, changes = SegmentMaker(context, writer, log, levels), LogChanges(log, applier)
+        segments, changes = SegmentMaker(context, writer, log, applier, levels), LogChanges(log, applier)
         maker = SnapshotMaker(context, data_dir=data_dir, secrets=keyring.for_sealing, writer=writer, segments=segments)
         offers = RestorePointOffers(context, lambda: applier.collected_ms)
         receipts = VaultReceipts(context, offers, levels, changes)

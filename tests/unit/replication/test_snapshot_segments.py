@@ -2,14 +2,19 @@
 
 import asyncio
 import struct
-from contextlib import suppress
+from contextlib import closing, suppress
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
+from dfs_core.catalog.command_effects import Effect, EffectRecorder
+from dfs_core.catalog.query import CatalogReader
 from dfs_core.client import Client
+from dfs_core.client.transfers.upload import new_upload_id
+from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.errors import IntegrityError, NotFound
-from dfs_core.limits import SNAPSHOTS_KEPT
+from dfs_core.limits import KIB, MIB, SNAPSHOTS_KEPT
 from dfs_core.model.ids import Address
 from dfs_core.model.raft_types import COMMAND, LogEntry
 from dfs_core.replication.snapshot_content import open_snapshot_root
@@ -18,6 +23,8 @@ from dfs_core.replication.snapshot_segments import decode_entries, encode_entrie
 from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.recovery.restore import drill
 from dfs_core.util.zstd import zstd
+from tests.released.program import FIFTEENTH_COMMIT, program
+from tests.support.cli import Cli
 from tests.support.lost_cluster import LostCluster
 from tests.support.virtual_time import advance, advance_until
 
@@ -127,7 +134,7 @@ async def test_a_segment_keeps_its_base_after_that_snapshot_is_dropped(cluster):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("why", ["compacted log", "old base", "lost base", "rotation"])
+@pytest.mark.parametrize("why", ["compacted log", "old base", "lost base", "rotation", "large record", "no record"])
 async def test_a_snapshot_is_whole_without_a_suitable_base(cluster, monkeypatch, why):
     base = (await next_root(cluster)).base
     if why == "compacted log":
@@ -138,6 +145,17 @@ async def test_a_snapshot_is_whole_without_a_suitable_base(cluster, monkeypatch,
     elif why == "lost base":
         del cluster.vault_chunks[addresses(base)[0]]  # not into the deletion hold, from which it could be fetched
         await cluster.full.chunk_service.store.delete(addresses(base)[0])
+    elif why == "large record":
+        async with Client.connect(str(cluster.full.ready_line["control"])) as client:
+            monkeypatch.setattr(snapshot_base, "SEGMENT_BYTES_MIN", 1)  # the record of all segments counts
+            for keys in (range(35), range(35, 70)):  # each reverted version has 4 KB
+                assert (await next_root(cluster)).base == base
+                for key in (f"notes/{number}" for number in keys):
+                    await client.forget(key, (await client.store(key, b"")).version)
+    elif why == "no record":
+        monkeypatch.setattr(snapshot_base, "SEGMENT_BYTES_MIN", 1)
+        with patch.object(EffectRecorder, "record", return_value=(b"", [])):  # as an older release writes it
+            assert (await next_root(cluster)).base == base
     else:
         await cluster.full.full.recovery.rotation.rotate()
     root = await next_root(cluster)
@@ -155,6 +173,32 @@ async def test_a_chain_of_segments_restores_stores_and_purges(cluster, monkeypat
     await cluster.come_back()
     assert await cluster.full.retrieve("more/4") == b"\4" * 4000
     assert (cluster.full.full.catalog.counts().files, cluster.full.full.catalog.current("notes/4")) == (131, None)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("history")
+async def test_20_000_changes_keep_the_root_small_and_release_0_15_restores_them(cluster, monkeypatch, tmp_path):
+    monkeypatch.setattr(snapshot_base, "SEGMENT_BYTES_MIN", 16 * MIB)  # as much as a catalog of 64 MiB allows
+    random = Random(1)
+    keys = [f"many/{random.randrange(10_000)}" for _ in range(20_000)]
+    async with Client.connect(str(cluster.full.ready_line["control"])) as client:
+        for at in range(0, len(keys), 500):
+            await client.store_files([SmallFile(key, new_upload_id(), 0, 0, b"x") for key in keys[at : at + 500]])
+        await client.forget("notes/0", (await client.store("notes/0", b"")).version)
+    root = await next_root(cluster)
+    assert sum(effect & Effect.CURRENT > 0 for effect in zstd.decompress(root.effects)) == len(set(keys))
+    assert [each.key for each in root.reverted] == ["notes/0"]
+    assert cluster.full.full.catalog.snapshots()[-1].root_bytes <= 32 * KIB
+    await cluster.lose_full_node()
+    await cluster.stop(cluster.vault)
+    cluster.write_vault_chunks()
+    (tmp_path / "sheet").write_text(cluster.sheet.text())
+    old = Cli(tmp_path, {"PYTHONPATH": str(program(FIFTEENTH_COMMIT)), "PYTHONSAFEPATH": "1"})
+    assert b"0.15.0" in old.ok("--version")
+    places = "--from", cluster.vault.data_dir, "--data-dir", tmp_path / "restored", "--listen", "127.0.0.1:0"
+    old.ok("recovery", "restore", tmp_path / "sheet", *places, "--capacity", "1G", "--yes")
+    with closing(CatalogReader(tmp_path / "restored" / "catalog.sqlite")) as catalog:
+        assert catalog.counts().files == 131 + len(set(keys))
 
 
 @pytest.mark.slow
