@@ -18,6 +18,7 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from bench.figure import Figure, peak_mib, report
 from dfs_core.client import Client
@@ -63,10 +64,16 @@ async def fill(folder: Path, files: int, mib: int) -> None:
         (folder / node.data_dir / name).rename(folder / "disk" / name)
 
 
-def timed(*arguments: str | Path) -> tuple[float, float]:
-    """Run Python, and flush what it has written. Return the seconds and its peak memory in MiB."""
+class Run(NamedTuple):
+    seconds: float
+    cpu_seconds: float
+    peak_mib: float
+
+
+def timed(*arguments: str | Path) -> Run:
+    """Run Python, and flush what it has written."""
     os.sync()
-    started, peak = time.monotonic(), 0.0
+    started, before, peak = time.monotonic(), os.times(), 0.0
     with subprocess.Popen([sys.executable, *arguments], stdout=sys.stderr) as process:
         while process.poll() is None:
             with suppress(AssertionError, OSError):  # it has just ended
@@ -74,23 +81,25 @@ def timed(*arguments: str | Path) -> tuple[float, float]:
             time.sleep(0.05)
     assert process.returncode == 0
     os.sync()
-    return time.monotonic() - started, peak
+    after = os.times()
+    cpu_seconds = after.children_user + after.children_system - before.children_user - before.children_system
+    return Run(time.monotonic() - started, cpu_seconds, peak)
 
 
 def measure(folder: Path, files: int, mib: int) -> Iterator[Figure]:
     asyncio.run(fill(folder, files, mib))
     sheet, disk, ours, theirs = (folder / name for name in (SHEET_NAME, "disk", "reader", "dfs"))
-    seconds, peak = timed(read_dfs.__file__, disk, "--sheet", sheet, "--to", ours)
+    reader = timed(read_dfs.__file__, disk, "--sheet", sheet, "--to", ours)
     choice = "--from", disk, "--at", "2100-01-01", "--to", theirs
-    dfs_seconds, dfs_peak = timed("-m", "dfs_core", "recovery", "files", sheet, *choice)
+    dfs = timed("-m", "dfs_core", "recovery", "files", sheet, *choice)
     written = [path.relative_to(ours) for path in ours.rglob("*") if path.is_file()]
     assert len(written) == files + 1
     assert all(filecmp.cmp(ours / path, theirs / path, shallow=False) for path in written)
-    yield Figure("the reader: peak memory", peak, "MiB", target=MEMORY_MIB_MAX)
-    yield Figure("recovery files: peak memory", dfs_peak, "MiB")
-    yield Figure("the reader: time", seconds, "s")
-    yield Figure("recovery files: time", dfs_seconds, "s")
-    yield Figure("time of the reader, relative to recovery files", 100 * seconds / dfs_seconds, "%")
+    for name, run, target in (("the reader", reader, MEMORY_MIB_MAX), ("recovery files", dfs, 0)):
+        yield Figure(f"{name}: peak memory", run.peak_mib, "MiB", target=target)
+        yield Figure(f"{name}: time", run.seconds, "s", cpu_ms=1000 * run.cpu_seconds)
+    yield Figure("the reader's time, relative to recovery files", 100 * reader.seconds / dfs.seconds, "%")
+    yield Figure("its CPU time, relative to recovery files", 100 * reader.cpu_seconds / dfs.cpu_seconds, "%")
 
 
 def main() -> int:
