@@ -25,12 +25,13 @@ import zlib
 from collections import namedtuple
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from hashlib import file_digest
 from pathlib import Path
 from subprocess import list2cmdline
 from typing import Any, NamedTuple
 
 try:
+    from hashlib import file_digest  # an older Python lacks it
+
     import msgpack
     from blake3 import blake3
     from cryptography.exceptions import InvalidTag
@@ -40,9 +41,9 @@ try:
         from compression import zstd
     else:
         from backports import zstd
-except ImportError as missing:
+except ImportError:
     libraries = "blake3 cryptography msgpack" + (" backports.zstd" if sys.version_info < (3, 14) else "")
-    sys.exit(f"the library {missing.name} is missing. Run: {sys.executable} -m pip install {libraries}")
+    sys.exit(f"This needs Python 3.11 or newer, and some libraries. Run: {sys.executable} -m pip install {libraries}")
 
 NONCE = bytes(12)  # each secret encrypts only one text
 NUMBERS_MAX = 3_000_000  # a snapshot each minute for five years
@@ -191,8 +192,7 @@ class Store:
         db.execute("CREATE TABLE place (address, path, at, size, PRIMARY KEY (address, path, at)) WITHOUT ROWID")
         for disk in self.find_disks(directories, sheet.cluster):
             deleted = set(re.findall(rb"(?s).{20}", b"".join(map(read, entries(disk / "packs", "deleted")))))
-            others = [disk / name for name in ("snapshots", "snapshot-copy", "packs")]
-            for directory in others + entries(disk / "chunks", "[0-9a-f]{3}"):
+            for directory in entries(disk, "packs|snapshot-copy|snapshots") + entries(disk / "chunks", "[0-9a-f]{3}"):
                 for path in entries(directory, "[0-9a-f]{16}|[0-9a-f]{64}"):
                     try:
                         self.scan(path, deleted)
@@ -228,7 +228,7 @@ class Store:
             if slot + zlib.crc32(slot).to_bytes(4) not in deleted:
                 self.db.execute("REPLACE INTO place VALUES (?, ?, ?, ?)", (address, bytes(path), at, size))
                 if path.parent.name == "snapshots" or sum(map(int.__eq__, read(path, at, 7), b"dfsN1\0\0")) >= 6:
-                    self.roots.setdefault(address, facts.st_mtime)
+                    self.roots[address] = min(facts.st_mtime, self.roots.get(address, facts.st_mtime))
 
     def records(self, path: Path, end: int) -> Iterator[tuple[bytes, int, int]]:
         """Yield the address, offset and size of each chunk in a pack."""

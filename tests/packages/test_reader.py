@@ -44,7 +44,8 @@ def test_the_reader_names_its_libraries_and_needs_no_others(tmp_path):
     names = [each.name for each in map(Requirement, declared) if each.marker is None or each.marker.evaluate()]
     done = run()
     assert done.returncode == 1
-    assert done.stderr == f"the library msgpack is missing. Run: {command[0]} -m pip install {' '.join(names)}\n"
+    (line,) = done.stderr.splitlines()
+    assert line.endswith(f"Run: {command[0]} -m pip install {' '.join(names)}")
     install(declared, next(tmp_path.glob("venv/lib/*/site-packages")))
     done = run()
     assert done.returncode == 0, done.stderr
