@@ -552,7 +552,7 @@ def run(options: argparse.Namespace, catalog: Catalog) -> None:
     if options.snapshots:
         counted = catalog.count_files(snapshots, 16)
         for each in reversed(snapshots):
-            print(f"{each}, log index {each.log_index}" + (f", {counted[each]:,} files" if each in counted else ""))
+            print(each, f"{counted[each]:12,} files" if each in counted else "unreadable" * (each in snapshots[:16]))
         return
     earlier, folder = catalog.choose(snapshots, options.snapshot), options.folder.strip("/")
     if folder and not any(catalog.files(folder)):

@@ -328,7 +328,7 @@ def test_the_highest_log_index_wins_whatever_the_number_and_any_snapshot_can_be_
     high = cluster.add_root(cluster.root(2), number=3000, later=10)
     assert heir.recover() == (0, FIRST)
     assert heir.read("--snapshots") == 0
-    listed = re.findall(r"(?m)^(\w+) of 20.*, (\d+) files$", heir.printed)
+    listed = re.findall(r"(?m)^(\w+) of 20.* (\d+) files$", heir.printed)
     wanted = zip((*cluster.roots, high, repeated), (FIRST, FILES, FILES, FIRST), strict=True)
     assert listed == [(root[:8], str(len(files))) for root, files in wanted]
     heir.back = heir.place / "chosen"
@@ -365,6 +365,8 @@ def test_an_unreadable_snapshot_that_may_be_newer_is_an_error_with_a_remedy(heir
         files, remedy = FILES, "Use the read_dfs.py that is on the disk"
     assert heir.recover() == (1, files)
     assert re.search(f"snapshot .* unreadable: .*{remedy}", heir.said)
+    heir.read("--snapshots")
+    assert "unreadable" in heir.printed + heir.said
 
 
 def test_a_damaged_root_of_an_older_snapshot_does_not_matter(heir, cluster):
