@@ -168,10 +168,11 @@ class Changes:
         await self.client.forget("brief", await self.store("brief", 10))
 
     async def do_revert(self):
-        """Delete a new version, so that one of the first round is current again."""
-        if self.world.node.full.catalog.current("reverted") is None:
-            await self.store("reverted", CHUNK)
-        await self.client.forget("reverted", await self.store("reverted", 10))
+        """Delete the current one of the versions that the first round has stored."""
+        catalog = self.world.node.full.catalog
+        for _ in range(0 if catalog.current("reverted") else 8):
+            await self.store("reverted", 5000)
+        await self.client.forget("reverted", catalog.current("reverted").number)
 
     async def do_expire(self):
         numbers = [await self.store("expiring", 10) for _ in range(2)]

@@ -77,6 +77,7 @@ def any_command(ledger, drafts, sent):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_the_record_gives_the_current_versions_and_their_pages(raised, drafts, seed):
     random, sent, files, pages = Random(seed), [], {}, {}
@@ -97,9 +98,9 @@ def test_the_record_gives_the_current_versions_and_their_pages(raised, drafts, s
 
 def test_only_the_first_of_repeated_commits_counts_as_stored(raised, drafts):
     after, first = len(raised.entries), drafts.commit("a")
-    for command in (first, drafts.commit("a"), first, drafts.commit("a", expects=0)):
-        raised.apply(command)
-    assert recorded(raised, after) == (bytes([Effect.STORED, Effect.STORED | Effect.CURRENT, 0, 0]), [])
+    raised.results(first, replace(first, key="b"))
+    raised.results(drafts.commit("a"), first, drafts.commit("a", expects=0))
+    assert recorded(raised, after) == (bytes([Effect.STORED, 0, Effect.STORED | Effect.CURRENT, 0, 0]), [])
 
 
 def test_deleting_old_versions_adds_the_current_ones_only_for_a_node_that_has_not_seen_it(raised, drafts, tmp_path):
