@@ -18,7 +18,7 @@ from pathlib import Path
 
 from dfs_core import reader
 from dfs_core.disk.damage_tolerant_open import read_small
-from dfs_core.errors import DfsError, StoreError, StoreFull
+from dfs_core.errors import StoreError, StoreFull
 from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.blocking_io import finish_in_thread
@@ -67,7 +67,7 @@ class ReaderCopies:
                 continue
             try:
                 failed = await renew()
-            except (OSError, DfsError) as error:
+            except Exception as error:  # noqa: BLE001 - no failure of these copies may stop the node
                 failed = [str(error)]
             failures += failed
             if not failed:
@@ -147,7 +147,7 @@ def _renew_file(path: Path, mode: int, temporary_dir: Path) -> None:
     try:
         temporary.touch(mode, exist_ok=False)
         temporary.write_bytes(content)
-        with suppress(PermissionError):  # FAT has no modes
+        with suppress(OSError):  # FAT has no modes
             temporary.chmod(mode)
         temporary.replace(path)
     finally:
