@@ -71,8 +71,8 @@ _COPIED_PREFIX = re.compile(r"dfs ?r ?[1li]")
 _COPIES_MAX, _COPY_CHARACTERS_MAX = 8, 8192  # these bound the search in a large file that is no sheet
 # A code has no 0, 1, 8 or 9, so these digits stand for the letters that they resemble.
 _LOOKALIKES = (str.maketrans("0189", "olbg"), str.maketrans("0189", "oibg"))
-# The "r" of any text that `parse` of some release could take for the prefix of a code.
-_FALSE_PREFIX = re.compile(r"(d[^a-z0-9-]*f[^a-z0-9-]*s[^a-z0-9-]*)(r)(?=[^a-z0-9-]*[1liİ])", re.ASCII | re.IGNORECASE)
+# The "r" of any text that the reader, or `parse` of some release, could take for the prefix of a code.
+_FALSE_PREFIX = re.compile(r"(d[^a-z0-9]*f[^a-z0-9]*s[^a-z0-9]*)(r)(?=[^a-z0-9]*[1liİ])", re.ASCII | re.IGNORECASE)
 _LINE_WIDTH = 78
 _PURPOSE_TEXT = "This sheet opens all files that the program dfs keeps, encrypted, on the disks of this cluster."
 _README_TEXT = (

@@ -11,6 +11,7 @@ ODD_VAULTS = [
     ("dfs-remote", ["shed.example:7420", "[fe80::1%eth0]:7420"]),
     ("dfsr1", [".".join(_OTHER_CODE[at : at + 50] for at in range(0, len(_OTHER_CODE), 50)) + ":7420"]),
     ("dotted", [".".join(_OTHER_CODE[:5].upper()) + _OTHER_CODE[5:] + ":7420"]),
+    ("hyphens", [f"dfs-r-1-{_OTHER_CODE[6:]}:7420"]),
     ("Müller_倉庫", []),
     ("a\n\n\x1b[2J<b>&", ["dfs:1"]),
     *[(f"dfsri-{number}", ["10.0.0.1:7420"]) for number in range(9)],

@@ -23,6 +23,7 @@ from dfs_core.crypto.recovery import (
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import InvalidInput, SealBroken
 from dfs_core.model.ids import Address, ClusterId
+from dfs_core.reader import read_dfs
 from dfs_core.replication.snapshot_content import Root
 from tests.support.odd_vaults import ODD_VAULTS
 
@@ -76,6 +77,7 @@ def test_no_vault_can_disturb_the_code_with_its_name_or_address():
     assert "dfs-remote at shed.example:7420, [fe80::1%eth0]:7420;" in " ".join(text.split())
     assert all(line and line.isprintable() for line in text.split("\n"))
     assert RecoverySheet.parse(text) == SHEET
+    assert {found.cluster for found in read_dfs.sheets_in(text)} == {CLUSTER.digest}
     with pytest.raises(InvalidInput, match="of line 6 has 4 letters"):
         RecoverySheet.parse(text.replace(line := text.splitlines()[-1], line.strip()[1:]))
 
