@@ -37,7 +37,7 @@ def follow(ledger, after, files, pages):
             for page in command.get("pages") or [command["page"]]:
                 pages[command.get("upload") or command["version_id"], page["number"]] = page["addresses"]
         if effect & Effect.CURRENT:
-            files[command["key"]] = tuple(command[name] for name in RecordedVersion._fields)
+            files[command["key"]] = tuple(command[name] for name in RecordedVersion.__annotations__)
         if effect & Effect.GONE:
             files.pop(command["key"], None)
         if effect & Effect.SOURCE_GONE:
