@@ -67,7 +67,7 @@ def test_the_reader_knows_every_command():
     assert {*map(tag_of, get_args(AnyCommand))} == {*REFUSED_WITH, *OTHER_COMMANDS.split()}
     assert read_dfs.ASSUMED_EFFECTS.keys() == REFUSED_WITH.keys() - {"end_version", "expire"}
     assert {each.name: each for each in Effect} == {each.name: getattr(read_dfs, each.name) for each in Effect}
-    assert [*read_dfs.Version.__annotations__] == [*RecordedVersion.__annotations__]
+    assert read_dfs.Version.__match_args__ == RecordedVersion.__match_args__
 
 
 def test_the_reader_knows_every_stored_format():
