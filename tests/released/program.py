@@ -54,7 +54,8 @@ def program(commit: str = COMMIT) -> Path:
     if folder.exists():
         return folder
     packed = subprocess.run(
-        ["git", "-c", f"safe.directory={ROOT}", "archive", "--format=tar", commit, "dfs_core", "dfs_tui"],
+        # From 0.16.0 on, the package has a symlink into docs/.
+        ["git", "-c", f"safe.directory={ROOT}", "archive", "--format=tar", commit, "dfs_core", "dfs_tui", "docs"],
         cwd=ROOT,
         capture_output=True,
         check=False,
