@@ -43,7 +43,7 @@ try:
         from backports import zstd
 except ImportError:
     libraries = "blake3 cryptography msgpack" + (" backports.zstd" if sys.version_info < (3, 14) else "")
-    sys.exit(f"This needs Python 3.11 or newer, and some libraries. Run: {sys.executable} -m pip install {libraries}")
+    sys.exit(f"This needs Python 3.11 or newer, and libraries. See step 1 of README-dfs.txt: pip install {libraries}")
 
 NONCE = bytes(12)  # each secret encrypts only one text
 NUMBERS_MAX = 3_000_000  # a snapshot each minute for five years
@@ -113,7 +113,7 @@ class Sheet(NamedTuple):
         """Return the cipher and the associated data of a root (`kind` "snapshot") or a part of a "manifest"."""
         epoch, seed = int.from_bytes(sealed[5:9]), sealed[9:25]
         if epoch not in self.secrets:
-            raise Unreadable(f"it needs secret {epoch}, which this sheet lacks. Look for a newer sheet")
+            raise Unreadable(f"it needs a sheet of epoch {epoch} or later. Look for a newer sheet")
         context = sealed[:9] + b"".join(len(each).to_bytes(4) + each for each in (self.cluster, *fields))
         secret = blake3(self.secrets[epoch], derive_key_context=f"dfs v1 {kind} secret from cluster secret").digest()
         label = b"root" if kind == "snapshot" else b"part"
@@ -147,7 +147,7 @@ def sheets_in(text: str) -> Iterator[Sheet]:
 
 def read_sheet(path: Path | None) -> Sheet:
     if path is None and sys.stdin.isatty():
-        say("Type or paste the code of the recovery sheet, from dfsr1- on. Two empty lines give up.")
+        say("Type or paste the code, from dfsr1- on. If nothing happens after it, it is mistyped: press Enter twice.")
         text = ""
         while not any(sheets_in(text)) and not text.endswith("\n\n\n") and (line := sys.stdin.readline()):
             text += line
@@ -155,7 +155,7 @@ def read_sheet(path: Path | None) -> Sheet:
         with path.open("rb") if path else sys.stdin.buffer as file:
             text = file.read(READ_BYTES_MAX).replace(b"\0", b"").decode("latin-1")  # UTF-16 adds zeros
     if not (sheets := list(sheets_in(text))):
-        raise Unreadable("the code is mistyped or incomplete. Type it into a file, from dfsr1- on, and use --sheet")
+        raise Unreadable("the code is mistyped or incomplete. Correct it in a text file, and give that with --sheet")
     return max(sheets, key=lambda sheet: max(sheet.secrets))
 
 
@@ -203,7 +203,7 @@ class Store:
     def find_disks(self, given: list[Path], cluster: bytes) -> Iterator[Path]:
         """Yield the cluster's directories with chunks: those given, their subdirectories dfs-<id>, and added disks."""
         if wrong := [each for each in given if not entries(each, r"chunks|packs|disks\.json|dfs-[0-9a-f]{12}")]:
-            raise Unreadable(f"found no chunks in {wrong[0]}. Give the directory that contains 'chunks'")
+            raise Unreadable(f"found no chunks in {wrong[0]}. Give the folder that has 'chunks', often var/lib/dfs")
         found = [disk.resolve() for each in given for disk in (each, *entries(each, "dfs-[0-9a-f]{12}"))]
         for path in (each / name for each in given for name in ("disks.json", "identity/disks.json")):
             with suppress(OSError, ValueError, LookupError, TypeError):
@@ -543,7 +543,7 @@ class Destination:
         if not os.path.lexists(path):  # again, because a large file takes long
             new.rename(path)
         elif stat.S_IFMT(path.lstat().st_mode) != kind or hash_of(path) != self.catalog.part(version)[18:50]:
-            raise FileExistsError(f"{path} has other content, and is not replaced")
+            raise FileExistsError(f"{path} has other content, and is not replaced. Use a new folder for --to")
 
 
 def run(options: argparse.Namespace, catalog: Catalog) -> None:
@@ -570,7 +570,7 @@ def run(options: argparse.Namespace, catalog: Catalog) -> None:
         named = {"sheet": options.sheet, "folder": folder, "to": options.to and f"{options.to.resolve()}-earlier"}
         words = [sys.executable, __file__, *map(str, options.directories), "--snapshot", earlier[0].address.hex()[:8]]
         words += [f"--{name}={value}" for name, value in named.items() if value]
-        say(f"This tries an earlier snapshot: {list2cmdline(words) if os.name == 'nt' else shlex.join(words)}")
+        say(f"With no more disks, try an earlier snapshot: {(list2cmdline if os.name == 'nt' else shlex.join)(words)}")
 
 
 def main(arguments: list[str] | None = None) -> int:

@@ -45,7 +45,7 @@ def test_the_reader_names_its_libraries_and_needs_no_others(tmp_path):
     done = run()
     assert done.returncode == 1
     (line,) = done.stderr.splitlines()
-    assert line.endswith(f"Run: {command[0]} -m pip install {' '.join(names)}")
+    assert line.endswith(f"README-dfs.txt: pip install {' '.join(names)}")
     install(declared, next(tmp_path.glob("venv/lib/*/site-packages")))
     done = run()
     assert done.returncode == 0, done.stderr

@@ -231,7 +231,9 @@ def test_an_incomplete_file_gets_its_newest_intact_version_and_a_lost_one_is_nam
     assert heir.recover() == (1, {key: content for key, content in (FILES | earlier).items() if key not in lost})
     assert set(re.findall(r"(?m)^earlier version, of 2009.*?: (\S+): the chunk", heir.said)) == earlier.keys()
     assert set(re.findall(r"(?m)^lost: (\S+): the chunk \w+ is missing or damaged", heir.said)) == lost
-    python, script, *words = shlex.split(heir.said.splitlines()[-1].removeprefix("This tries an earlier snapshot: "))
+    python, script, *words = shlex.split(
+        heir.said.splitlines()[-1].removeprefix("With no more disks, try an earlier snapshot: ")
+    )
     assert (python, script) == (sys.executable, read_dfs.__file__)
     assert heir.run(*words) == 1
     assert files_in(heir.place / "back-earlier") == {key: FIRST[key] for key in FIRST if key != "docs/photo"}
@@ -320,7 +322,7 @@ def test_the_chunks_may_be_spread_over_nodes_disks_and_a_bucket(heir, cluster, t
     heir.directories += [tmp_path / "moved", tmp_path / "bucket"]
     assert heir.recover() == (0, FILES)
     assert heir.run(tmp_path, "--sheet", heir.sheet) == 1
-    assert "Give the directory that contains 'chunks'" in heir.said
+    assert "Give the folder that has 'chunks'" in heir.said
 
 
 def test_the_highest_log_index_wins_whatever_the_number_and_any_snapshot_can_be_chosen(heir, cluster):
@@ -371,6 +373,8 @@ def test_an_unreadable_snapshot_that_may_be_newer_is_an_error_with_a_remedy(heir
 
 def test_a_damaged_root_of_an_older_snapshot_does_not_matter(heir, cluster):
     cluster.flip(cluster.roots[0])
+    arrived = (cluster.vault / "snapshots" / cluster.roots[1]).stat().st_mtime  # in virtual time, unlike the pack's
+    os.utime(chunks_on_disk(cluster.vault)[cluster.roots[0]], (arrived, arrived))
     assert heir.recover() == (0, FILES)
 
 

@@ -28,7 +28,7 @@ print(__version__, *(RecoverySheet.read(open(path, "rb").read()).code() for path
 
 def test_the_release_reads_a_sheet_whatever_its_vaults_are_called(tmp_path):
     sheet = RecoverySheet(SHEET.cluster, SHEET.secrets, ODD_VAULTS)
-    files = {kind: qr_image(sheet.qr_text(), kind, sheet.heading()) for kind in ("svg", "png")}
+    files = {kind: qr_image(sheet.qr_text(), kind, sheet.text().splitlines()) for kind in ("svg", "png")}
     files["text"] = sheet.text().encode()
     files["by hand"] = sheet.text().replace("  dfsr1-", "  dfs rl").encode()
     for name, content in files.items():

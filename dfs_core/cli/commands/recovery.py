@@ -153,13 +153,13 @@ def confirm(where: NodeSelector) -> int:
 def export(file: Path, where: NodeSelector) -> int:
     """Write the recovery sheet to FILE. Only the file's owner can read it.
 
-    If FILE ends in .svg or .png, it shows the code as a QR code, and otherwise as text. An existing FILE is never
-    overwritten. Keep the file away from the cluster's machines.
+    If FILE ends in .svg or .png, it is a picture of the sheet with its QR code, and otherwise text. An existing FILE
+    is never overwritten. Keep the file away from the cluster's machines.
     """
 
     sheet = _sheet_of(where)
     if is_image(file):
-        content = qr_image(sheet.qr_text(), file.suffix[1:].lower(), sheet.heading())
+        content = qr_image(sheet.qr_text(), file.suffix[1:].lower(), sheet.text().splitlines())
     else:
         content = f"{sheet.text()}\n".encode()
     _write_new(file, content)

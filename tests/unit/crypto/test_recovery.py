@@ -63,8 +63,8 @@ PRINTED = f"{SHEET.text()}\n\nPrint this sheet or write it down\nand keep it\n" 
         "=\n".join(SHEET.code()[at : at + 70] for at in range(0, 400, 70)).encode(),
         json.dumps({"recovery_sheet": SHEET.text(), "data_dir": "x"}).encode(),
         f"{RecoverySheet(CLUSTER, ClusterSecrets({1: SECRETS.epochs[1]}, 1)).text()}\n{PRINTED}".encode(),
-        qr_image(SHEET.qr_text(), "svg", SHEET.heading()),
-        qr_image(SHEET.qr_text(), "png", SHEET.heading()),
+        qr_image(SHEET.qr_text(), "svg", SHEET.text().splitlines()),
+        qr_image(SHEET.qr_text(), "png", SHEET.text().splitlines()),
     ],
     ids=["text", "BOM and CRLF", "UTF-16", "UTF-16 BE", "mail", "wrapped", "soft breaks", "JSON", "two", "SVG", "PNG"],
 )
