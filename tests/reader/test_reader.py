@@ -374,7 +374,8 @@ def test_an_unreadable_snapshot_that_may_be_newer_is_an_error_with_a_remedy(heir
 def test_a_damaged_root_of_an_older_snapshot_does_not_matter(heir, cluster):
     cluster.flip(cluster.roots[0])
     arrived = (cluster.vault / "snapshots" / cluster.roots[1]).stat().st_mtime  # in virtual time, unlike the pack's
-    os.utime(chunks_on_disk(cluster.vault)[cluster.roots[0]], (arrived, arrived))
+    for pack in (cluster.vault / "packs").iterdir():
+        os.utime(pack, (arrived, arrived))
     assert heir.recover() == (0, FILES)
 
 
