@@ -29,7 +29,7 @@ from tests.simulation.recovery_oracle import RecoveryOracle
 
 WITHIN_S = 60.0
 ELECTION_S = 15.0  # after this time without a leader, the owner gives up on the missing voters
-NAMED_WITHIN_S = 40.0
+NAMED_WITHIN_S = 90.0  # a comparison with a vault that has crashed is repeated after a minute
 POLL_S = 0.25
 CRASH_PROBABILITY = 0.2
 SIZES = (100, 5_000, 140_000)  # in the catalog, one chunk, and three chunks
