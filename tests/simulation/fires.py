@@ -10,7 +10,7 @@ from contextlib import suppress
 from random import Random
 
 from dfs_core.client import Client
-from dfs_core.errors import DfsError
+from dfs_core.errors import DfsError, PeerUnreachable
 from dfs_core.limits import CHUNK_BYTES_MIN
 from tests.simulation.cluster import CAPACITY_BYTES, NodeDied, SimClock, SimNode
 from tests.simulation.contents import edited, new_content
@@ -191,7 +191,15 @@ class Fires:
             owner.look_at_disks(is_new_emergency=True)
             if self._chance(0.3):
                 self._set_wrong(cluster.owners_clock, "clock of the new machine")
-            node = await cluster.restore(owner.sheet, vaults)
+            try:
+                node = await cluster.restore(owner.sheet, vaults)
+            except PeerUnreachable:  # a vault that went off right after its join does not accept the sheet yet
+                others = [vault for vault in self._vaults if not vault.running]
+                if not others:
+                    raise
+                for vault in others:
+                    await self._start(vault)
+                return await self._recover(self._vaults)
             node.clock.skew_s = cluster.owners_clock.skew_s
             owner.note("restore", node)
             await cluster.start(node)
