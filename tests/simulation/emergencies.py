@@ -8,10 +8,14 @@ every tenth seed does (`VoterEmergencies`). Odd seeds end with `fires.py`.
 """
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from random import Random
+from unittest.mock import patch
 
+from dfs_core.client.transfers import upload
 from dfs_core.limits import LOG_KEPT_BYTES
+from dfs_core.model.ids import VersionId
 from tests.simulation.cluster import SimNode, has_groups, run_seed
 from tests.simulation.fires import Fires
 from tests.simulation.procedures import SIZES, Owner
@@ -344,4 +348,5 @@ async def _run(seed: int, folder: Path) -> list[str]:
 
 def simulate_recovery(seed: int) -> tuple[list[str], str]:
     """Run one seed, and return its steps and situations, and its trace. Raises AssertionError if a check fails."""
-    return run_seed(seed, lambda folder: _run(seed, folder))
+    with patch.object(upload, "new_upload_id", partial(Random(f"uploads {seed}").randbytes, VersionId.size)):
+        return run_seed(seed, lambda folder: _run(seed, folder))
