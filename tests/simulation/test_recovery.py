@@ -6,7 +6,7 @@ from tests.simulation.emergencies import simulate_recovery
 from tests.simulation.fires import SITUATIONS
 
 
-@pytest.mark.parametrize("seed", [4, 80])
+@pytest.mark.parametrize("seed", [4, 80, 281])  # in 281, an older snapshot arrives last, and has the later date
 @pytest.mark.model
 def test_no_recovery_procedure_makes_a_readable_file_unreadable(seed):
     simulate_recovery(seed)

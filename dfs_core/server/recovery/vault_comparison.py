@@ -195,7 +195,10 @@ class VaultComparison:
             earlier = await asyncio.to_thread(list, self._earlier_logs(snapshots.snapshots))
             for states in (await self._rival_log(snapshots), *earlier):
                 point = [each for each in states if each.root.digest in points][:1]
-                for choice in filter(None, ([*states[:UNREADABLE_MAX], *point], point)):
+                # A new vault receives old snapshots last, and a leader's wrong clock may keep them in that place.
+                by_index = sorted(states, key=lambda each: -each.taken_at)
+                newest = ([*order[:UNREADABLE_MAX], *point] for order in (states, by_index))
+                for choice in filter(None, (*newest, point)):
                     used = await self._keep_first_readable(vault, snapshots, choice, {*compared, *roots})
                     roots += [used.root.digest] if used else []
                     is_complete = is_complete and used == choice[0]
