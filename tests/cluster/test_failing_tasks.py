@@ -118,4 +118,5 @@ async def test_each_record_reaches_the_check_of_its_node(own_world):
     source = "".join(path.read_text() for path in Path(dfs_core.__file__).parent.rglob("*.py"))
     added_elsewhere = set(re.findall(r'= TaskRecord\(\s*"(\w+)"', source))
     checked = {task.name for node in (own_world.node, vault) for task in node.context.tasks}
-    assert added_elsewhere - checked == {"router"}  # these nodes have none
+    # These nodes have no router, and the reader's copies must never become a problem of a node.
+    assert added_elsewhere - checked == {"router", "reader_copies"}
