@@ -34,6 +34,7 @@ pytestmark = pytest.mark.needs("sqlite3mc")
 HARMLESS = re.compile(
     r"(identity/)?(marker|autolock|node\.toml)|node\.(lock|start|end|stamp)|log\.end|reserve|control\.path"
     r"|certificates/\d+/(authority\.crt|hosts)"
+    r"|README-dfs\.txt|read_dfs\.py|format\.md"  # the same on every node
     r"|(chunks|packs)/.+|chunks\.(count|sums)|tmp/[0-9a-f]{64}\.\d+"  # chunks are sealed
     r"|(quarantine/)?\w+\.sqlite-(wal|shm)(\.\w+)?"  # as encrypted as their database
 )
