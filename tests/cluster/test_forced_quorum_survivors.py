@@ -196,7 +196,10 @@ def test_a_survivor_that_was_offline_rejoins_later_and_keeps_lost_files_safe_unt
         (left, *dead), (laptop,) = await filled(cluster)
         await kill(cluster, left)
         await cluster.until(lambda: any(each.ready.full.consensus.leads for each in dead), "there is a leader", 20.0)
+        before = {address for node in cluster.nodes for address in node.store.chunks}
         await store(cluster, laptop, LATE)
+        late = {address for node in cluster.nodes for address in node.store.chunks} - before
+        await cluster.until(lambda: late <= laptop.store.chunks.keys(), "the laptop has the whole file", 20.0)
         await kill(cluster, laptop, *dead)
         assert (await cluster.force_quorum(left, dead)).silent == (laptop.node_id,)
         await cluster.start(left)
