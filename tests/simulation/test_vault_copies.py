@@ -19,7 +19,8 @@ ABLATIONS = {
 }
 
 
-@pytest.mark.parametrize(("seed", "script"), [(1, SCRIPT), (2, ()), (3, ())])
+# In seed 48, the second restore takes a snapshot from before the first.
+@pytest.mark.parametrize(("seed", "script"), [(1, SCRIPT), (2, ()), (3, ()), (48, ())])
 def test_each_copy_of_a_vault_restores_the_files_of_its_receipt(seed, script):
     simulate_vaults(seed, script)
 

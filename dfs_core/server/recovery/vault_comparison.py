@@ -230,12 +230,13 @@ class VaultComparison:
         logs: dict[int, list[VaultSnapshot]] = {}
         for state in reversed(states):
             logs.setdefault(state.taken_at // GAP, []).append(state)
+        lifted = 0
         for same_log in logs.values():
-            generation = catalog.generation(same_log[0].taken_at)
-            if generation.number < self._log.number:
+            generation = catalog.generation(same_log[0].taken_at)  # an unknown log gets that of the one before it
+            if lifted <= generation.number < self._log.number:
                 yield same_log
-                if generation.number and not generation.held:
-                    return
+                if not generation.held:
+                    lifted = generation.number
 
     async def _keep_first_readable(
         self, vault: NodeId, snapshots: VaultSnapshots, states: Sequence[VaultSnapshot], compared: Collection[bytes]
