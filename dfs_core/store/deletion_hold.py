@@ -10,6 +10,7 @@ its hold. A chunk that a restore point needs stays beyond its hold (`deletion_ho
     delete   durably record the chunk as held                    crash before: it is still stored
     put      store or verify the bytes, then remove the record   crash in between: it is still held
     free     delete the bytes, then remove the record            crash in between: they are deleted again
+    a root   record its arrival, then store the bytes            crash in between: recovery reports it as missing
 """
 
 from __future__ import annotations
@@ -18,15 +19,15 @@ import asyncio
 import logging
 import math
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from itertools import compress
 
 from dfs_core.clock import Clock
 from dfs_core.crypto.recovery import ROOT_MARKER
-from dfs_core.errors import ChunkNotFound, StoreError
+from dfs_core.errors import ChunkNotFound, DfsError, StoreError
 from dfs_core.limits import UPTIME_LOST_PART
 from dfs_core.model.ids import EMPTY_SUM, Address, before_partition
 from dfs_core.store.base import Buffer, ChunkStore, Summaries, Usage
@@ -98,33 +99,52 @@ class DeletionHoldStore(ChunkStore):
         return page[0][1] if page and page[0][0] == address else None
 
     async def put(self, address: Address, data: Buffer, *, verify: bool = True) -> bool:
-        if await self._is_held(address):
-            async with self.freeing:
-                new = await self._store.put(address, data, verify=verify)
-                (was_held,) = await asyncio.to_thread(self.index.cancel_hold, [address])
-        else:
-            new, was_held = await self._store.put(address, data, verify=verify), False
+        async with self._recording_roots([(address, data)]):
+            if await self._is_held(address):
+                async with self.freeing:
+                    new = await self._store.put(address, data, verify=verify)
+                    (was_held,) = await asyncio.to_thread(self.index.cancel_hold, [address])
+            else:
+                new, was_held = await self._store.put(address, data, verify=verify), False
         if new:
             self._arrived.setdefault(address, self.up_s)
         self.changed.set()
-        await self._record_if_root(address, data)
         return new or was_held
 
     async def put_many(self, chunks: Sequence[tuple[Address, Buffer]], *, verify: bool = True) -> list[bool]:
         if any(await self._which_held([address for address, _ in chunks])):
             return await super().put_many(chunks, verify=verify)
-        stored = await self._store.put_many(chunks, verify=verify)
+        async with self._recording_roots(chunks):
+            stored = await self._store.put_many(chunks, verify=verify)
         self.changed.set()
-        for address, data in compress(chunks, stored):
+        for address, _ in compress(chunks, stored):
             self._arrived.setdefault(address, self.up_s)
-            await self._record_if_root(address, data)
         return stored
 
-    async def _record_if_root(self, address: Address, data: Buffer) -> None:
-        """If the chunk is the root (index chunk) of a catalog snapshot, record its arrival, so recovery can find it."""
-        if bytes(memoryview(data).cast("B")[: len(ROOT_MARKER)]) == ROOT_MARKER:
-            size_bytes = memoryview(data).nbytes
-            await asyncio.to_thread(self.index.add_root, address, size_bytes, self.up_s, self._clock.wall())
+    @asynccontextmanager
+    async def _recording_roots(self, chunks: Sequence[tuple[Address, Buffer]]) -> AsyncIterator[None]:
+        """Record the snapshot roots among `chunks` before the block stores them, and undo that if it cannot.
+
+        A recovery starts from these records, and the cluster never sends a stored chunk again. A root that was stored
+        first would therefore stay hidden after a crash.
+        """
+        recorded = []
+        try:
+            for address, data in chunks:
+                if _is_root(data) and await self._record_root(address, data):
+                    recorded.append(address)
+            yield
+        except DfsError:
+            with suppress(StoreError):
+                missing = [root for root in recorded if not await self._store.has(root)]
+                if missing:
+                    await self.index.write_using_reserve(self.index.forget, missing)
+            raise
+
+    async def _record_root(self, address: Address, data: Buffer) -> bool:
+        """Record that the root of a catalog snapshot is here now. Returns False if its arrival was known."""
+        size_bytes = memoryview(data).nbytes
+        return await asyncio.to_thread(self.index.add_root, address, size_bytes, self.up_s, self._clock.wall())
 
     async def record_older_roots(self, arrivals: Mapping[Address, RootArrival]) -> None:
         """Record snapshot roots that arrived in the past, with their original arrival times. The oldest is first.
@@ -168,8 +188,9 @@ class DeletionHoldStore(ChunkStore):
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
         await self._check_stored(address)
         data = await self._store.get(address, verify=verify)
-        with suppress(StoreError):  # a full disk must not prevent reads
-            await self._record_if_root(address, data)  # it may predate the index; scrub reads every chunk
+        if _is_root(data):
+            with suppress(StoreError):  # a full disk must not prevent reads
+                await self._record_root(address, data)  # it may predate the index; scrub reads every chunk
         return data
 
     async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
@@ -345,3 +366,8 @@ class DeletionHoldStore(ChunkStore):
                 await self.index.write_using_reserve(self.index.forget, list(due))
             self.changed.set()
             deleted, from_s = deleted + len(due), max(due.values())
+
+
+def _is_root(data: Buffer) -> bool:
+    """Return whether a chunk is the root of a catalog snapshot, which lists the snapshot's other chunks."""
+    return bytes(memoryview(data).cast("B")[: len(ROOT_MARKER)]) == ROOT_MARKER

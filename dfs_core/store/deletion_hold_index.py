@@ -278,18 +278,19 @@ class DeletionHoldIndex(SharedDatabase):
 
     # -- catalog snapshots
 
-    def add_root(self, root: Address, size_bytes: int, up_s: float, wall_s: float) -> None:
-        """Record that a snapshot root is here now, unless its arrival is known.
+    def add_root(self, root: Address, size_bytes: int, up_s: float, wall_s: float) -> bool:
+        """Record that a snapshot root is here now. Returns False, and changes nothing, if its arrival is known.
 
         A vault that is killed loses running time, so `up_s` is raised above that of all earlier arrivals if necessary.
         """
         with self.reading() as connection:
             if connection.execute("SELECT 1 FROM root WHERE address = ?", (root.digest,)).fetchall():
-                return
+                return False
             (last_s,) = connection.execute("SELECT max(up_s) FROM root").fetchone()
             up_s = up_s if last_s is None else max(up_s, last_s + TICK_S)
             self.add_roots([(root, up_s, RootArrival(size_bytes, wall_s))])
             self.arrival_files.append_to_order(root)
+        return True
 
     def add_roots(self, arrived: Iterable[tuple[Address, float, RootArrival]]) -> None:
         """Record when the root chunks of catalog snapshots arrived. The earliest time wins, even if reported later.

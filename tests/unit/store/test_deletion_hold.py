@@ -290,6 +290,23 @@ async def test_a_root_older_than_the_index_is_recorded_on_read_unless_the_disk_i
     assert [root.address for root in read_roots(vault.folder / HELD_NAME)] == [Address.of(ROOT)]
 
 
+@pytest.mark.parametrize("in_batch", [False, True])
+async def test_a_root_is_recorded_before_it_is_stored_and_only_if_it_fits(vault, store, monkeypatch, in_batch):
+    def send(data):
+        return store.put_many([(Address.of(data), data)]) if in_batch else store.put(Address.of(data), data)
+
+    async def put_and_die(*arguments, put=vault.chunks.put, **options):
+        await put(*arguments, **options)
+        raise asyncio.CancelledError
+
+    with pytest.raises(StoreFull):
+        await send(ROOT + bytes(100))
+    monkeypatch.setattr(vault.chunks, "put", put_and_die)
+    with pytest.raises(asyncio.CancelledError):
+        await send(ROOT)
+    assert [root.address for root in read_roots(vault.folder / HELD_NAME)] == [Address.of(ROOT)]
+
+
 async def test_reading_a_root_after_a_kill_does_not_change_when_it_arrived(vault):
     store = vault.start()
     vault.clock.advance(100)
