@@ -194,11 +194,7 @@ class VaultComparison:
             is_complete = not (snapshots.later or snapshots.unopened)
             earlier = await asyncio.to_thread(list, self._earlier_logs(snapshots.snapshots))
             for states in (await self._rival_log(snapshots), *earlier):
-                point = [each for each in states if each.root.digest in points][:1]
-                # A new vault receives old snapshots last, and a leader's wrong clock may keep them in that place.
-                by_index = sorted(states, key=lambda each: -each.taken_at)
-                newest = ([*order[:UNREADABLE_MAX], *point] for order in (states, by_index))
-                for choice in filter(None, (*newest, point)):
+                for choice in _choices(states, points):
                     used = await self._keep_first_readable(vault, snapshots, choice, {*compared, *roots})
                     roots += [used.root.digest] if used else []
                     is_complete = is_complete and used == choice[0]
@@ -253,6 +249,18 @@ class VaultComparison:
         current = self._data_dir / CATALOG_NAME
         if not has_given_up(current, snapshot) and is_ahead(snapshot, current):
             keep_vault_snapshot(snapshot, self._data_dir, vault)
+
+
+def _choices(states: Sequence[VaultSnapshot], points: Collection[bytes]) -> list[list[VaultSnapshot]]:
+    """Return lists of one log's `states` (newest first). The first readable snapshot of each list is compared.
+
+    A comparison only names files, so it need not decide which snapshot is the newest. It takes both the last to arrive
+    and the one with the highest log index, which differ on a new vault if the leader's clock was wrong.
+    """
+    point = [each for each in states if each.root.digest in points][:1]
+    by_index = sorted(states, key=lambda each: -each.taken_at)
+    choices = [[*states[:UNREADABLE_MAX], *point], [*by_index[:UNREADABLE_MAX], *point], point]
+    return [choice for choice in choices if choice]
 
 
 def _generation_id(catalog: Path) -> bytes:
