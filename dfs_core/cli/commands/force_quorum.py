@@ -196,12 +196,12 @@ async def _offline_warnings(client: Client) -> list[str]:
 
 
 async def _vault_warnings(client: Client) -> list[str]:
-    """Return a warning for each vault that was not compared with the cluster, and so may have files that it lacks."""
+    """Return a warning for each reason why files may be missing unnoticed, such as a vault that was not compared."""
     try:
         found = await client.missing_files()
     except PeerTooOld:
         return []
-    return [f"{printable(why)}. It may have files that the cluster lacks" for why in found.unchecked]
+    return [f"{printable(why)}. The cluster may lack files" for why in found.unchecked]
 
 
 async def _open_steps(client: Client) -> list[str]:

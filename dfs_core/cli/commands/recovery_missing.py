@@ -38,9 +38,8 @@ async def missing(client: Client, since: datetime | None) -> None:
     With --since, it takes the last snapshot that reached a vault before that time, and names its files that were since
     removed, purged or replaced, also by you. During the review of a theft, it asks for that time.
     """
-    status = await client.status()
-    unchecked = ["some listed files have lost their data: 'dfs-core lost' names them"] if status.lost_chunks else []
-    if since is None and any(each.kind == THEFT_REVIEW.name for each in problems_of(status)):
+    unchecked = []
+    if since is None and any(each.kind == THEFT_REVIEW.name for each in problems_of(await client.status())):
         if sys.stdin.isatty():
             since = click.prompt(THEFT_TIME, type=POINT_IN_TIME, err=True)
         else:

@@ -883,7 +883,11 @@ class AdministrationCalls(Calls):
             found = await self._call(request, messages.MissingFilesFound, timeout_s=SNAPSHOT_TIMEOUT_S)
             files += found.files
             if not (after := found.after):
-                return msgspec.structs.replace(found, files=files)
+                break
+        unchecked = list(found.unchecked)
+        if (await self.status()).lost_chunks:
+            unchecked.insert(0, "some listed files have lost their data: 'dfs-core lost' names them")
+        return msgspec.structs.replace(found, files=files, unchecked=unchecked)
 
     async def secret_epochs(self) -> SecretEpochsListed:
         """Return the number ("epoch") and hash of each secret that the cluster has used. The current secret is last."""
