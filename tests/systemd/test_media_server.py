@@ -36,7 +36,7 @@ def test_minidlna_finds_all_files_after_a_reboot(nas):
     nas.run(f"{FORGET_LIBRARY}; rm -r ~root/.cache/dfs")
     nas.reboot()
     await_library(nas)
-    assert "dfs:films on /srv/films: mounted read-only; comes back at boot" in nas.login("sudo dfs-core status")
+    assert "dfs:films on /mnt/films: mounted read-only; comes back at boot" in nas.login("sudo dfs-core status")
 
 
 def test_minidlna_waits_for_a_node_that_starts_late(nas):
@@ -53,9 +53,9 @@ def test_minidlna_waits_for_a_node_that_starts_late(nas):
     "event",
     [
         f"systemctl kill --signal=KILL {MOUNT}",
-        "umount /srv/films",
+        "umount /mnt/films",
         "dfs-core service restart",
-        "dfs-core mount /srv/films films --allow-other --system --cache-size 2G",
+        "dfs-core mount /mnt/films films --allow-other --system --cache-size 2G",
     ],
 )
 def test_minidlna_stops_and_returns_with_the_mount(nas, event):
@@ -69,4 +69,4 @@ def test_a_forgotten_mount_releases_minidlna(nas):
     nas.login(manual.FORGET_MOUNT)
     assert not process_of(nas, "minidlna")
     nas.run("systemctl start minidlna")
-    assert not nas.run("find /srv/films /etc/systemd/system -path '/srv/films/*' -o -name 'dfs-mount-*'")
+    assert not nas.run("find /mnt/films /etc/systemd/system -path '/mnt/films/*' -o -name 'dfs-mount-*'")

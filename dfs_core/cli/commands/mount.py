@@ -117,7 +117,7 @@ def _readers_text(directory: Path) -> str:
     for parent in reversed(directory.parents):
         if not parent.stat().st_mode & stat.S_IXOTH:
             shown = printable(tilde(str(parent)))
-            return f"only users who may enter {shown} can read it; for a service, choose a directory such as /srv/films"
+            return f"only users who may enter {shown} can read it; for a service, choose a directory such as /mnt/films"
     return "every user of this machine can read its files, unless their stored permissions forbid that"
 
 
