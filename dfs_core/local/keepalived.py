@@ -135,6 +135,22 @@ def check_installable(cluster: str) -> None:
 
 def install(plan: AddressPlan) -> None:
     """Write the files, and start the service now and at boot. Raises NodeFailed if systemd refuses that."""
+    _write_files(plan)
+    _control("enable", "--now", SERVICE)
+
+
+def renew() -> None:
+    """Write the installed files again, as this release would. A service that is stopped or disabled stays so."""
+    text = _our_text(config_path()) if is_installed() else ""
+    if found := re.search(r"dfs-address-(\w+).* ([\d.]+)/32 dev (\S+)", text, re.DOTALL):  # in all releases' files
+        was_running = is_running()
+        _write_files(AddressPlan(*found.groups()))
+        if was_running:
+            _control("start", SERVICE)
+
+
+def _write_files(plan: AddressPlan) -> None:
+    """Write the files. If they change, the service is stopped."""
     unit = address_unit_text(_program("keepalived"), config_path(), plan.address, plan.interface)
     files = {config_path(): config_text(plan), unit_path(): f"# {MADE_BY}\n{unit}"}
     has_changed = any(_our_text(path) != text for path, text in files.items())
@@ -143,7 +159,6 @@ def install(plan: AddressPlan) -> None:
     for path, text in files.items():
         _write(path, text)
     _control("daemon-reload")
-    _control("enable", "--now", SERVICE)
 
 
 def is_running() -> bool:

@@ -22,7 +22,7 @@ from dfs_core.cli.repeated_options import check_repeated_options
 from dfs_core.cli.service_report import NOT_RUNNING, wait_for_node
 from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.errors import ConfigError, InvalidInput
-from dfs_core.local import system_account
+from dfs_core.local import keepalived, system_account
 from dfs_core.local.launchd_permissions import folders_warning
 from dfs_core.local.running_services import RunningService, running_services
 from dfs_core.local.service import Service, ServicePlan, SystemdUnit, runs_node_in, service
@@ -330,6 +330,7 @@ def _restart_all() -> int:
         time.sleep(0.5)
     for found in pending:
         say(f"{found} has not started yet; see its journal")
+    keepalived.renew()  # after the node, which responds to its checks
     return NOT_RUNNING if pending else 0
 
 

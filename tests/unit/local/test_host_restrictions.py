@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.errors import ConfigError
+from dfs_core.local import keepalived
 from dfs_core.local.service import has_service_manager
 from dfs_core.mount import mount_point
 from tools.packages import formats, project
@@ -43,6 +44,20 @@ def test_an_upgrade_restarts_nothing_if_policy_rc_d_forbids_it(install, monkeypa
     monkeypatch.setattr(sys, "argv", ["services.py", "restart"])
     runpy.run_path(str(project.ROOT / "tools/packages/debian/services.py"), run_name="__main__")
     assert started == ([["service", "restart", "--all"]] if restarts else [])
+
+
+@pytest.mark.needs("keepalived", "curl")
+@pytest.mark.parametrize("runs", [True, False])
+def test_an_upgrade_renews_the_files_of_the_shared_address_and_starts_no_stopped_service(install, tmp_path, runs):
+    install("bin/systemctl", f'echo "$1" >>{tmp_path}/calls; [ "$1" != is-active ] || exit {0 if runs else 3}')
+    keepalived.install(keepalived.AddressPlan("5e" * 16, "192.0.2.100", "eth0.7"))
+    current = {path: path.read_text() for path in (keepalived.config_path(), keepalived.unit_path())}
+    for path, text in current.items():
+        path.write_text(f"{text}# from an older release\n")
+    (tmp_path / "calls").unlink()
+    keepalived.renew()
+    assert {path: path.read_text() for path in current} == current
+    assert (tmp_path / "calls").read_text().split() == ["is-active", "stop", "daemon-reload", *["start"] * runs]
 
 
 def test_the_build_needs_only_strip_for_its_own_architecture(install, tmp_path, monkeypatch):

@@ -2,6 +2,7 @@
 
 The package's scripts run this with its own Python. The services stay enabled in between. After a reboot the list of
 stopped services is gone, but systemd then knows which services of users it has skipped for lack of their program.
+Only the shared address's service is disabled: it runs keepalived, which would still start at boot.
 """
 
 from __future__ import annotations
@@ -14,12 +15,15 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
+from dfs_core.errors import DfsError
+from dfs_core.local import keepalived
 from dfs_core.local.running_services import RunningService, running_services
 from dfs_core.local.systemd import SystemdUnit
 from dfs_core.node_record import system_path
 
 _PROGRAM = "/usr/lib/dfs/bin/dfs-core"
 _STOPPED = Path("/run/dfs-package-stopped")
+_ADDRESS = RunningService(f"{keepalived.SERVICE}.service", None, "")
 _FORBIDDEN = 101  # the only exit code of policy-rc.d that deb-systemd-invoke takes for a refusal
 
 
@@ -39,6 +43,11 @@ def is_allowed(action: str) -> bool:
     return False
 
 
+def has_other_unit() -> bool:
+    """Return whether the system's node belongs to another installation of dfs."""
+    return system_path("/etc/systemd/system/dfs.service").exists()
+
+
 def stop() -> None:
     """Stop all services that run this installation, and record them."""
     services = running_services()
@@ -47,13 +56,14 @@ def stop() -> None:
     )
     for service in reversed(services):  # the sync services and mounts before the system's node
         print(f"{'stopped' if service.control('stop') else 'could not stop'} {service}")
+    if keepalived.is_installed() and not has_other_unit():  # last: the gateways close their connections at the address
+        print(f"{'stopped' if _ADDRESS.control('disable', '--now') else 'could not stop'} {_ADDRESS}")
 
 
 def start() -> None:
     """Start the package's node if it is enabled, the services that `stop` has recorded, and the skipped ones."""
-    has_other_unit = Path("/etc/systemd/system/dfs.service").exists()
     is_enabled = SystemdUnit("dfs", system=True).is_enabled()
-    services = [RunningService("dfs.service", None, "node")] if is_enabled and not has_other_unit else []
+    services = [RunningService("dfs.service", None, "node")] if is_enabled and not has_other_unit() else []
     for unit, uid, command in json.loads(_STOPPED.read_text()) if _STOPPED.exists() else ():
         if (unit, uid) == ("dfs.service", None) and not is_enabled:  # the package was purged
             continue
@@ -63,10 +73,21 @@ def start() -> None:
     _STOPPED.unlink(missing_ok=True)
     for service in dict.fromkeys(services):
         print(f"{'started' if service.control('start') else 'could not start'} {service}")
+    if keepalived.is_installed() and not has_other_unit():
+        _start_address()
+
+
+def _start_address() -> None:
+    try:
+        keepalived.renew()  # the removed package may have been older
+    except DfsError as error:
+        print(f"could not start {_ADDRESS}: {error}")
+    else:
+        print(f"{'started' if _ADDRESS.control('enable', '--now') else 'could not start'} {_ADDRESS}")
 
 
 def restart() -> None:
-    """Restart the running services. A node that the administrator has stopped stays stopped."""
+    """Restart the running services, and then renew that of the shared address. Stopped ones stay stopped."""
     os.execv(_PROGRAM, [_PROGRAM, "service", "restart", "--all"])
 
 
