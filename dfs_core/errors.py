@@ -524,7 +524,8 @@ class Unconfirmed(FileUnusable):
     `fact` is a short form of the message that suggests no command line options. `about` is a hash that identifies the
     set of files. `went_back` is true if the question is about files that went back or lost their content.
     `deletes` is false if a disk has changed, and confirming deletes nothing. `returned` is true if a new two-way sync
-    has found local files whose keys were deleted or renamed; confirming uploads them.
+    has found local files whose keys were deleted or renamed; confirming uploads them. `unmounted` is true if the
+    cause is a disk that is not mounted.
     """
 
     code = "unconfirmed"
@@ -534,6 +535,7 @@ class Unconfirmed(FileUnusable):
     went_back = False
     deletes = True
     returned = False
+    unmounted = False
 
     def __init__(
         self, path: str, reason: str | Explanation, count: int, wish: str = wish, fact: str = "", about: str = ""

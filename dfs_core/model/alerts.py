@@ -8,7 +8,7 @@ good only if nothing is. A problem that it names counts as told, so problems wit
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 import msgspec
@@ -42,6 +42,7 @@ class Situation:
     incidents: Mapping[str, Incident]
     now_ms: int
     muted: Set[str] = frozenset()
+    mute_notes: Mapping[str, str] = field(default_factory=dict)  # the line that follows the end of a muted problem
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +65,9 @@ def compose(situation: Situation, notices: Mapping[str, Notice]) -> Alert | None
         return None
     new_lines = _lines(news, wrong, situation)
     old_lines = [f"{STILL_WRONG}{line}" for line in _lines(wrong, wrong, situation) if line not in new_lines]
-    lines = [*_limited(new_lines, "problems"), *_limited(resolved, "have ended"), *_limited(old_lines, "problems")]
+    lines = [*_limited(new_lines, "problems"), *_limited(resolved, "have ended")]
+    lines += dict.fromkeys(situation.mute_notes[name] for name in ended if name in situation.mute_notes)
+    lines += _limited(old_lines, "problems")
     told: dict[str, Notice | None] = dict.fromkeys(ended)
     for name in wrong:
         if not _is_young(name, situation) or _is_part_of(name, news, situation):
@@ -98,7 +101,7 @@ def _is_shown(name: str, condition: Condition, incidents: Mapping[str, Incident]
 
 def _is_news(name: str, situation: Situation, notice: Notice | None) -> bool:
     incident = situation.incidents.get(name)
-    if incident is None or not incident.is_due or name in situation.muted:
+    if incident is None or not incident.needs_alert or name in situation.muted:
         return False
     return notice is None or not notice.resolved or notice.level < incident.level
 

@@ -8,12 +8,17 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
+TOPIC = "folders"  # saved, and sent to other nodes
 DAY_MS = 86_400_000
 SILENT_AFTER_MS = 14 * DAY_MS
 
 SYNCED = "synced"
 FAILING = "failing"
 WAITING = "waiting"  # for the user's confirmation
+
+# The errors of a waiting folder that end when its disk is plugged in. Do not reword: released sync services send them.
+NO_DIRECTORY = "its directory is missing"
+NO_DISK = "a disk is missing or has changed"
 
 
 class FolderRecord(msgspec.Struct, frozen=True):
@@ -33,6 +38,10 @@ class FolderRecord(msgspec.Struct, frozen=True):
     @property
     def has_error(self) -> bool:
         return self.result in (FAILING, WAITING)
+
+    @property
+    def is_missing(self) -> bool:
+        return self.result == WAITING and self.error in (NO_DIRECTORY, NO_DISK)
 
     @property
     def quiet_since_ms(self) -> int:

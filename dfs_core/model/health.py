@@ -423,9 +423,14 @@ def _under_replicated_chunks(totals: Totals) -> _Verdict:
         if copies == 0:  # reported as lost or unreachable
             continue
         state = _worse(state, AT_RISK if copies == 1 else DEGRADED)
-        few = f"{copies} of {target} copies"
+        few = copies_of(copies, target)
         reasons.append(kinds.FEW_COPIES(f"some data has {few}", details=f"{_chunks(chunks)} {few}", subject=few))
     return _Verdict(state, reasons)
+
+
+def copies_of(copies: int, target: int) -> str:
+    """Return the subject of a shortfall."""
+    return f"{copies} of {target} copies"
 
 
 def _single_copies(totals: Totals, layout: Layout) -> _Verdict:

@@ -2,6 +2,7 @@
 
 - A delay counts the time for which any node has observed the problem, so neither a restart nor a sleep resets it. Only
   a long delay also counts the wall time in which all machines were off.
+- A permitted absence is due by the date of its start, so it is not saved in between, and idle disks can sleep.
 - Only `RESOLVE_AFTER_S` of observed absence end a problem. One that cannot be observed stays as it is.
 """
 
@@ -36,6 +37,7 @@ class Condition:
     alerts: bool = True  # false if it is only timed
     is_shown: bool = True  # false for a state that is normal so far
     is_absence: bool = False  # it is normal while machines are switched on or off one after another
+    is_dated: bool = False  # the wall time since its start counts, once this timer has seen it for `confirmed_after_s`
     part_of: str = ""  # the name of a condition whose text mentions this one
 
 
@@ -136,6 +138,8 @@ class IncidentTimer:
         needed_s = max(min(condition.delay_s, condition.confirmed_after_s), RESOLVE_AFTER_S)
         step_s = max(SAVE_AFTER_S, min(count.here_s / 2, needed_s / 10))  # a node in a crash loop saves sooner
         has_progress = not was_due and saved_s < needed_s and count.observed_s - saved_s >= step_s
+        if condition.is_dated:
+            has_progress = known is None and count.here_s >= SAVE_AFTER_S
         has_changed = known is not None and (known.kind, known.level) != (condition.kind, condition.level)
         if is_due == was_due and not has_progress and not has_changed:
             return None
@@ -172,6 +176,6 @@ def _starts_again(condition: Condition, known: Incident, now_ms: int) -> bool:
 
 
 def _is_due(condition: Condition, count: _Count, now_ms: int) -> bool:
-    is_confirmed = count.observed_s >= condition.confirmed_after_s
+    is_confirmed = (count.here_s if condition.is_dated else count.observed_s) >= condition.confirmed_after_s
     age_s = (now_ms - count.since_ms) / 1000 if is_confirmed else 0.0
     return max(count.observed_s, age_s) >= condition.delay_s

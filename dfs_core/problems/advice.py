@@ -187,6 +187,7 @@ RESUME = Advice("'dfs-core workers resume {name}' resumes it")
 ALLOW = Advice("'dfs-core peers allow {node}' lifts the ban")
 TURN_ON_COMPRESSION = Advice("once all nodes run 0.10.0 or later, 'dfs-core settings compress on' turns it on")
 TEST_ALERTS = Advice("'dfs-core alerts test {receiver}' tries it from each full node")
+UNMUTE = Advice("to end that, run 'dfs-core alerts unmute {kind}'")
 ADD_ALERTS = Advice("'dfs-core alerts add' sends alerts through ntfy, a webhook or mail")
 KEEP_SHEET = Advice("print the sheet ('dfs-core recovery show'), then run 'dfs-core recovery confirm'")
 

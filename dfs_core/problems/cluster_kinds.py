@@ -215,8 +215,8 @@ FOLDER_FAILING = Kind(
     "folder_failing",
     WARNING,
     "folders",
-    "A synced folder [is not up to date](../folders.md#when-a-folder-stops). `dfs-core folder list` on its machine"
-    " shows why. This lasts until a pass succeeds, even if the machine is off.",
+    "A synced folder [is not up to date](../folders.md#when-a-folder-stops), or its directory or disk is missing."
+    " `dfs-core folder list` on its machine shows why. This lasts until a pass succeeds, even if the machine is off.",
     names_files=True,
     public_remedy=True,
 )

@@ -95,14 +95,12 @@ LAGGING = Kind(
     "files",
     "A node or the witness does not keep up with the cluster's log. Usually, another problem of that node gives the"
     " reason.",
-    alert=Delay.WITH_STATE,
 )
 SNAPSHOT_DAMAGED = Kind(
     "snapshot_damaged",
     ERROR,
     "files",
     "A part of a catalog snapshot has no copy left. No file is affected, and newer snapshots replace it.",
-    alert=Delay.WITH_STATE,
 )
 COUNT_OUTDATED = Kind(
     "count_outdated",
@@ -110,7 +108,6 @@ COUNT_OUTDATED = Kind(
     "files",
     "The leader has not counted all copies for half a minute. Check whether its machine is overloaded, or its worker"
     " `audit` paused.",
-    alert=Delay.WITH_STATE,
 )
 COUNTING = Kind(
     "counting",

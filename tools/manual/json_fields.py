@@ -905,6 +905,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "returned": "true if a new folder has files whose keys were deleted or renamed; `--accept` uploads them",
         "went_back": "true if files have gone back to older versions or lost their content, false if they are missing",
         "deletes": "false if the question is about a changed disk, and `folder resume --accept` would delete nothing",
+        "unmounted": "true if the cause is a disk that is not mounted",
     },
     AlertSent: {
         "number": "sequence number of the alert",

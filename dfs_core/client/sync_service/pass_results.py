@@ -24,7 +24,7 @@ from dfs_core.errors import (
     PeerTimeout,
     PeerUnreachable,
 )
-from dfs_core.model.folder_records import FAILING, SYNCED, WAITING
+from dfs_core.model.folder_records import FAILING, NO_DIRECTORY, NO_DISK, SYNCED, WAITING
 from dfs_core.util.format import counted
 
 # A trip or a reboot causes these. They say nothing about the folder, and the cluster reports its own failures.
@@ -42,12 +42,12 @@ class PassResult(NamedTuple):
 
 UNKNOWN = PassResult()
 SUCCESS = PassResult(SYNCED)
-DIRECTORY_MISSING = PassResult(WAITING, "its directory is missing", may_be_brief=True)
+DIRECTORY_MISSING = PassResult(WAITING, NO_DIRECTORY, may_be_brief=True)
 
 
 def result_of_pass(questions: Collection[Question], failed: Collection[Problem]) -> PassResult:
-    if questions and not any(question.deletes for question in questions):
-        return PassResult(WAITING, "a disk is missing or has changed", may_be_brief=True)
+    if questions and all(question.unmounted or not question.deletes for question in questions):
+        return PassResult(WAITING, NO_DISK, may_be_brief=True)
     if questions:
         files = counted(sum(question.count for question in questions), "file")
         return PassResult(WAITING, f"a change of {files} needs confirmation")

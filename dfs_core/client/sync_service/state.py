@@ -34,7 +34,7 @@ class Question(msgspec.Struct, frozen=True):
     `about` is a digest that identifies exactly these files. `went_back` is true if files went back to older versions
     or lost their content, and false if they are only missing. `deletes` is false if a disk has changed, and the answer
     "remove" deletes nothing. `returned` is true if a new folder has files whose keys were deleted or renamed: "remove"
-    uploads them, and "keep" deletes them here.
+    uploads them, and "keep" deletes them here. `unmounted` is true if the cause is a disk that is not mounted.
     """
 
     path: str
@@ -45,6 +45,7 @@ class Question(msgspec.Struct, frozen=True):
     went_back: bool = False
     deletes: bool = True
     returned: bool = False
+    unmounted: bool = False
 
 
 class PendingFile(msgspec.Struct, frozen=True):

@@ -436,7 +436,15 @@ def _problem_text(problem: Problem) -> str:
 
 def _question(error: Unconfirmed) -> Question:
     return Question(
-        error.path, error.fact, error.wish, error.count, error.about, error.went_back, error.deletes, error.returned
+        error.path,
+        error.fact,
+        error.wish,
+        error.count,
+        error.about,
+        error.went_back,
+        error.deletes,
+        error.returned,
+        error.unmounted,
     )
 
 

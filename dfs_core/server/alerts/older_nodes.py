@@ -102,8 +102,10 @@ class OlderNodes:
         ended = before.keys() - told.keys()
         receivers = [each for each in self._receivers.of_alerts() if self._has_got(each, last, is_upgrade)]
         for receiver in (OLDER_NODES, *(each.id for each in receivers)):
-            known = self._records.notices(receiver)
-            self._records.note_notices(receiver, new | {name: Notice("") for name in ended & known.keys()})
+            known = [
+                name for name in self._records.notices(receiver) if self._records.released_name(receiver, name) in ended
+            ]
+            self._records.note_notices(receiver, new | dict.fromkeys(known, Notice("")))
         incidents = self._records.incidents
         incidents.note(
             {name: self._incident(name, told[name], last.at_ms) for name in new if name not in incidents.all()}
@@ -115,7 +117,9 @@ class OlderNodes:
         self._records.note_notices(OLDER_NODES, alert.notices)
         progress = self._read()
         # An older sender would report the end of each problem that it does not know.
-        told = progress.told if self.sender() else _released(self._records.notices(OLDER_NODES))
+        notices = self._records.notices(OLDER_NODES).items()
+        by_group = {self._records.released_name(OLDER_NODES, name): each for name, each in notices if each.resolved}
+        told = progress.told if self.sender() else _released(by_group)
         number = progress.number + 1
         self._progress.note({OLDER_NODES: _Progress(number, told, [*progress.added, number][-SENT_MAX:])})
         entry = AlertSent(number, self._context.node.digest, now_ms, text, alert.is_good, told)
@@ -143,7 +147,7 @@ def _conditions(told: Mapping[str, Known]) -> Iterator[tuple[str, str]]:
 def _released(notices: Mapping[str, Notice]) -> dict[str, Known]:
     """Return `notices` as older nodes name them. For those, a missing majority is a state of AT RISK."""
     levels = {MAJORITY: 2} | {name: level for level, name in enumerate(HEALTH_NAMES, 1)}
-    told = {name: Known(1, each.resolved) for name, each in notices.items() if each.resolved and name not in levels}
-    if level := max((levels.get(name, 0) for name, each in notices.items() if each.resolved), default=0):
+    told = {name: Known(1, each.resolved) for name, each in notices.items() if name not in levels}
+    if level := max((levels.get(name, 0) for name in notices), default=0):
         told[HEALTH_NAMES[0]] = Known(level, "the cluster is HEALTHY again")
     return told

@@ -34,7 +34,7 @@ from dfs_core.server.alerts.courier import Courier
 from dfs_core.server.alerts.delivery import TEXT_BYTES_MAX
 from dfs_core.server.alerts.older_nodes import OlderNodes
 from dfs_core.server.alerts.receivers import MAIL, SENT_MAX, Receivers
-from dfs_core.server.alerts.records import AlertRecords, Delivery, Mute
+from dfs_core.server.alerts.records import AlertRecords, Delivery
 from dfs_core.server.dispatch import answers
 from dfs_core.server.problems.alert_conditions import HEALTH_NAMES, MAJORITY, condition_names, level_of
 from dfs_core.server.problems.problem_list import ProblemList
@@ -123,10 +123,10 @@ class AlertRequests:
             raise InvalidInput(f"the alerts of {kind} cannot be muted, because files may be lost")
         if not 1 <= request.for_ms / 1000 <= MUTE_S_MAX:
             raise InvalidInput(MUTE_RANGE)
-        mute = Mute(self._now_ms() + request.for_ms, await self._current_levels(kind))
-        await self._records.mutes.change({kind: mute})
-        self._context.events.record("info", f"the alerts of {kind} are muted until {format_wall(mute.until_ms)}")
-        await exchange.respond(AlertMute(kind, mute.until_ms))
+        until_ms = self._now_ms() + request.for_ms
+        await self._records.mute(kind, await self._current_levels(kind), until_ms)
+        self._context.events.record("info", f"the alerts of {kind} are muted until {format_wall(until_ms)}")
+        await exchange.respond(AlertMute(kind, until_ms))
 
     async def _current_levels(self, kind: str) -> dict[str, int]:
         """Return the conditions of the current problems of `kind`, including the health state that they explain."""

@@ -33,7 +33,7 @@ from dfs_core.server.alerts.receivers import MAIL, Receivers
 from dfs_core.server.alerts.records import OLDER_NODES, AlertRecords
 from dfs_core.server.alerts.requests import AlertRequests
 from dfs_core.server.node_info import NodeInfo
-from dfs_core.server.problems.alert_conditions import Observer, is_removed, why_void
+from dfs_core.server.problems.alert_conditions import Observer, is_removed
 from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.server.records.record_store import RecordStore
 from dfs_core.store.node_state import NodeState
@@ -63,7 +63,7 @@ class Alerts:
         self._info = info
         self._problems = problems
         self._out_s = out_s
-        self.records = AlertRecords(store)
+        self.records = AlertRecords(context, store)
         self._receivers = Receivers(context, state, store)
         self._courier = Courier(context, self._receivers, send, self._is_waking)
         self._older = OlderNodes(context, state, self._receivers, self.records)
@@ -140,13 +140,22 @@ class Alerts:
             return settled_at if self._checked_at < settled_at else math.inf
         now_ms = int(self._checked_wall * 1000)
         self._older.read_list(now_ms)
+        observer, self._seen = self._observe(health)
         incidents = self.records.incidents.all()
-        self._seen = Observer(self._context, health, self._info.all_reports(), self._out_s()).observe(incidents)
         changes = self._timer.advance(incidents, self._seen, passed_s, now_ms)
-        self._note_ends({name: incidents[name] for name, each in changes.items() if each is None}, now_ms)
+        self._note_ends({name: incidents[name] for name, each in changes.items() if each is None}, observer, now_ms)
         self.records.incidents.note(changes)
         self.records.discard_obsolete(self._receivers.by_id(), now_ms)
         return min(self._outbox.send_due(), self._checked_at + self._timer.next_change_s)
+
+    def _observe(self, health: HealthFound) -> tuple[Observer, Observation]:
+        """Observe the conditions, once more if that has split the incidents of older nodes."""
+        incidents = self.records.incidents.all()
+        observer = Observer(self._context, health, self._info.all_reports(), incidents, self._out_s())
+        seen = observer.observe()
+        self.records.split_groups(seen.present)
+        is_unchanged = self.records.incidents.all().keys() == incidents.keys()
+        return (observer, seen) if is_unchanged else self._observe(health)
 
     def _pass_time(self) -> float:
         """Return the time since the last check, and notice a sleep. On Linux only the wall clock shows one."""
@@ -180,7 +189,10 @@ class Alerts:
         if self._seen is None or self._has_slept():
             return None
         now_ms = int(self._context.clock.wall() * 1000)
-        return rules.Situation(self._seen, self.records.incidents.all(), now_ms, self.records.muted(now_ms))
+        records = self.records
+        return rules.Situation(
+            self._seen, records.incidents.all(), now_ms, records.muted(now_ms), records.mute_notes(now_ms)
+        )
 
     def _is_coordinator(self) -> bool:
         context = self._context
@@ -210,7 +222,7 @@ class Alerts:
         is_offline = node in self._context.peers.silences() and not self._may_be_away(node)
         return is_offline or is_removed(self._context, node)
 
-    def _note_ends(self, ended: Mapping[str, Incident], now_ms: int) -> None:
+    def _note_ends(self, ended: Mapping[str, Incident], observer: Observer, now_ms: int) -> None:
         """Prepare what each receiver must learn about the incidents that have `ended`."""
         if not ended:
             return
@@ -218,7 +230,7 @@ class Alerts:
         for receiver in (OLDER_NODES, *(each.id for each in self._receivers.of_alerts())):
             notices = self.records.notices(receiver)
             for name, incident in ended.items():
-                if name in notices and (why := why_void(self._context, name)):
+                if name in notices and (why := observer.why_void(name)):
                     resolved = f"no longer applies, because {why} (was: {incident.summary})"
                     self.records.note_notices(receiver, {name: replace(notices[name], resolved=resolved)})
                 elif receiver != OLDER_NODES and name not in muted and name != self._outbox.undelivered_name(receiver):

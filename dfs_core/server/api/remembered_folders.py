@@ -16,7 +16,7 @@ from dfs_core.encoding.synced_folder_messages import (
     ReportFolderRemoved,
 )
 from dfs_core.errors import InvalidInput, NoMajority, NotFound
-from dfs_core.model.folder_records import FAILING, WAITING, FolderRecord
+from dfs_core.model.folder_records import FAILING, TOPIC, WAITING, FolderRecord
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.dispatch import answers
@@ -38,7 +38,7 @@ class RememberedFolders:
         self._context = context
         self._records = records
         self._names = names
-        self._topic = Topic(records, "folders", FolderRecord)
+        self._topic = Topic(records, TOPIC, FolderRecord)
 
     def current(self) -> dict[str, FolderRecord]:
         """Return the records of the members' folders by name, and delete those of removed members."""

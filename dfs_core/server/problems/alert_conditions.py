@@ -1,7 +1,7 @@
 """Turn the list of problems into the conditions of alerts, and decide which known problems cannot be observed now.
 
-Full nodes share conditions by name. Nodes of 0.14.0 and 0.13.0 do so too: their names must stay, and they take whatever
-follows a space in a name for the id of a node.
+Full nodes share conditions by name, which consists of a topic, a thing and a machine. Released nodes do so too: their
+names must stay (`alerts/grouped_records.py`), and they take whatever follows a space in a name for the id of a node.
 
 A node without a majority knows only whom it cannot reach, and what the reachable nodes report about themselves. Its
 conditions carry no remedy: the cluster may be well, and a recovery would then do harm.
@@ -22,13 +22,15 @@ from dfs_core.limits import DOWN_AFTER_S
 from dfs_core.model.health import STATES
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incidents import ERROR_LEVEL, WARNING_LEVEL, Condition, Incident, Observation
+from dfs_core.model.settings import SETTINGS
 from dfs_core.problems import cluster_kinds, health_kinds, node_kinds
 from dfs_core.problems.dated_text import dated_text
 from dfs_core.problems.kind import Delay
-from dfs_core.problems.kinds import NODE_KINDS, is_lasting, kind_of, without_names
+from dfs_core.problems.kinds import NEVER_MUTED, NODE_KINDS, is_lasting, kind_of, without_names
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import ERROR, SUGGESTION, Problem, earliest_start
 from dfs_core.replication.log.node_context import FullContext, NodeContext
+from dfs_core.server.problems.permitted_absences import explained_shortfalls, unexplained_state
 from dfs_core.util.task_record import FAILING_S, RETRY_S
 
 SHORT_S = 120.0  # longer than a congested network link or a leader election lasts
@@ -37,6 +39,7 @@ DAY_S = 86_400.0
 HEALTH_NAMES = ("health", "health-2", "health-3")  # at least DEGRADED, at least AT RISK, LOST
 MAJORITY = "majority"
 _OFFLINE = "offline"  # only times the absence of an intermittent node
+_STATE = "health_state"  # the kind of the health's conditions; that of 0.15.0, which excuses no absence, differs
 
 # The cluster remembers these about a machine, so they can be observed while it is off.
 _REMEMBERED = ("folder_failing", "folder_waiting")
@@ -52,7 +55,7 @@ class _Topic(NamedTuple):
     """The released name of a condition, and the text for its end. Several kinds may share one."""
 
     name: str
-    resolved: str
+    resolved: str = "resolved (was: {summary})"
     is_part_of_health: bool = False
 
 
@@ -65,18 +68,29 @@ _TOPICS = {
     **dict.fromkeys(("node_full", "nearly_full", "disk_crowded"), _FULL),
     **dict.fromkeys(("vaults_incomplete", "vaults_outdated"), _BACKUP),
     "storage_failed": _Topic("storage", "the storage of {node} works again", is_part_of_health=True),
-    "disk_lost": _Topic("disk", "all disks of {node} work again"),
+    "disk_lost": _Topic("disk"),
     "drill_failed": _DRILL,
-    "folder_waiting": _Topic("folders", "no synced folder on {node} is waiting for confirmation any more"),
+    "folder_waiting": _Topic("folders"),
+    **{kind: _Topic(kind, is_part_of_health=True) for kind in ("lagging", "snapshot_damaged", "count_outdated")},
 }
 
 
+def _topic(kind: str) -> _Topic:
+    return _TOPICS.get(kind) or _Topic(kind)
+
+
+def condition_name(kind: str, subject: str = "", node: NodeId | None = None) -> str:
+    thing = f"-{blake3(subject.encode()).hexdigest(8)}" if subject else ""
+    machine = f" {node}" if node else ""
+    return f"{_topic(kind).name}{thing}{machine}"
+
+
 def full_condition_name(node: NodeId) -> str:
-    return f"{_FULL.name} {node}"
+    return condition_name(cluster_kinds.NODE_FULL.name, node=node)
 
 
 def offline_condition_name(node: NodeId) -> str:
-    return f"{_OFFLINE} {node}"
+    return condition_name(_OFFLINE, node=node)
 
 
 def node_of(name: str) -> NodeId | None:
@@ -99,26 +113,28 @@ def condition_names(context: NodeContext, problem: Problem) -> dict[str, NodeId 
     """Return the names of the conditions of `problem`, each with the node that it is about."""
     if problem.kind == health_kinds.NO_MAJORITY.name:
         return {MAJORITY: None}
-    name = _TOPICS[problem.kind].name if problem.kind in _TOPICS else problem.kind
-    if problem.subject:
-        name += f"-{blake3(problem.subject.encode()).hexdigest(8)}"
-    is_of_cluster = kind_of(problem).alert is Delay.WITH_STATE or problem.kind == cluster_kinds.FOLDER_WAITING.name
-    if is_of_cluster or not problem.nodes:
-        return {name: None}
+    if kind_of(problem).alert is Delay.WITH_STATE or not problem.nodes:
+        return {condition_name(problem.kind, problem.subject): None}
     nodes = filter(None, map(context.members.layout.by_short_id.get, problem.nodes))
-    return {f"{name} {node}": node for node in nodes}
+    return {condition_name(problem.kind, problem.subject, node): node for node in nodes}
 
 
 class Observer:
     """Derive one observation from the list of problems and this node's links."""
 
     def __init__(
-        self, context: FullContext, health: HealthFound, reports: Mapping[NodeId, NodeReport], out_s: float
+        self,
+        context: FullContext,
+        health: HealthFound,
+        reports: Mapping[NodeId, NodeReport],
+        incidents: Mapping[str, Incident],
+        out_s: float,
     ) -> None:
         """`out_s` is the usual delay."""
         self._context = context
         self._health = health
         self._reports = reports
+        self._incidents = incidents
         self._out_s = out_s
         self._delays_s = {Delay.NONE: 0.0, Delay.SHORT: min(out_s, SHORT_S), Delay.USUAL: out_s, Delay.DAY: DAY_S}
         self._silences = context.peers.silences()
@@ -126,15 +142,55 @@ class Observer:
         lists_no_majority = any(each.kind == health_kinds.NO_MAJORITY.name for each in health.problems)
         self._has_leader = context.consensus.leader is not None and not lists_no_majority
         self._has_majority = self._has_leader or context.consensus.majority_alive()
+        self._permitted = self._permitted_absences()
+        vaults = context.members.layout.vaults
+        self._are_vaults_away = bool(vaults) and vaults <= self._permitted
+        self._state, self._explained = self._excused_health()
 
-    def observe(self, incidents: Mapping[str, Incident]) -> Observation:
+    def observe(self) -> Observation:
+        incidents = self._incidents
         present = dict(self._of_cluster() if self._has_majority else self._without_majority())
         for name, condition in self._of_problems():
             present[name] = _joined(present[name], condition) if name in present else condition
         others = incidents.keys() - present.keys()
         obsolete = {name for name in others if self._is_obsolete(name)}
-        unknown = {name for name in others - obsolete if not self._can_observe(name, incidents[name].kind)}
+        unknown = {name for name in others - obsolete if not self._can_observe(name, incidents[name])}
         return Observation(present, unknown, obsolete, self._has_majority)
+
+    def why_void(self, name: str) -> str:
+        """Return why the end of the condition `name` is no repair. Returns "" if it is one."""
+        if self._is_excused(name):
+            return "only intermittent nodes lack copies now, as they may"
+        return _why_gone(self._context, name)
+
+    def _permitted_absences(self) -> set[NodeId]:
+        """Return the intermittent nodes that are offline, and neither overdue nor refused."""
+        missed = {node for each in self._health.problems if _topic(each.kind) is _AWAY for node in each.nodes}
+        members = (each for each in self._context.members.layout.members if each.is_node and each.is_intermittent)
+        return {each.node for each in members if each.node in self._silences and each.node.short not in missed}
+
+    def _excused_health(self) -> tuple[str, list[Problem]]:
+        """Return the health state that counts for alerts, and the shortfalls that permitted absences explain."""
+        layout = self._context.members.layout
+        missing = layout.storing_nodes & {*self._silences, *self._context.failed_nodes()}
+        excused = set(missing)
+        if self._health.report.repair.eta_s >= 0 and not self._is_due(HEALTH_NAMES[0]):
+            excused |= layout.intermittent  # they are fetching what was stored in their absence
+        if not excused or not missing <= self._permitted:
+            return self._health.state, []
+        explained = explained_shortfalls(self._health, layout, excused)
+        return unexplained_state(self._health, explained), explained
+
+    def _is_excused(self, name: str) -> bool:
+        """Return whether `name` is a health state that the cluster has, but only because of permitted absences."""
+        return name in HEALTH_NAMES[STATES.index(self._state) : STATES.index(self._health.state)]
+
+    def _is_due(self, name: str) -> bool:
+        return name in self._incidents and self._incidents[name].is_due
+
+    def _has_just_become_overdue(self) -> bool:
+        overdue = (each for each in self._health.problems if each.kind == cluster_kinds.AWAY_TOO_LONG.name)
+        return not all(self._is_due(name) for each in overdue for name in condition_names(self._context, each))
 
     def _of_cluster(self) -> Iterator[tuple[str, Condition]]:
         health = self._health
@@ -142,15 +198,20 @@ class Observer:
         if not self._has_leader:
             reasons = [each.problem for each in health.findings[:1]]
         text = f"{health.state}: {'; '.join(reasons)}"
-        for level in range(1, STATES.index(health.state) + 1):
+        for level in range(1, STATES.index(self._state) + 1):
             delay_s = self._delays_s[Delay.SHORT if level > 1 else Delay.USUAL]
+            if self._has_just_become_overdue():  # that alerts at once, and shares its message with the state
+                delay_s = 0.0
             summary = f"the cluster is {STATES[level]}"
             resolved = f"the cluster is no longer {STATES[level]}" if level > 1 else "the cluster is HEALTHY again"
-            yield HEALTH_NAMES[level - 1], Condition("health", text, summary, resolved, delay_s, is_absence=True)
+            yield HEALTH_NAMES[level - 1], Condition(_STATE, text, summary, resolved, delay_s, is_absence=True)
         for member in self._context.members.layout.members:
             if member.is_node and member.is_intermittent and member.node in self._silences:
                 delay_s = max(member.away_ms / 1000, self._out_s) + DOWN_AFTER_S
-                yield offline_condition_name(member.node), Condition(_OFFLINE, "", "", "", delay_s, alerts=False)
+                timed = Condition(
+                    _OFFLINE, "", "", "", delay_s, confirmed_after_s=self._out_s, alerts=False, is_dated=True
+                )
+                yield offline_condition_name(member.node), timed
 
     def _without_majority(self) -> Iterator[tuple[str, Condition]]:
         context = self._context
@@ -168,7 +229,7 @@ class Observer:
 
     def _of_problems(self) -> Iterator[tuple[str, Condition]]:
         for problem in self._health.problems:
-            if problem.severity == SUGGESTION:
+            if problem.severity == SUGGESTION or problem in self._explained:
                 continue
             for name, node in condition_names(self._context, problem).items():
                 if name != MAJORITY and self._is_current(problem, node):
@@ -176,49 +237,59 @@ class Observer:
 
     def _is_current(self, problem: Problem, node: NodeId | None) -> bool:
         """Return whether the listed `problem` is known to exist now."""
+        if _topic(problem.kind) is _BACKUP and self._are_vaults_away:
+            return False
         if node is None or problem.kind in _REMEMBERED:
             return self._has_leader
-        if _TOPICS.get(problem.kind) is _AWAY:
+        if _topic(problem.kind) is _AWAY:
             return self._has_majority and self._silences.get(node, 0.0) >= DOWN_AFTER_S
         return node not in self._silences or (self._has_majority and problem.kind not in NODE_KINDS)
 
     def _condition(self, problem: Problem, node: NodeId | None) -> Condition:
         kind = kind_of(problem)
         delay = kind.alert_delay(problem.severity)
-        topic = _TOPICS.get(problem.kind)
-        resolved = f"resolved (was: {problem.summary})"
-        part_of = ""
-        if topic is not None:
-            machine = node.short if node else next(iter(problem.nodes), problem.subject)
-            resolved = topic.resolved.format(node=self._context.events.name_nodes(machine))
-            if topic.is_part_of_health and node and any(node.short in each.nodes for each in self._health.findings):
-                part_of = HEALTH_NAMES[0] if self._has_leader else ""
+        delay_s = self._delays_s.get(delay, SHORT_S)
+        if problem.kind in NEVER_MUTED:  # a longer `out_ms` must not do what a mute may not
+            delay_s = min(delay_s, SETTINGS["out_ms"].default / 1000)
+        topic = _topic(problem.kind)
+        machine = self._context.events.name_nodes(node.short) if node else ""
         shown = without_names(problem)
         return Condition(
             problem.kind,
             dated_text(shown.statement, shown.since_ms, shown.remedy.text if self._has_leader else ""),
             problem.summary,
-            resolved,
-            self._delays_s.get(delay, SHORT_S),
+            topic.resolved.format(node=machine, summary=problem.summary),
+            delay_s,
             level_of(problem),
             confirmed_after_s=self._out_s if delay is Delay.DAY else math.inf,
             since_ms=problem.since_ms,
             alerts=delay in self._delays_s,
             is_shown=is_lasting(problem, self._context.clock.wall()),
             is_absence=topic is _AWAY,
-            part_of=part_of,
+            part_of=HEALTH_NAMES[0] if self._is_named_by_health(problem, node) else "",
         )
+
+    def _is_named_by_health(self, problem: Problem, node: NodeId | None) -> bool:
+        if not (_topic(problem.kind).is_part_of_health and self._has_leader):
+            return False
+        if problem.kind == cluster_kinds.AWAY_TOO_LONG.name and node in self._context.members.layout.intermittent:
+            return False  # until it is marked out, the health calls its absence expected
+        return problem.in_health or any(node and node.short in each.nodes for each in self._health.findings)
 
     def _is_obsolete(self, name: str) -> bool:
         node = node_of(name)
         is_back = node is not None and name == offline_condition_name(node) and node not in self._silences
-        return is_back or bool(why_void(self._context, name))
+        return is_back or bool(_why_gone(self._context, name))
 
-    def _can_observe(self, name: str, kind: str) -> bool:
+    def _can_observe(self, name: str, incident: Incident) -> bool:
         """Return whether this node would see the condition `name` if it existed."""
-        node = node_of(name)
+        node, kind = node_of(name), incident.kind
         if name == MAJORITY:
             return True
+        if self._is_excused(name) and incident.is_due and kind != _STATE:  # an older node would send it again
+            return False
+        if name == _BACKUP.name and self._are_vaults_away:
+            return False
         if name in HEALTH_NAMES and any(each.kind == health_kinds.COUNTING.name for each in self._health.problems):
             return False
         if node is None or kind in _REMEMBERED:
@@ -234,7 +305,7 @@ def _joined(one: Condition, other: Condition) -> Condition:
     return replace(graver, text="; ".join(dict.fromkeys((one.text, other.text))))
 
 
-def why_void(context: NodeContext, name: str) -> str:
+def _why_gone(context: NodeContext, name: str) -> str:
     """Return why the condition `name` has lost its subject, so that its end is no repair. Returns "" otherwise."""
     node = node_of(name)
     if node is not None and is_removed(context, node):

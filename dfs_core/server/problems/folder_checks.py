@@ -5,15 +5,15 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from dfs_core.model.folder_records import FAILING, WAITING, FolderRecord
+from dfs_core.model.folder_records import WAITING, FolderRecord
 from dfs_core.model.ids import NodeId
 from dfs_core.problems.advice import FORGET_FOLDERS, SEE_FOLDERS
 from dfs_core.problems.cluster_kinds import FOLDER_FAILING, FOLDER_WAITING
+from dfs_core.problems.kind import Kind
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import FOLDER_SILENT
 from dfs_core.replication.log.node_context import NodeContext
@@ -24,19 +24,13 @@ from dfs_core.util.format import escaped, format_wall
 
 
 def remembered_problems(context: NodeContext, info: NodeInfo, folders: RememberedFolders) -> Iterator[Problem]:
-    waiting: dict[bytes, list[FolderRecord]] = defaultdict(list)
     records = folders.current().values()
     for record in records:
-        state = record.state(folders.now_ms())
-        if state == WAITING:
-            waiting[record.machine].append(record)
-        elif state == FAILING:
-            yield _failing(record)
-        elif state == "silent":
+        if record.has_error:
+            yield _stopped(record)
+        elif record.state(folders.now_ms()) == "silent":
             yield _silent(record)
-    for of_machine in waiting.values():
-        yield _waiting(of_machine, records)
-    remembered = {of_machine[0].host for of_machine in waiting.values()}
+    remembered = {each.host for each in records if each.result == WAITING}
     for host in sorted(set(_registered_hosts(context, info)) - remembered):
         yield FOLDER_WAITING(_waiting_summary(escaped(host)), SEE_FOLDERS(which="that"), subject=host)
 
@@ -66,30 +60,23 @@ def registered_problems(here: NodeId, clients: ClientRegistry, folders: Remember
             )
 
 
-def _failing(record: FolderRecord) -> Problem:
+def kind_of_error(record: FolderRecord) -> Kind:
+    """Return the kind of problem of a folder with an error. A disk that is unplugged needs no answer."""
+    return FOLDER_WAITING if record.result == WAITING and not record.is_missing else FOLDER_FAILING
+
+
+def _stopped(record: FolderRecord) -> Problem:
     machine = NodeId(record.machine)
-    problem = FOLDER_FAILING(
-        f"a synced folder on {machine.short} is not up to date",
-        *_steps(machine),
-        details=f"the synced folder {escaped(record.path)} on {machine.short} is not up to date: {_why(record)}",
-        nodes=[machine],
-        subject=record.path,
-    )
+    kind = kind_of_error(record)
+    if kind is FOLDER_WAITING:
+        summary = _waiting_summary(machine.short)
+        details = f"{summary}: {escaped(record.path)}: {_why(record)}"
+    else:
+        cause = f": {record.error}" if record.is_missing else ""
+        summary = f"a synced folder on {machine.short} is not up to date{cause}"
+        details = f"the synced folder {escaped(record.path)} on {machine.short} is not up to date: {_why(record)}"
+    problem = kind(summary, *_steps(machine), details=details, nodes=[machine], subject=record.path)
     return replace(problem, since_ms=record.error_ms)
-
-
-def _waiting(records: Sequence[FolderRecord], of_cluster: Iterable[FolderRecord]) -> Problem:
-    """Return the one problem of all waiting folders of a machine."""
-    machine = NodeId(records[0].machine)
-    summary = _waiting_summary(machine.short)
-    first, *others = sorted(records, key=lambda each: each.path)
-    more = f"; {len(others)} more there are waiting, too" if others else ""
-    details = f"{summary}: {escaped(first.path)}: {_why(first)}{more}"
-    # Alerts tell these problems apart by their subject, which is the host name for nodes of 0.14.0.
-    has_namesake = any(each.host == first.host and each.machine != first.machine for each in of_cluster)
-    subject = f"{first.host} ({machine.short})" if has_namesake else first.host
-    problem = FOLDER_WAITING(summary, *_steps(machine), details=details, nodes=[machine], subject=subject)
-    return replace(problem, since_ms=min(each.error_ms for each in records))
 
 
 def _waiting_summary(machine: str) -> str:

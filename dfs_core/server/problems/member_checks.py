@@ -75,7 +75,8 @@ def link_problems(context: NodeContext, reports: Reports) -> Iterator[Problem]:
     settled = {node for node, report in reports.items() if report.started_s >= CONNECTING_S}
     for link in find_broken_links(context):
         if link.receiver in settled and link.sender in settled:
-            yield LINK_BROKEN(str(link), nodes=[link.receiver, link.sender])
+            ends = [link.receiver.short, link.sender.short]
+            yield LINK_BROKEN(str(link), nodes=ends, subject=" ".join(sorted(ends)))
 
 
 def full_members(context: NodeContext, reports: Reports, was_alerted: Callable[[NodeId], bool]) -> Iterator[Problem]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
+from blake3 import blake3
 from msgspec.structs import replace
 
 from dfs_core.model.ids import NodeId
@@ -56,4 +57,6 @@ def reported_by_peers(context: NodeContext) -> Iterator[Problem]:
 
 def _only_for_display(sent: Problem) -> Problem:
     kind = sent.kind if sent.kind in NODE_KINDS or sent.kind in SUGGESTION_KINDS else "unknown"
-    return Problem(kind, sent.severity, sent.summary, sent.details, remedy=Remedy(sent.remedy.text))
+    # The subject still tells the problems apart, but a remedy cannot take it for the name of something.
+    subject = blake3(sent.subject.encode()).hexdigest(8) if sent.subject and kind in NODE_KINDS else ""
+    return Problem(kind, sent.severity, sent.summary, sent.details, subject=subject, remedy=Remedy(sent.remedy.text))

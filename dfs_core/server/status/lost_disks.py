@@ -28,4 +28,5 @@ def lost_disks(reports: Mapping[NodeId, NodeReport], members: MemberList) -> lis
 def _lost_disk(node: NodeId, disk: DiskReport) -> Problem:
     path, reason = (escaped(text[:REASON_LENGTH_MAX]) for text in (disk.path, disk.reason))
     advice = lost_disk_advice(disk, where=f" on {node.short}")
-    return DISK_LOST(f"the disk {path} of {node.short} cannot be used: {reason}", advice, nodes=[node], run_on=node)
+    summary = f"the disk {path} of {node.short} cannot be used: {reason}"
+    return DISK_LOST(summary, advice, nodes=[node], subject=path, run_on=node)

@@ -160,7 +160,7 @@ async def test_a_waiting_folder_alerts_once_whichever_nodes_its_machine_uses(own
     assert line.count("a synced folder on laptop is waiting for confirmation") == 1
     for sync in syncs:
         sync.cancel()
-    assert (await next_alert(sent)).startswith("no synced folder on laptop is waiting")
+    assert (await next_alert(sent)).startswith("resolved (was: a synced folder on laptop is waiting")
 
 
 async def test_a_lost_disk_is_sent_although_the_files_are_healthy(own_world, sent):

@@ -62,20 +62,20 @@ async def test_a_missing_disk_is_a_problem_of_its_machine_until_a_pass_succeeds(
     machine.add(folder, reach=await as_operator(world, "laptop", can="read"), direction="down")
     folder.rmdir()
     async with machine.running():
-        (problem,) = await advance_until(lambda: listed_on(other, "folder_waiting"))
-        assert f"on laptop is waiting for confirmation: {folder}: its directory is missing" in problem.text
+        (problem,) = await advance_until(lambda: listed_on(other, "folder_failing"))
+        assert f"{folder} on laptop is not up to date: its directory is missing" in problem.text
         assert "on laptop" in without_names(problem).text and "letters" not in repr(without_names(problem))
         set_paused(machine, True)
-        await advance_until(lambda: listed_on(other, "folder_waiting"), lambda found: "paused" in found[0].text)
+        await advance_until(lambda: listed_on(other, "folder_failing"), lambda found: "paused" in found[0].text)
     await world.end(other)
     other = await start_again(world, other)
-    assert await listed_on(other, "folder_waiting")
+    assert await listed_on(other, "folder_failing")
     assert "letters" not in repr((await vault.status(), vault.context.reports))
     folder.mkdir()
     await world.put("k/a")
     set_paused(machine, False)
     async with machine.running():
-        await until_gone(other, "folder_waiting")
+        await until_gone(other, "folder_failing")
     (known,) = map(json.loads, (await world.run("folder", "list", "--all", "--json", node=other))[1].splitlines())
     assert (known["machine"], known["state"], known["error"]) == ("laptop", "synced", "its directory is missing")
     assert known["success_ms"] >= known["error_ms"] >= problem.since_ms > 0
@@ -171,7 +171,7 @@ async def test_two_machines_with_one_folder_and_one_host_name_have_a_problem_eac
     async with Client.connect_tls(reach.operator_dir, reach.connect) as laptop:
         for client in (world.client, laptop):
             await Connection(client).send(report)
-    assert len({each.subject for each in await listed_on(world.node, "folder_waiting")}) == 2
+    assert len({each.summary for each in await listed_on(world.node, "folder_waiting")}) == 2
     await Connection(world.client).send(replace(report, result="synced"))
     (problem,) = await listed_on(world.node, "folder_waiting")
     assert "on laptop" in problem.summary

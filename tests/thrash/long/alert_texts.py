@@ -13,7 +13,6 @@ _WORDINGS = (
     (ABSENCE, rf"^{_NAMES} (cannot be reached|is offline|is back)"),
     (ABSENCE, rf"(nodes? cannot be reached:|cannot reach) {_NAMES}"),
     (LOST_DISK, rf"^the disk .+ of {_NAMES} cannot be used"),
-    (LOST_DISK, rf"^all disks of {_NAMES} work again"),
     (DAMAGE, rf"^on {_NAMES}(, when last seen)?: \d+ damaged cop"),
     (DEGRADED, r"^DEGRADED: |^the cluster is (DEGRADED|HEALTHY again)"),
     (AT_RISK, r"^AT RISK: |^the cluster is (no longer )?AT RISK|has no majority|has a majority again"),

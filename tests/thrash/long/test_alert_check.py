@@ -13,7 +13,7 @@ _EPISODES = [
     Episode(Trouble(DAMAGE, "n2"), 2000, 2010, 3000, 3010),
 ]
 _DISK = "the disk /mnt/a of n1 cannot be used: it is not mounted (since 12:00) → mount it again"
-_DISK_ENDED = "all disks of n1 work again"
+_DISK_ENDED = "resolved (was: the disk /mnt/a of n1 cannot be used: it is missing)"
 _DAMAGE = "on n2: 6 damaged copies found and quarantined"
 _DEGRADED = "still wrong: DEGRADED: 1 node cannot be reached: n3 (since 12:01) → start it; 5 chunks have 2 of 3 copies"
 _CLEAR = "nothing else is wrong"

@@ -59,6 +59,7 @@ class MissingDisks:
                     error = self._missing_files_error(mount, before, after, gone)
                 else:
                     continue
+                error.unmounted = mount not in after
                 if self._folder.is_relative_to(mount):
                     return error
                 plan.problems.append(Problem(error.path, error))
