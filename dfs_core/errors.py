@@ -313,8 +313,11 @@ class NotEnoughCopies(DfsError):
 
     code = "copies"
     fields = ("needed", "reached", "failures")
+    later_fields: ClassVar[tuple[str, ...]] = ("nodes",)
 
-    def __init__(self, needed: int, reached: int, failures: Mapping[str, str]) -> None:
+    nodes = 0  # the number of the cluster's nodes; 0 if it is unknown
+
+    def __init__(self, needed: int, reached: int, failures: Mapping[str, str], nodes: int = 0) -> None:
         by_reason: dict[str, list[str]] = {}
         for node, reason in failures.items():
             by_reason.setdefault(reason, []).append(node[:12])
@@ -322,11 +325,18 @@ class NotEnoughCopies(DfsError):
         step = FREE_SPACE() if NO_ROOM in failures.values() else FOLLOW_HEALTH() if failures else ADD()
         super().__init__(explained(f"only {reached} of {needed} required copies could be made: {why}", step))
         self.needed, self.reached, self.failures = needed, reached, dict(failures)
+        self.nodes = nodes
 
     @property
     def lacks_room(self) -> bool:
         """Whether any node failed for lack of free space. If so, retrying is pointless until space is freed."""
         return NO_ROOM in self.failures.values()
+
+    @property
+    def only_full_node(self) -> str:
+        """The short id of the node that lacks room, if it is one of several. That is not a full cluster."""
+        full = [node for node, reason in self.failures.items() if reason == NO_ROOM]
+        return full[0][:12] if len(full) == 1 and self.nodes > 1 else ""
 
     @property
     def public_text(self) -> str:

@@ -5,6 +5,7 @@ The statuses follow "Error responses" in the S3 API reference, and `errorCodes` 
 
 from __future__ import annotations
 
+FULL_HEADER = "x-dfs-full"  # only one node lacks room, and not the cluster
 STATUS = {
     "AccessControlListNotSupported": 400,
     "AccessDenied": 403,

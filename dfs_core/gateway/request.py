@@ -30,7 +30,7 @@ from dfs_core.client import (
 )
 from dfs_core.client.connections.connection import repeated_requests
 from dfs_core.gateway.body import Body
-from dfs_core.gateway.errors import S3Error, slow_down
+from dfs_core.gateway.errors import FULL_HEADER, S3Error, slow_down
 from dfs_core.gateway.key_mapping import CopySource, copy_source, has_prefix
 from dfs_core.gateway.s3_xml import BYTES_MAX, Element, Value, read, to_xml
 from dfs_core.model.access_rules import ADD, OBJECTS
@@ -406,9 +406,10 @@ def s3_error(error: DfsError) -> S3Error:
         advice = _FREE_HISTORY if error.is_for_history else _MAKE_ROOM
         return S3Error("QuotaExceeded", f"{problem[:1].upper()}{problem[1:]}. {advice}")
     if isinstance(error, StoreFull):
-        return S3Error("InsufficientStorage", str(error))
+        return S3Error("InsufficientStorage", str(error), headers={FULL_HEADER: "node"})
     if isinstance(error, NotEnoughCopies) and error.lacks_room:
-        return S3Error("InsufficientStorage", error.public_text)
+        headers = {FULL_HEADER: "node"} if error.only_full_node else {}
+        return S3Error("InsufficientStorage", error.public_text, headers=headers)
     if isinstance(error, NodeBusy):
         return slow_down()
     if isinstance(error, ChunksCondemned | NoMajority | NotEnoughCopies | OutcomeUnknown | PeerError):

@@ -1,8 +1,8 @@
 """Run keepalived as the service dfs-address, which gives the shared address to one machine at a time.
 
 The service has its own configuration and its own processes, so it leaves /etc/keepalived and keepalived.service alone.
-Its checks ask the node (`server/address_check.py`) with curl: they run every second, which a Python program would be
-too slow for, and they must outlast an upgrade of dfs.
+Its checks ask the node (`server/address_check.py`) with Perl, which every Debian has, or else with curl. They run every
+second and must outlast an upgrade of dfs. Starting curl or Python takes five times the CPU time of starting Perl.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import socket
 from contextlib import suppress
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -18,14 +19,23 @@ from typing import NamedTuple
 from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
 from dfs_core.local.service_host import run_program
 from dfs_core.local.unit_file import address_unit_text
-from dfs_core.model.address_holding import PREFERRED, SERVES, check_socket
+from dfs_core.model.address_holding import CONFIG_FILE, INTERFACE_HEADER, PREFERRED, SERVES, check_socket
 from dfs_core.node_record import system_path
-from dfs_core.util.machine_addresses import SHARED_ADDRESS_LABEL
 
 SERVICE = "dfs-address"
 # Identifies the files as ours, so it must not be reworded.
 MADE_BY = "Written by 'dfs-core shared-address install'; 'dfs-core shared-address uninstall' deletes it."
 _PROGRAM_DIRECTORIES = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_CHECK_TIMEOUT_S = 3
+# An HTTP request whose arguments are the socket, the path and one header. It loads no module, which would cost more
+# than curl. It has no spaces, quotes, braces or any of $ # !, since these have a meaning in keepalived's configuration.
+_PERL_CHECK = (
+    f"alarm({_CHECK_TIMEOUT_S});",
+    f"socket(NODE,{socket.AF_UNIX:d},{socket.SOCK_STREAM:d},0);",
+    f"connect(NODE,pack(q(Sxa*),{socket.AF_UNIX:d},shift));",  # the zero byte makes the name abstract
+    "syswrite(NODE,join(v13.10,join(v32,q(GET),shift,q(HTTP/1.0)),shift,q(),q()));",  # v13.10 is CR LF, v32 a space
+    "exit(index(readline(NODE),200)<0);",
+)
 
 
 class AddressPlan(NamedTuple):
@@ -37,25 +47,28 @@ class AddressPlan(NamedTuple):
 
 
 def config_path() -> Path:
-    return system_path("/etc/dfs/keepalived.conf")
+    return system_path(CONFIG_FILE)
 
 
 def unit_path() -> Path:
     return system_path(f"/etc/systemd/system/{SERVICE}.service")
 
 
-def check_command(cluster: str, address: str, question: str) -> list[str]:
+def check_command(plan: AddressPlan, question: str) -> list[str]:
     """Return the command that exits with 0 if the node says yes to `question`."""
-    options = ["--disable", "--silent", "--fail", "--max-time", "3", "--noproxy", "node"]
-    url = f"http://node{question.format(address=address)}"
-    return [_program("curl"), *options, "--abstract-unix-socket", check_socket(cluster), url]
+    program, name = _program("perl", "curl"), check_socket(plan.cluster)
+    path, header = question.format(address=plan.address), INTERFACE_HEADER + plan.interface
+    if program.endswith("perl"):
+        return [program, "-e", "".join(_PERL_CHECK), name, path, header]
+    options = ["--disable", "--silent", "--fail", "--max-time", str(_CHECK_TIMEOUT_S), "--noproxy", "node"]
+    return [program, *options, "--header", header, "--abstract-unix-socket", name, f"http://node{path}"]
 
 
 def config_text(plan: AddressPlan) -> str:
     """Return keepalived's configuration. Raises InvalidInput if the interface's name cannot be written in it."""
     if not re.fullmatch(r"[\w.-]+", plan.interface, re.ASCII):
         raise InvalidInput(f"keepalived cannot use an interface with the name {plan.interface!r}")
-    serves, preferred = (" ".join(check_command(plan.cluster, plan.address, each)) for each in (SERVES, PREFERRED))
+    serves, preferred = (" ".join(check_command(plan, each)) for each in (SERVES, PREFERRED))
     # All machines of a cluster must derive the same two values, also with different releases. Two addresses of one
     # network never get the same pair, unless it has over 16,000 addresses. Switches pass 224.0.0.x to all ports.
     *_, third, fourth = IPv4Address(plan.address).packed
@@ -70,7 +83,7 @@ global_defs {{
     vrrp_mcast_group4 {group}  # in VRRP's usual group, a router with the same id would delay this machine's packets
 }}
 
-# A machine whose node or gateway does not work never has the address.
+# A machine whose node, gateway or interface does not work never has the address.
 vrrp_script serves {{
     script "{serves}"
     interval 1
@@ -80,7 +93,7 @@ vrrp_script serves {{
     init_fail
 }}
 
-# A machine without a majority has it only if no other can do better, so that devices still get an explanation.
+# One that does not follow the log has it only if no other can do better, so that devices still get an explanation.
 vrrp_script preferred {{
     script "{preferred}"
     interval 2
@@ -102,7 +115,7 @@ vrrp_instance dfs {{
     garp_lower_prio_delay 1
     garp_master_refresh 10
     virtual_ipaddress {{
-        {plan.address}/32 dev {plan.interface} label {SHARED_ADDRESS_LABEL}
+        {plan.address}/32 dev {plan.interface}
     }}
     track_script {{
         serves
@@ -123,8 +136,8 @@ def has_installed(plan: AddressPlan) -> bool:
 
 def check_installable(cluster: str) -> None:
     """Raise ConfigError if a program is missing, and InvalidInput if a file is not ours or is another cluster's."""
-    for name in ("keepalived", "curl"):
-        _program(name)
+    _program("keepalived")
+    _program("perl", "curl")
     _our_text(unit_path())
     if (text := _our_text(config_path())) and check_socket(cluster) not in text:
         raise InvalidInput(
@@ -181,11 +194,13 @@ def uninstall() -> bool:
     return bool(paths)
 
 
-def _program(name: str) -> str:
+def _program(*names: str) -> str:
+    """Return the path of the first of these programs that is installed. Raises ConfigError if none is."""
     # The caller's PATH may lead to a program that the user nobody cannot run, or that another user can replace.
-    if found := shutil.which(name, path=_PROGRAM_DIRECTORIES):
-        return found
-    raise ConfigError(f"{name} is not installed; on Debian and Ubuntu, run 'sudo apt install keepalived curl'")
+    for name in names:
+        if found := shutil.which(name, path=_PROGRAM_DIRECTORIES):
+            return found
+    raise ConfigError(f"{names[0]} is not installed; on Debian and Ubuntu, run 'sudo apt install {names[0]}'")
 
 
 def _our_text(path: Path) -> str:

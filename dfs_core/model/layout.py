@@ -95,6 +95,10 @@ class Layout:
         """The ids of the members, even of removed ones, by their short form."""
         return {each.node.short: each.node for each in self.members}
 
+    @property
+    def node_count(self) -> int:
+        return sum(member.is_node for member in self.members)
+
     def member(self, node: NodeId) -> Member | None:
         """Return the member with this id, even if it was removed, or None if the id is unknown."""
         return self._by_node.get(node)

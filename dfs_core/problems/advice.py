@@ -88,6 +88,10 @@ ENCRYPT_SWAP = Advice("encrypt the swap space, or turn it off")
 KILL_GATEWAY = Advice("end its process with 'sudo kill -KILL {pid}' on that machine; {then}")
 SHARE_ADDRESS = Advice("run it on each full node, and give them one address: 'dfs-core shared-address set ADDRESS'")
 INSTALL_ADDRESS = Advice("on each machine, run a gateway and 'sudo dfs-core shared-address install'")
+REINSTALL_ADDRESS = Advice("run 'sudo dfs-core shared-address install' on that machine, to use its other interface")
+CONNECT_INTERFACE = Advice(
+    "connect {interface} to the address's network, or run 'sudo dfs-core shared-address uninstall' on that machine"
+)
 ALLOW_VRRP = Advice("let their firewalls pass VRRP (IP protocol 112), and keep the address out of any network settings")
 MATCH_GATEWAYS = Advice("give all machines the same port in '{setting}', and the same '{setting}_certificate' or none")
 RENEW_CERTIFICATE = Advice("replace {file} with a renewed certificate; the gateway needs no restart")

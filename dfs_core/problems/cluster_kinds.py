@@ -169,9 +169,9 @@ UPLOADS_REFUSED = Kind(
     "uploads_refused",
     WARNING,
     "room",
-    "In the last day, a quota or a full cluster has [refused uploads](quotas.md#refused-uploads), which a mounted"
-    " drive may not have told its user. Make room, and save the files again. The problem names those that are now empty"
-    " or missing, with the command that restores each.",
+    "In the last day, a quota, a full node or a full cluster has [refused uploads](quotas.md#refused-uploads), which"
+    " a mounted drive may not have told its user. Make room, and save the files again. The problem names those that are"
+    " now empty or missing, with the command that restores each.",
     alert=Delay.USUAL,
     names_files=True,
 )

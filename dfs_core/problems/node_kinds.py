@@ -85,6 +85,16 @@ GATEWAY_FROZEN = Kind(
     "The process of a drive or an S3 gateway has not responded for 30 seconds. Kill it, as the message says. The node"
     " starts its own gateway again, for which restarting the node works too. Start one of `dfs-core serve` yourself.",
 )
+ADDRESS_UNUSABLE = Kind(
+    "address_unusable",
+    WARNING,
+    "shared address",
+    "The machine cannot have the [shared address](../failover.md), because the interface that was set up for it is"
+    " down, has another name, or is in another subnet. Connect it again. If another interface is in the address's"
+    " subnet, run `sudo dfs-core shared-address install` on that machine.",
+    alert=Delay.USUAL,
+    shown_after_s=10.0,  # a cable is plugged in again, or a lease is renewed
+)
 GATEWAY_CERTIFICATE = Kind(
     "gateway_certificate",
     ERROR,

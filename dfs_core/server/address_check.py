@@ -3,20 +3,41 @@
 keepalived asks every second, as the user nobody, so the socket is open to all users of this machine and discloses only
 yes or no. A node that is stopped, locked or frozen does not respond, which counts as no. The question contains the
 address, so a machine lets go of one that the cluster no longer shares. The other side is `local/keepalived.py`.
+
+No answer waits for a thread or writes to a disk: it must be given while the disk hangs, and must let an idle one sleep.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
+import re
 import sys
-from collections.abc import Callable, Collection
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
+from ipaddress import IPv4Address
 
-from dfs_core.model.address_holding import HOLDER, PREFERRED, SERVES, STANDBY, check_socket
+from dfs_core.encoding.peer_messages import NodeReport
+from dfs_core.model.address_holding import (
+    CONFIG_FILE,
+    HOLDER,
+    INTERFACE_HEADER,
+    PREFERRED,
+    SERVES,
+    STANDBY,
+    check_socket,
+)
 from dfs_core.model.shared_address import SharedAddress
+from dfs_core.node_record import system_path
+from dfs_core.problems.advice import CONNECT_INTERFACE, REINSTALL_ADDRESS
+from dfs_core.problems.node_kinds import ADDRESS_UNUSABLE
+from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.log.space_admission import lacks_log_room
 from dfs_core.server.client_registry import ClientRegistry
+from dfs_core.server.node_facts import ClientFacts
+from dfs_core.util.machine_addresses import connected_subnets
 
 _INTERVAL_S = 1.0
 _ASKED_WITHIN_S = 10.0  # or keepalived does not run
@@ -35,22 +56,35 @@ class AddressCheck:
         *,
         shared: Callable[[], SharedAddress],
         has_failed_gateway: Callable[[], bool],
+        is_stalled: Callable[[], bool],
         own_addresses: Callable[[], Collection[str]],
     ) -> None:
+        """`is_stalled()` returns whether this node cannot follow the log for lack of disk space."""
         self._context = context
         self._clients = clients
         self._shared = shared
         self._has_failed_gateway = has_failed_gateway
+        self._is_stalled = is_stalled
         self._own_addresses = own_addresses
         self._server: asyncio.Server | None = None
         self._connections = 0
         self._asked_at = -math.inf
+        self._unusable: Problem | None = None  # what the last check has found wrong with keepalived's interface
         self._states: dict[str, str] = {}  # for the shared address that was checked last
 
     @property
     def state(self) -> str:
         """`NodeReport.address_state`. Having a former shared address must not pass for having the current one."""
         return self._states.get(self._shared().address, "")
+
+    def follows_log(self) -> bool:
+        """Return whether this node gets the cluster's changes, as far as a move of the address could mend that."""
+        context = self._context
+        return context.has_majority() and not context.consensus.has_other_history and not self._has_unfit_disk()
+
+    def problems(self) -> Iterator[Problem]:
+        if self._unusable and self._is_asked():
+            yield self._unusable
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -59,7 +93,7 @@ class AddressCheck:
                 await self._listen_if_needed()
                 address = self._shared().address
                 with suppress(OSError):  # listing the interfaces needs a free file descriptor
-                    self._states = {address: await self._state(address)}
+                    self._states = {address: self._state(address)}
                 await self._context.next_beat(_INTERVAL_S)
         finally:
             if self._server is not None:
@@ -71,11 +105,15 @@ class AddressCheck:
             with suppress(OSError):  # another node on this machine has the name
                 self._server = await asyncio.start_unix_server(self._respond, name, limit=_REQUEST_BYTES_MAX)
 
-    async def _state(self, address: str) -> str:
-        if address and address in await asyncio.to_thread(self._own_addresses):
+    def _state(self, address: str) -> str:
+        if not address or any(self.problems()):
+            return ""
+        if address in self._own_addresses():
             return HOLDER
-        is_asked = self._context.clock.now() - self._asked_at < _ASKED_WITHIN_S
-        return STANDBY if is_asked and self._serves() else ""
+        return STANDBY if self._is_asked() and self._serves() and not self._has_unfit_disk() else ""
+
+    def _is_asked(self) -> bool:
+        return self._context.clock.now() - self._asked_at < _ASKED_WITHIN_S
 
     def _own_urls(self) -> set[str]:
         return set(filter(self._shared().is_in, self._clients.urls()))
@@ -83,22 +121,46 @@ class AddressCheck:
     def _serves(self) -> bool:
         return bool(self._own_urls()) and not self._has_failed_gateway()
 
-    def _is_preferred(self) -> bool:
-        """Return whether this node has a majority, and no other candidate offers more at the shared address."""
-        context, is_shared, own = self._context, self._shared().is_in, self._own_urls()
-        reports = filter(None, map(context.reports.get, context.peers.alive()))
-        others = (
-            set(filter(is_shared, (*report.gateways, *(each.url for each in report.drives))))
-            for report in reports
-            if report.address_state
-        )
-        return context.has_majority() and not any(urls > own for urls in others)
+    def _has_unfit_disk(self) -> bool:
+        """Return whether the log's disk hangs for longer than any takes to wake, or is full while another is not."""
+        if self._context.storage.log.hangs:
+            return True
+        return self._is_stalled() and not all(map(lacks_log_room, self._other_reports()))
 
-    def _answer(self, path: str) -> bool:
+    def _other_reports(self) -> list[NodeReport]:
+        """Return the reports of the other full nodes that run."""
+        context = self._context
+        nodes = (node for node in context.peers.alive() if context.members.layout.has_role(node, "full"))
+        return [context.reports[node] for node in nodes if node in context.reports]
+
+    def _is_preferred(self) -> bool:
+        """Return whether this node follows the log, and no other candidate that does so offers more."""
+        reports = self._other_reports()
+        usual = self._usual_urls(reports)
+        own = self._own_urls() & usual
+        rivals = (each for each in reports if each.address_state and each.follows_log)
+        offers = (usual & {*each.gateways, *(drive.url for drive in each.drives)} for each in rivals)
+        return self.follows_log() and not any(urls > own for urls in offers)
+
+    def _usual_urls(self, reports: list[NodeReport]) -> set[str]:
+        """Return the URLs of S3 and of the drive that the most machines serve. Devices would not use another port."""
+        machines: list[NodeReport | ClientFacts] = [self._clients.facts(), *reports]
+        s3 = [url for each in machines for url in set(each.gateways)]
+        drives = [url for each in machines for url in {drive.url for drive in each.drives}]
+        usual = set()
+        for urls in (s3, drives):
+            counts = Counter(filter(self._shared().is_in, urls))
+            usual |= {url for url, count in counts.items() if count == max(counts.values())}
+        return usual
+
+    def _answer(self, request: str) -> bool:
         address = self._shared().address
-        if path == SERVES.format(address=address):
+        path = request.partition(" ")[2].partition(" ")[0]
+        if address and path == SERVES.format(address=address):
+            interface = _interface_of(request, address)
+            self._unusable = _interface_problem(interface, address) if interface else None
             self._asked_at = self._context.clock.now()
-            return self._serves()
+            return self._unusable is None and self._serves()
         return path == PREFERRED.format(address=address) and self._is_preferred()
 
     async def _respond(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -106,11 +168,29 @@ class AddressCheck:
         try:
             if self._connections <= _CONNECTIONS_MAX:
                 request = await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), _REQUEST_TIMEOUT_S)
-                path = request.decode(errors="replace").partition(" ")[2].partition(" ")[0]
-                status = "200 OK" if self._answer(path) else "503 Service Unavailable"
+                status = "200 OK" if self._answer(request.decode(errors="replace")) else "503 Service Unavailable"
                 writer.write(f"HTTP/1.0 {status}\r\nContent-Length: 0\r\n\r\n".encode())
         except (OSError, EOFError, asyncio.LimitOverrunError):
             pass  # keepalived has given up, or another program has connected
         finally:
             self._connections -= 1
             writer.close()
+
+
+def _interface_of(request: str, address: str) -> str:
+    """Return the interface on which keepalived would add `address`, or "" if that is unknown."""
+    found = re.search(rf"\n{INTERFACE_HEADER}([\w.-]+)", request, re.ASCII)
+    if not found:  # release 0.15.0 has written the configuration
+        with suppress(OSError):
+            config = system_path(CONFIG_FILE).read_text(errors="replace")
+            found = re.search(rf" {re.escape(address)}/32 dev ([\w.-]+)", config, re.ASCII)
+    return found[1] if found else ""
+
+
+def _interface_problem(interface: str, address: str) -> Problem | None:
+    """Return None if devices would reach `address` on `interface`."""
+    usable = [name for name, subnet in connected_subnets(address) if IPv4Address(address) in subnet]
+    if interface in usable:
+        return None
+    summary = f"the shared address {address} cannot be used, because {interface} is down, gone or in another subnet"
+    return ADDRESS_UNUSABLE(summary, REINSTALL_ADDRESS() if usable else CONNECT_INTERFACE(interface=interface))

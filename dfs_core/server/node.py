@@ -141,10 +141,16 @@ class Node:
                 context,
                 parts.clients,
                 shared=lambda: shared_address.current,
-                has_failed_gateway=lambda: bool(self._gateway_failure) or watch.has_frozen(),
+                has_failed_gateway=lambda: self._has_only_failed_gateways() or watch.has_frozen(),
+                is_stalled=parts.full.replica.is_stalled,
                 own_addresses=self._environment.own_addresses,
             )
+            parts.problems.check_node(self._address_check.problems)
             self._gateway_tasks += [reach.run, self._address_check.run]
+
+    def _has_only_failed_gateways(self) -> bool:
+        """An S3 gateway that fails on all machines must not take the shared address from their drives."""
+        return bool(self._gateway_failure) and not (self._gateway and self._gateway.is_serving)
 
     def _gateway_problems(self) -> list[Problem]:
         return [GATEWAY_DOWN(self._gateway_failure)] if self._gateway_failure else []
@@ -157,6 +163,7 @@ class Node:
             control=self._control,
             load=self._load_meter.load if self._load_meter else Load(),
             address_state=self._address_check.state if self._address_check else "",
+            follows_log=self._address_check.follows_log() if self._address_check else True,
         )
 
     async def _go_online(self, parts: NodeParts, dispatcher: Dispatcher, host: str, port: int) -> None:

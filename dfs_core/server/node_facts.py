@@ -26,6 +26,7 @@ class ProcessFacts(msgspec.Struct, frozen=True):
     control: str
     load: Load
     address_state: str
+    follows_log: bool
 
 
 class ChunkFacts(msgspec.Struct, frozen=True):

@@ -100,6 +100,11 @@ class GatewayProcess:
             raise ConfigError(f"{TITLES[service]} cannot start: {failure}")
 
     @property
+    def is_serving(self) -> bool:
+        """Whether at least one service runs."""
+        return bool(self._ready)
+
+    @property
     def services(self) -> list[str]:
         """The services that the settings ask for."""
         return [name for name in TITLES if getattr(self.config, name)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import socket
+import struct
 
 # Used to look up the default route. These addresses are reserved for documentation, and nothing is sent to them.
 _ROUTE_PROBES = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
@@ -11,14 +12,22 @@ _ROUTE_PROBES = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 # Name prefixes of container and VM interfaces. On other machines, their addresses lead to different hosts.
 _VIRTUAL_INTERFACES = ("docker", "br-", "veth", "virbr", "vmnet", "vboxnet", "lxc", "lxd", "podman", "cni", "flannel")
 
-# Marks the shared address on an interface, for programs that cannot ask a catalog: a vault, or a node that joins.
-SHARED_ADDRESS_LABEL = "dfs:shared"
+_SHARED_ADDRESS_LABEL = "dfs:shared"  # in a configuration of keepalived that release 0.15.0 has written
+
+_GET_FLAGS = 0x8913  # SIOCGIFFLAGS of Linux
+_FLAGS_REQUEST = struct.Struct("16sH22x")
+_UP_AND_RUNNING = 0x41
 
 
 def machine_addresses(family: socket.AddressFamily) -> list[str]:
-    """Return the source address of the default route, then the addresses on the machine's other networks."""
+    """Return the source address of the default route, then the addresses on the machine's other networks.
+
+    The shared address of any cluster is left out, because it moves to other machines.
+    """
+    shared = _shared_addresses() if family == socket.AF_INET else set()
     routed = source_address(_ROUTE_PROBES[family], family)
-    return list(dict.fromkeys((*([routed] if routed else []), *_interface_addresses(family))))
+    first = [routed] if routed and routed not in shared else []
+    return list(dict.fromkeys((*first, *_interface_addresses(family, shared))))
 
 
 def source_address(target: str, family: socket.AddressFamily) -> str:
@@ -36,22 +45,18 @@ def source_address(target: str, family: socket.AddressFamily) -> str:
 
 def is_on_network_of(own: str, other: str) -> bool:
     """Return whether the IPv4 address `other` is in the subnet of this machine's address `own`."""
-    import ifaddr
-
     addresses = ipaddress.ip_address(own), ipaddress.ip_address(other)
-    assigned = (each for adapter in ifaddr.get_adapters() for each in adapter.ips if each.is_IPv4)
-    networks = (ipaddress.ip_network(f"{each.ip}/{each.network_prefix}", strict=False) for each in assigned)
-    return any(all(address in network for address in addresses) for network in networks)
+    return any(all(address in each.network for address in addresses) for _, each in _ipv4_addresses())
 
 
-def _interface_addresses(family: socket.AddressFamily) -> list[str]:
+def _interface_addresses(family: socket.AddressFamily, shared: set[str]) -> list[str]:
     """Return the addresses of this machine's interfaces. Container networks are used only if there are no others."""
     import ifaddr  # only needed for nodes that listen on all addresses
 
     found: dict[bool, list[str]] = {False: [], True: []}
     for adapter in ifaddr.get_adapters():
         for each in adapter.ips:
-            if each.is_IPv4 != (family == socket.AF_INET) or adapter.name == SHARED_ADDRESS_LABEL:
+            if each.is_IPv4 != (family == socket.AF_INET) or each.ip in shared:
                 continue
             address = ipaddress.ip_address(each.ip if isinstance(each.ip, str) else each.ip[0])
             if not (address.is_loopback or address.is_link_local):
@@ -61,6 +66,49 @@ def _interface_addresses(family: socket.AddressFamily) -> list[str]:
 
 def own_ipv4_addresses() -> set[str]:
     """Return every IPv4 address that this machine has now, including one that it shares with others."""
+    return {str(each.ip) for _, each in _ipv4_addresses()}
+
+
+def connected_subnets(shared: str) -> list[tuple[str, ipaddress.IPv4Network]]:
+    """Return each interface that is up and has a link, with the subnet of each of its addresses but `shared`.
+
+    This needs Linux, but no privileges.
+    """
+    others = ((name, each) for name, each in _ipv4_addresses() if str(each.ip) != shared)
+    return [(name, each.network) for name, each in others if _is_up(name)]
+
+
+def _is_up(interface: str) -> bool:
+    import fcntl
+
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
+        try:
+            reply = fcntl.ioctl(asker, _GET_FLAGS, _FLAGS_REQUEST.pack(interface.encode(), 0))
+        except OSError:  # no interface has this name
+            return False
+    flags: int = _FLAGS_REQUEST.unpack(reply)[1]
+    return flags & _UP_AND_RUNNING == _UP_AND_RUNNING
+
+
+def _shared_addresses() -> set[str]:
+    """Return the addresses that look like those of keepalived: a /32 inside another subnet of the same interface."""
+    assigned = _ipv4_addresses()
+    subnets = [(name, each.network) for name, each in assigned if each.network.prefixlen < 32]
+    found = set()
+    for name, each in assigned:
+        is_inside = any(other == name and each.ip in subnet for other, subnet in subnets)
+        if name == _SHARED_ADDRESS_LABEL or (each.network.prefixlen == 32 and is_inside):
+            found.add(str(each.ip))
+    return found
+
+
+def _ipv4_addresses() -> list[tuple[str, ipaddress.IPv4Interface]]:
+    """Return each IPv4 address with the name of its interface. A label such as eth0:1 stands for eth0."""
     import ifaddr
 
-    return {each.ip for adapter in ifaddr.get_adapters() for each in adapter.ips if isinstance(each.ip, str)}
+    found = []
+    for adapter in ifaddr.get_adapters():
+        label = str(adapter.name)
+        name = label if label == _SHARED_ADDRESS_LABEL else label.partition(":")[0]
+        found += [(name, ipaddress.IPv4Interface((ip.ip, ip.network_prefix))) for ip in adapter.ips if ip.is_IPv4]
+    return found

@@ -4,6 +4,7 @@ import asyncio
 import os
 import pwd
 import shlex
+import shutil
 import subprocess
 import tempfile
 from contextlib import ExitStack
@@ -16,7 +17,7 @@ from dfs_core.gateway.listener import running
 from dfs_core.local import keepalived
 from dfs_core.util.child_python import python_command, python_environment
 from tests.support.programs import found
-from tests.support.shared_address import ADDRESS, SHARED_URL, give_address
+from tests.support.shared_address import ADDRESS, SHARED_URL, connect_interfaces, give_address
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.needs("keepalived", "curl", "setpriv", "root", "mount"), pytest.mark.real_time]
@@ -94,7 +95,7 @@ async def test_keepalived_accepts_the_configuration_and_undoing_it_leaves_the_ow
     assert code == 0 and f"{ADDRESS} is on " in output, output
     assert "enable --now dfs-address" in machine.calls.read_text()
     config = machine.files()["etc/dfs/keepalived.conf"]
-    assert f"{ADDRESS}/32 dev lan " in config
+    assert f"{ADDRESS}/32 dev lan\n" in config
     assert await machine.test_config(config) == (0, "")
 
     assert (await machine.run(*python_command("dfs_core", "shared-address", "uninstall")))[0] == 0
@@ -127,7 +128,27 @@ async def test_an_unusable_address_or_a_foreign_file_is_refused_and_nothing_chan
     await assert_refused("was not written by dfs")
 
 
-async def test_the_configured_checks_work_as_the_user_nobody(own_world):
+async def test_install_prefers_the_interface_of_the_default_route(own_world, machine):
+    await own_world.client.set_shared_address(ADDRESS)
+    give_address(own_world, own_world.node)
+    second_card = "ip link add usb type veth peer name hub; ip link set usb up; ip link set hub up"
+    routes = "ip route add default via 192.0.2.254 dev lan metric 600; ip route add default via 192.0.2.254 dev usb"
+    assert await machine.run("sh", "-ec", f"{second_card}; ip address add 192.0.2.2/24 dev usb; {routes}") == (0, "")
+    assert "uses the interface usb" in (await machine.install())[1]
+
+
+async def test_install_warns_if_it_cannot_tell_the_holder_from_a_stranger(own_world, machine):
+    await own_world.client.set_shared_address(STRANGER)
+    own_world.addresses = {name: [STRANGER] for name in own_world.folders.values()}
+    code, output = await machine.install()
+    assert code == 0 and "cannot tell whether" in output, output
+
+
+@pytest.mark.parametrize("program", ["perl", "curl"])
+async def test_the_configured_checks_work_as_the_user_nobody(own_world, monkeypatch, program):
+    which = shutil.which
+    monkeypatch.setattr(shutil, "which", lambda name, path: which(name, path=path) if name == program else None)
+    connect_interfaces(monkeypatch, lan="192.0.2.0/24")
     await own_world.client.set_shared_address(ADDRESS)
     text = keepalived.config_text(keepalived.AddressPlan((await own_world.client.status()).cluster, ADDRESS, "lan"))
     scripts = [line.split('"')[1].split() for line in text.splitlines() if line.strip().startswith('script "')]
@@ -139,7 +160,7 @@ async def test_the_configured_checks_work_as_the_user_nobody(own_world):
 
     async with running(own_world.client.announce_drive(RunningDrive(SHARED_URL))):
         await eventually(results, all)
-        own_world.node.set_gateway_alarm("the drive is not running")
+        connect_interfaces(monkeypatch, renamed="192.0.2.0/24")
         assert await results() == [False, True]
 
 

@@ -1,39 +1,35 @@
 """What nodes tell keepalived and the owner about the shared address. `problems/address_rows.py` has each problem."""
 
-import asyncio
-
 import pytest
 
-from dfs_core.model.address_holding import PREFERRED, SERVES, check_socket
+from dfs_core.model.address_holding import CONFIG_FILE, PREFERRED, SERVES
+from dfs_core.model.storage_state import HUNG_S
+from dfs_core.node_record import system_path
 from dfs_core.server.problems.gateway_reach import FORGOTTEN_AFTER_S
 from tests.cluster.problems.cluster_setup import start_again
 from tests.cluster.problems.table import listed_on
-from tests.support.shared_address import ADDRESS, OWN_URL, SHARED_URL, announced, give_address, three_machines
+from tests.support.shared_address import (
+    ADDRESS,
+    OWN_URL,
+    SHARED_URL,
+    announced,
+    connect_interfaces,
+    give_address,
+    says_yes,
+    send,
+    stall,
+    three_machines,
+)
 from tests.support.virtual_time import advance, advance_until
 
 S3_URL = f"https://{ADDRESS}:7480"
 FAULT, LOWERED, FIT = "fault", "lowered", "fit"
 
 
-async def send(cluster: str, request: bytes) -> bytes:
-    reader, writer = await asyncio.open_unix_connection(f"\0{check_socket(cluster)}")
-    try:
-        writer.write(request)
-        return await reader.read()
-    finally:
-        writer.close()
-
-
-async def outcome(cluster: str, address: str = ADDRESS) -> str:
-    """Ask as keepalived does. Of several nodes in one process, the first that had a gateway responds."""
-
-    async def says_yes(question: str) -> bool:
-        try:
-            return b" 200 " in await send(cluster, f"GET {question.format(address=address)} HTTP/1.1\r\n\r\n".encode())
-        except ConnectionError:
-            return False
-
-    return FAULT if not await says_yes(SERVES) else FIT if await says_yes(PREFERRED) else LOWERED
+async def outcome(cluster: str, address: str = ADDRESS, interface: str = "") -> str:
+    if not await says_yes(cluster, SERVES, address, interface):
+        return FAULT
+    return FIT if await says_yes(cluster, PREFERRED, address, interface) else LOWERED
 
 
 async def share_address(world) -> str:
@@ -73,6 +69,7 @@ async def test_a_missing_majority_only_lowers_the_priority_and_a_stopped_node_is
         assert await outcome(cluster) == FIT
         await own_world.end(third)
         await advance_until(lambda: outcome(cluster), lambda found: found == LOWERED)
+        assert f"no reachable machine has {ADDRESS}" in (await own_world.run("status"))[1]
     async with own_world.stopped():
         assert await outcome(cluster) == FAULT
 
@@ -85,6 +82,76 @@ async def test_a_node_with_one_gateway_yields_to_a_candidate_with_both(own_world
         assert await outcome(cluster) == FIT  # the other machine has no keepalived
         give_address(own_world, second)
         await advance_until(lambda: outcome(cluster), lambda found: found == LOWERED)
+
+
+@pytest.mark.needs("linux")
+async def test_a_gateway_on_an_unusual_port_neither_pulls_nor_keeps_the_address(own_world):
+    cluster = await share_address(own_world)
+    first, second, _ = await three_machines(own_world)
+    give_address(own_world, second)
+    other_port = f"https://{ADDRESS}:8443"
+    async with announced(own_world, first, drive=SHARED_URL), announced(own_world, second, drive=SHARED_URL):
+        async with announced(own_world, second, drive=other_port):
+            assert await outcome(cluster) == FIT
+        async with announced(own_world, first, drive=other_port), announced(own_world, second, s3=S3_URL):
+            assert await outcome(cluster) == LOWERED
+
+
+@pytest.mark.needs("linux")
+async def test_only_a_node_that_follows_the_log_is_preferred_and_compared_with(own_world, monkeypatch):
+    cluster = await share_address(own_world)
+    first, second, _ = await three_machines(own_world)
+    async with announced(own_world, first, drive=SHARED_URL):
+        with first.full.context.storage.log.running():
+            await advance(HUNG_S / 2)
+            assert await outcome(cluster) == FIT, "the disk may be waking from sleep"
+            await advance_until(lambda: outcome(cluster), lambda found: found == LOWERED, pause_s=1)
+        await advance_until(lambda: outcome(cluster), lambda found: found == FIT)
+        give_address(own_world, second)
+        async with announced(own_world, second, drive=SHARED_URL, s3=S3_URL):
+            assert await outcome(cluster) == LOWERED
+            stall(monkeypatch, second)
+            await advance_until(lambda: outcome(cluster), lambda found: found == FIT)
+
+
+@pytest.mark.needs("linux")
+async def test_a_full_disk_gives_up_the_address_unless_all_are_full(own_world, monkeypatch):
+    cluster = await share_address(own_world)
+    first, *_ = await three_machines(own_world)
+    async with announced(own_world, first, drive=SHARED_URL):
+        stall(monkeypatch, first)
+        assert await outcome(cluster) == LOWERED
+        await advance(2)
+        assert not any(peer.address_state for peer in await own_world.client.peers())
+        monkeypatch.setattr("dfs_core.server.space.log_space.log_room", lambda *_: 0)
+        await advance_until(lambda: outcome(cluster), lambda found: found == FIT)
+
+
+@pytest.mark.needs("linux")
+@pytest.mark.parametrize("release", ["this", "0.15.0"])
+async def test_a_machine_whose_interface_is_unusable_neither_has_the_address_nor_stands_by(
+    own_world, monkeypatch, tmp_path, release
+):
+    monkeypatch.setenv("DFS_SYSTEM_ROOT", str(tmp_path))
+    named = "eth0" if release == "this" else ""
+    if not named:
+        system_path(CONFIG_FILE).parent.mkdir(parents=True)
+        system_path(CONFIG_FILE).write_text(f"    {ADDRESS}/32 dev eth0 label dfs:shared\n")
+    cluster = await share_address(own_world)
+    give_address(own_world, own_world.node)
+
+    async def with_interfaces(**subnets):
+        connect_interfaces(monkeypatch, **subnets)
+        found = await outcome(cluster, interface=named)
+        await advance(2)
+        return found, (await own_world.client.peers())[0].address_state
+
+    async with announced(own_world, own_world.node, drive=SHARED_URL):
+        assert await with_interfaces(eth0="192.0.2.0/24") == (FIT, "holder")
+        assert await with_interfaces(eth0="198.51.100.0/24") == (FAULT, "")
+        give_address(own_world)
+        assert await with_interfaces(eth1="192.0.2.0/24") == (FAULT, "")
+        assert await with_interfaces(eth0="192.0.2.0/24") == (FIT, "standby")
 
 
 @pytest.mark.needs("linux")

@@ -12,6 +12,7 @@ from dfs_core.problems.kinds import without_names
 from dfs_core.server.space import quota_history, refused_uploads
 from tests.cluster.problems.table import listed_on
 from tests.support.drive import begun, visiting
+from tests.support.shared_address import stall
 from tests.support.virtual_time import advance, advance_until
 from tests.world import own_world
 
@@ -99,6 +100,29 @@ async def test_an_upload_that_a_full_cluster_refuses_is_a_problem_for_a_day(own_
     assert re.search("the cluster was full, last 'private/[ab]'", problem.details)
     await advance(21)
     assert not await listed_on(world.node, "uploads_refused")
+
+
+@pytest.mark.parametrize("lacks", ["room for the log", "room for a copy"])
+async def test_one_full_node_is_never_called_a_full_cluster(own_world, monkeypatch, tmp_path, lacks):
+    world = own_world
+    await world.join("full")
+    await world.client.store("private/film", os.urandom(5 * MIB))
+    key = await world.client.create_access("one", bucket="private")
+    if lacks == "room for the log":
+        await world.join("full")
+        await advance_until(lambda: len(world.node.voters) == 3)
+        stall(monkeypatch, world.node)
+    else:
+        await limit_capacity(world, world.node, "5M")
+    (tmp_path / "d").mkdir()
+    (tmp_path / "d" / "a").write_bytes(os.urandom(2 * MIB))
+    code, output = await world.run("put", "-r", str(tmp_path / "d"), "--key", "private")
+    assert code == 6 and "has no room for its" in output and "cluster has no room" not in output, output
+    async with visiting(world) as visitor:
+        refused = await visitor(key)("PUT", "private/b", os.urandom(2 * MIB))
+    assert refused.status == 507 and b"One machine has no room" in refused.body
+    problem = await shown(world.node, "uploads_refused")
+    assert problem.summary.endswith(" had no room") and "cluster" not in problem.text
 
 
 async def test_history_counts_only_in_a_nearly_full_cluster_and_freeing_it_helps_at_once(own_world, monkeypatch):

@@ -8,7 +8,8 @@ import shlex
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,6 +23,7 @@ from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
 from dfs_core.local.service_plan import program
 from dfs_core.model.address_holding import HOLDER
 from dfs_core.model.ids import ClusterId
+from dfs_core.model.member import split_host_port
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, NodeStatus
@@ -76,10 +78,11 @@ async def _install(client: Client) -> None:
     if not (address := (await client.shared_address()).address):
         raise InvalidInput("the cluster has no shared address: run 'dfs-core shared-address set ADDRESS' first")
     _check_root("install", "--data-dir", status.data_dir)
+    interface, subnet = address_probe.interface_for(address)
     # Root writes these values into files, and must not trust the node's account with them.
-    plan = keepalived.AddressPlan(str(ClusterId.parse(status.cluster)), address, address_probe.interface_for(address))
+    plan = keepalived.AddressPlan(str(ClusterId.parse(status.cluster)), address, interface)
     keepalived.check_installable(plan.cluster)
-    await _check_unused(client, plan)
+    await _check_unused(client, plan, subnet)
     await asyncio.to_thread(keepalived.install, plan)
     status = await _status_when(client, _is_settled, _START_S)
     if not await asyncio.to_thread(keepalived.is_running):
@@ -93,23 +96,46 @@ async def _install(client: Client) -> None:
         )
 
 
-async def _check_unused(client: Client, plan: AddressPlan) -> None:
+async def _check_unused(client: Client, plan: AddressPlan, subnet: IPv4Network) -> None:
     """Raise InvalidInput if the address is in use, other than through keepalived on a machine of the cluster."""
     from dfs_core.local import address_probe, keepalived
     from dfs_core.util.machine_addresses import own_ipv4_addresses
 
-    if plan.address in own_ipv4_addresses() and not keepalived.has_installed(plan):
+    own = own_ipv4_addresses()
+    if plan.address in own and not keepalived.has_installed(plan):
         raise InvalidInput(
             f"this machine has {plan.address} already, from its network settings or your own keepalived: remove it"
             " there, or choose another address"
         )
-    answering = await asyncio.to_thread(address_probe.answering_machines, plan.interface, plan.address)
-    # The number of responses says nothing, because a machine with two interfaces sends one from each.
-    if answering and not _has_holder(await _status_when(client, _has_holder, _REPORT_S)):
+    # A machine with two interfaces responds from both, so the cluster's machines are known by their other addresses.
+    announced = (each for peer in (await client.status()).peers for each in peer.addresses)
+    members = _hosts_in(subnet, {*own, *(split_host_port(each)[0] for each in announced)}) - {plan.address}
+    found = await asyncio.to_thread(address_probe.answering_machines, plan.interface, [plan.address, *members])
+    if not (answering := found.pop(plan.address)):
+        return
+    strangers = answering
+    if plan.address in own or _has_holder(await _status_when(client, _has_holder, _REPORT_S)):
+        strangers = answering.difference(*found.values())
+        if strangers == answering and plan.address not in own:  # one of them is the holder
+            say(
+                f"warning: cannot tell whether only the cluster's machine has {plan.address} (responses came from"
+                f" {', '.join(sorted(answering))}): make sure that it is outside your router's DHCP range"
+            )
+            return
+    if strangers:
         raise InvalidInput(
-            f"a machine outside the cluster has {plan.address} (responses came from {', '.join(sorted(answering))}):"
+            f"a machine outside the cluster has {plan.address} (responses came from {', '.join(sorted(strangers))}):"
             " choose a free address outside your router's DHCP range"
         )
+
+
+def _hosts_in(subnet: IPv4Network, hosts: set[str]) -> set[str]:
+    found = set()
+    for host in hosts:
+        with suppress(ValueError):  # a name, or IPv6
+            if IPv4Address(host) in subnet:
+                found.add(host)
+    return found
 
 
 def _has_holder(status: NodeStatus) -> bool:

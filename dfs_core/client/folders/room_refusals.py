@@ -11,7 +11,7 @@ import bisect
 
 from dfs_core.errors import NotEnoughCopies, QuotaExceeded
 from dfs_core.model.quotas import Quota, enclosing
-from dfs_core.problems.advice import explained
+from dfs_core.problems.advice import FOLLOW_HEALTH, explained
 from dfs_core.util.format import format_size
 
 REFUSALS_MAX = 10  # more than one, since a file of the same size fits if the cluster has its content already
@@ -55,5 +55,7 @@ class RoomRefusals:
 
 def _error_of_file(refusal: NotEnoughCopies, size: int) -> NotEnoughCopies:
     """Return the short error for one of possibly many files."""
-    error = NotEnoughCopies(refusal.needed, refusal.reached, refusal.failures)
+    error = NotEnoughCopies(refusal.needed, refusal.reached, refusal.failures, refusal.nodes)
+    if node := error.only_full_node:
+        return error.reword(explained(f"node {node} has no room for its {format_size(size)}", FOLLOW_HEALTH()))
     return error.reword(explained(f"the cluster has no room for its {format_size(size)}", "see 'dfs-core free'"))

@@ -32,7 +32,9 @@ def holder_text(shared: SharedAddress, peers: Sequence[PeerStatus]) -> str:
     """Return which machine has the shared address, and which others can take it."""
     holders, spares = (some_names(each.name for each in nodes_in_state(peers, state)) for state in (HOLDER, STANDBY))
     if not holders:
-        return f"no machine has {shared.address}"
+        reached = [peer.liveness in ("self", "up") for peer in peers if peer.voter]
+        may_be_cut_off = 2 * sum(reached) <= len(reached) and not all(reached)
+        return f"no {'reachable ' if may_be_cut_off else ''}machine has {shared.address}"
     return f"{shared.address} is on {holders}; {spares or 'no other machine'} can take over"
 
 

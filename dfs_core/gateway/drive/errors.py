@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from dfs_core.client import DfsError, Refused, VersionChanged
-from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.errors import FULL_HEADER, S3Error
 from dfs_core.gateway.request import s3_error
 
 QUOTA_HEADER = "x-dfs-quota"
@@ -20,6 +20,10 @@ _TEXTS = {
         " `dfs-core free`: deleted files keep their space until then, or until they expire."
     ),
 }
+_NODE_FULL = (
+    "One machine has no room for this, so nothing was changed. Try again in a minute, or ask its owner to run"
+    " `dfs-core health`, which names the machine."
+)
 _INTERRUPTED = "The upload was interrupted, so nothing was changed. Send the file again."
 _NOT_CURRENT = ("changed", "exists", "moved", "source")  # reasons for which a conditional move or copy is refused
 
@@ -47,6 +51,8 @@ def drive_error(error: DriveError | S3Error | DfsError) -> DriveError:
         return DriveError(409, known.text)
     if known.code == "QuotaExceeded":  # with the header, the page shows this text and not that of a full cluster
         return DriveError(507, known.text, {QUOTA_HEADER: "exceeded"})
+    if FULL_HEADER in known.headers:
+        return DriveError(507, _NODE_FULL, known.headers)
     if known.code in ("IncompleteBody", "RequestTimeout"):
         return DriveError(400, _INTERRUPTED, {"retry-after": "1"})
     if known.code in ("NoSuchUpload", "InvalidPart"):

@@ -20,7 +20,7 @@ from dfs_core.gateway.drive.editor_saves import merge_backup
 from dfs_core.gateway.drive.errors import DriveError, drive_error
 from dfs_core.gateway.drive.files import Files, Item
 from dfs_core.gateway.drive.paths import parent_of
-from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.errors import FULL_HEADER, S3Error
 from dfs_core.gateway.request import page_of
 from dfs_core.model.quotas import RecentSizes, at_or_below, enclosing
 from dfs_core.quota_growth import Growth
@@ -198,6 +198,8 @@ def _in_steps(done: str) -> Iterator[None]:
     except (DriveError, S3Error, DfsError) as error:
         known = drive_error(error)
         why = "The cluster has no room for the rest." if known.status == 507 else "Try again."
+        if FULL_HEADER in known.headers:
+            why = "One machine has no room for the rest."
         if isinstance(error, QuotaExceeded):
             why = "A quota has no room for the rest."
         raise DriveError(known.status, f"Not all files of the folder were {done}. {why}", known.headers) from error

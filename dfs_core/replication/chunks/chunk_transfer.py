@@ -361,7 +361,7 @@ class ChunkManager:
         for node in sorted(layout.possible_holders - layout.storing_nodes - self.reachable()):
             failures.setdefault(node, self._context.why_unusable(node))  # it may be marked out for being absent
         reasons = {str(node): self._context.peers.without_address(node, why) for node, why in failures.items()}
-        return NotEnoughCopies(quorum.needed, len(quorum.holding), reasons)
+        return NotEnoughCopies(quorum.needed, len(quorum.holding), reasons, layout.node_count)
 
     async def close(self) -> None:
         """Cancel the requests that continue in the background, and finish writing kept chunks."""

@@ -99,10 +99,10 @@ class LogAdmission:
         if lacking and room < size:
             names = some_names(node.short for node in sorted(lacking))
             problem = f"no files can be added, because the disk space that is left on {names} is reserved for deleting"
-            raise _refusal(lacking, problem, *space_advice(sorted(lacking), crowded_nodes(reports)))
+            raise _refusal(lacking, layout.node_count, problem, *space_advice(sorted(lacking), crowded_nodes(reports)))
         if self._is_stalled():
             problem = "no files can be added through this node, because its disk is too full for the log"
-            raise _refusal([context.node], problem, USE_ANOTHER_NODE(), FREE_DISK())
+            raise _refusal([context.node], layout.node_count, problem, USE_ANOTHER_NODE(), FREE_DISK())
         proposers = sum(layout.has_role(node, "full") for node in reachable)
         return None if room == inf or room < size else int(room) // max(1, proposers)
 
@@ -115,7 +115,7 @@ class LogAdmission:
         return []
 
 
-def _refusal(lacking: Sequence[NodeId], problem: str, *advice: str) -> NotEnoughCopies:
-    error = NotEnoughCopies(1, 0, dict.fromkeys(map(str, lacking), NO_ROOM))
+def _refusal(lacking: Sequence[NodeId], nodes: int, problem: str, *advice: str) -> NotEnoughCopies:
+    error = NotEnoughCopies(1, 0, dict.fromkeys(map(str, lacking), NO_ROOM), nodes)
     error.reword(explained(problem, *advice))
     return error

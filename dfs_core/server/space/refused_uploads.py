@@ -45,6 +45,7 @@ class Refusals(msgspec.Struct, frozen=True):
     at_ms: int
     quota_bytes: int
     saves: dict[str, int]
+    full_node: str = ""  # the short id of the node, if only that one had no room
 
 
 class RefusedUploads:
@@ -88,6 +89,8 @@ class RefusedUploads:
             yield _problem(name, refusals, lost, self._room_steps(name, refusals))
 
     def _room_steps(self, name: str, refusals: Refusals) -> list[str]:
+        if refusals.full_node:
+            return [f"make room on {refusals.full_node} if it is still full"]
         if name == _CLUSTER:
             return [FREE_SPACE()]
         quota = self._quotas().get(name)
@@ -111,7 +114,8 @@ class RefusedUploads:
         saves = [each for each in before.saves.items() if each[0] not in contents] if before else []
         saves += [(key, number) for key, number in contents.items() if number]
         now_ms = int(self._context.clock.wall() * 1000)
-        self._records.note({name: Refusals([*contents][-1], now_ms, quota_bytes, dict(saves[-SAVES_MAX:]))})
+        refusals = Refusals([*contents][-1], now_ms, quota_bytes, dict(saves[-SAVES_MAX:]), error.only_full_node)
+        self._records.note({name: refusals})
 
     def _saved_keys(self) -> set[str]:
         return {key for each in self._records.all().values() for key in each.saves}
@@ -127,7 +131,9 @@ class RefusedUploads:
 
 def _problem(name: str, refusals: Refusals, lost: dict[str, int], room_steps: Sequence[str]) -> Problem:
     """Word a record. `lost` has those of its saves that are now empty or missing."""
-    if name == _CLUSTER:
+    if refusals.full_node:
+        summary = cause = f"uploads were refused because {refusals.full_node} had no room"
+    elif name == _CLUSTER:
         summary = cause = "uploads were refused because the cluster was full"
     else:
         summary = "a folder's quota has refused uploads (see 'dfs-core quota')"

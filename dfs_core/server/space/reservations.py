@@ -404,7 +404,7 @@ class SpaceReservations:
         unreachable = [
             each for each in sorted(layout.possible_holders - available) if not _is_draining(layout.member(each))
         ]
-        error = NotEnoughCopies(request.copies, 0, dict.fromkeys(map(str, full), NO_ROOM))
+        error = NotEnoughCopies(request.copies, 0, dict.fromkeys(map(str, full), NO_ROOM), layout.node_count)
         reports = self._reports()
         diskless = {each: reports[each] for each in full if each in reports and are_all_lost(reports[each].disks)}
         for_space = [

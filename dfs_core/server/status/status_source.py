@@ -172,6 +172,7 @@ class StatusSource:
             unlock_refusals=facts.autolock.unlock_refusals,
             disk_losses=facts.chunks.disk_losses,
             address_state=facts.process.address_state,
+            follows_log=facts.process.follows_log,
         )
         return info.reports.own
 

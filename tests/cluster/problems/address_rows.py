@@ -1,9 +1,24 @@
 """The rows for the shared address, and for gateways that no other machine can replace."""
 
+import asyncio
+
+import pytest
+
+from dfs_core.gateway.listener import running
+from dfs_core.model.address_holding import SERVES
 from dfs_core.problems import advice
 from tests.cluster.problems.cluster_setup import start_again
 from tests.cluster.problems.table import Caused, row, until_gone
-from tests.support.shared_address import ADDRESS, OWN_URL, SHARED_URL, announced, give_address, three_machines
+from tests.support.shared_address import (
+    ADDRESS,
+    OWN_URL,
+    SHARED_URL,
+    announced,
+    connect_interfaces,
+    give_address,
+    says_yes,
+    three_machines,
+)
 from tests.support.virtual_time import advance
 
 
@@ -21,6 +36,24 @@ async def machines_that_do_not_hear_each_other(world, monkeypatch):
     give_address(world, second, third)
     yield Caused()
     give_address(world, third)
+
+
+@row("address_unusable", advice.REINSTALL_ADDRESS, marks=[pytest.mark.needs("linux")])
+async def renamed_interface(world, monkeypatch):
+    _, second, _ = await three_machines(world)
+    await world.client.set_shared_address(ADDRESS)
+    cluster, configured = (await world.client.status()).cluster, "eth0"
+
+    async def keepalived():
+        while True:
+            await says_yes(cluster, SERVES, interface=configured)
+            await asyncio.sleep(1)
+
+    connect_interfaces(monkeypatch, eth1="192.0.2.0/24")
+    async with announced(world, second, drive=SHARED_URL), running(keepalived()):
+        yield Caused(about=second)
+        configured = "eth1"
+        await until_gone(world.node, "address_unusable")
 
 
 @row("address_mismatch", advice.MATCH_GATEWAYS)

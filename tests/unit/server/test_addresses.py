@@ -31,7 +31,6 @@ from dfs_core.server.members.addresses import (
     uses_mdns,
 )
 from dfs_core.transport.discovery import Announcement, cluster_tag, node_tag
-from dfs_core.util.machine_addresses import SHARED_ADDRESS_LABEL
 from tests.support.clock import ManualClock
 from tests.support.context import context
 from tests.support.virtual_time import advance_until
@@ -53,11 +52,13 @@ def test_a_node_announces_its_configured_addresses():
 def test_a_node_on_all_addresses_announces_those_of_its_networks(monkeypatch):
     machine = SimpleNamespace(routes={socket.AF_INET: "192.168.1.5", socket.AF_INET6: "fd00::5"}, adapters={})
 
+    def assigned(text, name):
+        host, _, prefix = text.partition("/")
+        return ifaddr.IP((host, 0, 0) if ":" in host else host, int(prefix or 24), name)
+
     def adapters():
-        return [
-            ifaddr.Adapter(name, name, [ifaddr.IP((each, 0, 0) if ":" in each else each, 24, name) for each in ips])
-            for name, ips in machine.adapters.items()
-        ]
+        named = machine.adapters.items()
+        return [ifaddr.Adapter(name, name, [assigned(each, name) for each in ips]) for name, ips in named]
 
     monkeypatch.setattr("dfs_core.util.machine_addresses.source_address", lambda target, family: machine.routes[family])
     monkeypatch.setattr(ifaddr, "get_adapters", adapters)
@@ -78,8 +79,15 @@ def test_a_node_on_all_addresses_announces_those_of_its_networks(monkeypatch):
         "eth1": ["169.254.3.4"],
     }
     assert told() == (("10.1.0.7:7420",), ("[fd00::7]:7420",))
-    machine.adapters[SHARED_ADDRESS_LABEL] = ["10.1.0.100"]
-    assert told()[0] == ("10.1.0.7:7420",), "also a vault leaves out the shared address"
+    machine.adapters["dfs:shared"] = ["10.1.0.100/32"]
+    assert told()[0] == ("10.1.0.7:7420",), "also a vault leaves out the shared address, with the label of 0.15.0"
+    machine.adapters["eth0"].insert(0, "10.1.0.101/32")
+    machine.routes[socket.AF_INET] = "10.1.0.101"
+    assert told()[0] == ("10.1.0.7:7420",), "and without a label, even as the source of the default route"
+    machine.routes[socket.AF_INET] = ""
+    machine.adapters["wg0"] = ["10.1.0.8/32"]
+    assert told()[0] == ("10.1.0.7:7420", "10.1.0.8:7420"), "a VPN's address is in no subnet of its own interface"
+    del machine.adapters["wg0"]
     del machine.adapters["eth0"]
     assert told()[0] == ("172.17.0.1:7420",)
     machine.adapters = {"lo": ["127.0.0.1", "::1"]}

@@ -56,8 +56,8 @@ export class RequestError extends Error {
 // A proxy in front of the drive sends its errors as HTML, which is no sentence to show.
 export const sentenceOf = (type, text) => (type?.startsWith("text/plain") ? text : "");
 
-/** Return `reasons` for an answer with this header X-Dfs-Quota. The drive's own text names the folder and its quota. */
-export const withQuota = (reasons, header) => (header ? { ...reasons, 507: null } : reasons);
+/** Return `reasons` for an answer with these headers. If only a quota or one machine is full, the drive's own text says so. */
+export const withRoom = (reasons, header) => (header("X-Dfs-Quota") || header("X-Dfs-Full") ? { ...reasons, 507: null } : reasons);
 
 async function send(method, url, { headers, body, signal, reasons, read = "text" } = {}) {
   const lost = () => Promise.reject(new RequestError(0));
@@ -66,7 +66,7 @@ async function send(method, url, { headers, body, signal, reasons, read = "text"
   if (response.ok && read === "headers") return response.headers;
   if (response.ok) return response[read]().catch(lost);
   const text = sentenceOf(response.headers.get("Content-Type"), await response.text().catch(lost));
-  throw new RequestError(response.status, text, withQuota(reasons, response.headers.get("X-Dfs-Quota")));
+  throw new RequestError(response.status, text, withRoom(reasons, (name) => response.headers.get(name)));
 }
 
 const json = (url, reasons) => send("GET", url, { reasons, read: "json" });

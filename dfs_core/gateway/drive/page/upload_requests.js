@@ -1,7 +1,7 @@
 // The requests that store a file, whole or in parts. They use XMLHttpRequest, because fetch reports no progress.
 
 import { urlOf } from "./paths.js";
-import { checkHolder, events, expecting, noteHolder, PAGE_HEADER, RequestError, sentenceOf, withQuota } from "./server.js";
+import { checkHolder, events, expecting, noteHolder, PAGE_HEADER, RequestError, sentenceOf, withRoom } from "./server.js";
 
 export const SOURCE_CHANGED = "This file has changed or gone since you chose it. Choose it again.";
 const SILENCE_MS = 120000; // a connection can die without notice
@@ -90,7 +90,7 @@ async function send(method, url, { headers, body, signal, onProgress } = {}) {
   noteHolder(request.getResponseHeader("X-Dfs-Holder"));
   if (request.status >= 200 && request.status < 300) return request.responseText;
   const text = sentenceOf(request.getResponseHeader("Content-Type"), request.responseText);
-  const error = new RequestError(request.status, text, withQuota(REASONS, request.getResponseHeader("X-Dfs-Quota")));
+  const error = new RequestError(request.status, text, withRoom(REASONS, (name) => request.getResponseHeader(name)));
   error.isTemporary ||= request.getResponseHeader("Retry-After") !== null;
   throw error;
 }
