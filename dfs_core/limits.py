@@ -23,6 +23,7 @@ PAGE_SEALED_BYTES_MAX = 128 * KIB  # the sealed part of a page: secrets and leng
 HEAD_BYTES_MAX = 16 * KIB  # a sealed manifest head: an inlined file and its metadata
 ATTRIBUTES_BYTES_MAX = 16 * KIB  # names and values of a version's attributes
 PARTS_MAX = 10_000  # parts of one version: the limit of an S3 multipart upload
+CLOCK_DIFFERENCE_S_MAX = 300.0  # between two wall clocks that agree
 PARTS_KEPT_MS = 7 * 86_400_000  # an unfinished multipart upload expires this long after its newest part
 LARGE_HEAD_BYTES_MAX = 256 * KIB  # a sealed head with attributes and PARTS_MAX different parts
 KEY_BYTES_MAX = 4096

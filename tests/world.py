@@ -13,6 +13,7 @@ import io
 import os
 import shutil
 import sys
+from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, redirect_stderr, redirect_stdout
 from dataclasses import replace
@@ -28,6 +29,7 @@ import pytest_asyncio
 
 from dfs_core.cli.main import main
 from dfs_core.client import Client
+from dfs_core.clock import SystemClock
 from dfs_core.encoding.control_messages import CopyKey, EventRecorded, FileMoved, RetrieveFile
 from dfs_core.encoding.folder_move_messages import CopyKeys, KeysCopied
 from dfs_core.encoding.message_base import Message
@@ -82,6 +84,16 @@ class _Yes(io.StringIO):
         return "yes\n"
 
 
+class MachineClock(SystemClock):
+    """The clock of one node's machine, which a test may set wrong."""
+
+    ahead_s = 0.0
+    is_synchronized = False
+
+    def wall(self) -> float:
+        return super().wall() + self.ahead_s
+
+
 class World:
     """A node and its client, with hooks to inject faults between them."""
 
@@ -110,6 +122,7 @@ class World:
         self.three_disks: set[str] = set()  # names of those that get three disks with small packs at their next start
         self.machines: dict[str, str] = {}  # by name of the data directory, for nodes that act as if on another machine
         self.addresses: dict[str, list[str]] = {}  # by that name too: the IP addresses of a node's machine
+        self.clocks: dict[str, MachineClock] = defaultdict(MachineClock)  # by that name too
         self.folders: dict[NodeId, str] = {}  # names of the data directories below `place`
         self.variables: dict[str, str] = {}  # override the environment of the commands of `run`
         self._paused = set(CHUNK_WORKERS)
@@ -140,6 +153,8 @@ class World:
 
         environment = Environment(random=Random(name), local_requests=self._with_faults, reserve=_small_reserve)
         environment = replace(environment, own_addresses=lambda: self.addresses.get(name, ()))
+        clock = self.clocks[name]
+        environment = replace(environment, clock=clock, is_clock_synchronized=lambda: clock.is_synchronized)
         if name in self.machines:
             environment = replace(environment, kernel_id=lambda: self.machines[name])
         if isinstance(store, RealDisks):

@@ -542,6 +542,23 @@ class AskVisit(Message, frozen=True, tag="ask_visit"):
     protocol = 3
 
 
+class ClockRead(Message, frozen=True, tag="clock_read"):
+    """The response to ReadClock. `is_synchronized` is set only while the responder knows of a clock that differs."""
+
+    wall_ms: int
+    is_synchronized: bool = False
+    protocol = 19
+
+
+class ReadClock(Message, frozen=True, tag="read_clock"):
+    """A request for the receiver's wall clock. With `has_changed`, the receiver reads the sender's clock again too."""
+
+    has_changed: bool = False
+    reply = ClockRead
+    senders = NODES
+    protocol = 19
+
+
 class ShareAddresses(Message, frozen=True, tag="share_addresses"):
     """A one-way message that distributes signed address and name records, each verified by its own signature.
 

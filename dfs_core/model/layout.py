@@ -73,6 +73,11 @@ class Layout:
         return replace(self, members=tuple(each for each in self.members if each.node not in self.intermittent))
 
     @cached_property
+    def full_nodes(self) -> frozenset[NodeId]:
+        """The full nodes, in any state except removed."""
+        return frozenset(each.node for each in self.members if each.role == "full" and each.listed)
+
+    @cached_property
     def vaults(self) -> frozenset[NodeId]:
         """The vaults that store chunks, in any state except removed."""
         return frozenset(

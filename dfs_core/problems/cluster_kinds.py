@@ -95,6 +95,7 @@ BACKUP_OVERDUE = Kind(
     "backups",
     "A key that the cluster [expects](../home-backup.md#did-it-work) has not got a new version in time. Check the"
     " machine that makes this backup. The problem ends with the next version. Its alert names the key.",
+    by_date=True,
 )
 SHEET_UNCONFIRMED = Kind(
     "sheet_unconfirmed",
@@ -200,6 +201,7 @@ VAULTS_OUTDATED = Kind(
     "For a day, the vaults' restore point has lacked changes although it is over a day old. Check that the vaults"
     " run, and that the worker `snapshot` is not paused.",
     shown_after_s=86_400.0,
+    by_date=True,
 )
 FOLDER_WAITING = Kind(
     "folder_waiting",

@@ -35,6 +35,7 @@ class Kind(NamedTuple):
     shown_after_s: float = 0.0  # for a state that is normal while it is brief
     names_files: bool = False  # in its details or remedy, which vaults and alerts omit
     public_remedy: bool = False  # its remedy names no file, so they get that nevertheless
+    by_date: bool = False  # a date decides it, so a node that distrusts its clock neither starts nor ends it
 
     def __call__(
         self,

@@ -29,6 +29,13 @@ REFUSED = Kind(
     "node",
     "Other nodes refuse the node's connections, for the reason in the message.",
 )
+CLOCK_WRONG = Kind(
+    "clock_wrong",
+    ERROR,
+    "clock",
+    "The node's clock differs from those of others by more than five minutes, so files get wrong dates. Sync it with a"
+    " time server. Meanwhile the node [deletes nothing by a date](../troubleshooting.md#a-wrong-clock).",
+)
 CATALOG_MISSING = Kind(
     "catalog_missing",
     ERROR,

@@ -145,6 +145,7 @@ FOLDER_SILENT = Kind(
     "A synced folder has had [no successful pass for two weeks](../folders.md#when-a-folder-stops), and no error. Its"
     " machine is off or cannot reach the cluster, or its sync service does not run.",
     names_files=True,
+    by_date=True,
 )
 NO_SERVICE = Kind(
     "no_service",

@@ -216,6 +216,7 @@ class Node:
             await chunk_service.disk_space.try_check()
         async with asyncio.TaskGroup() as group:
             group.create_task(parts.heartbeat.run(), name="heartbeat")
+            group.create_task(parts.clocks.run(), name="clocks")
             group.create_task(parts.storage_monitor.run(), name="storage")
             group.create_task(parts.disks.run(), name="disks")
             group.create_task(self._autolock_switch.run(), name="autolock switch")

@@ -25,6 +25,7 @@ from dfs_core.store.open import open_store
 from dfs_core.transport.exchange import Handler
 from dfs_core.transport.listener import Network
 from dfs_core.util.machine_addresses import own_ipv4_addresses
+from dfs_core.util.time_sync import is_clock_synchronized
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,3 +52,4 @@ class Environment:
     own_addresses: Callable[[], Collection[str]] = own_ipv4_addresses
     # with the variable, the nodes of a test act as if they were on different machines
     kernel_id: Callable[[], str] = lambda: os.environ.get("DFS_TEST_MACHINE") or kernel_id()
+    is_clock_synchronized: Callable[[], bool] = is_clock_synchronized

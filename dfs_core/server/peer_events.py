@@ -36,6 +36,7 @@ from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.members.activity_sharing import ActivitySharing
 from dfs_core.server.members.addresses import AddressBook
+from dfs_core.server.members.clock_comparison import ClockComparison
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
 from dfs_core.server.members.report_deltas import ReportReceiver, has_news
 from dfs_core.server.members.rollback_check import RollbackCheck
@@ -61,6 +62,7 @@ class PeerEvents:
     pointers: PointerRegistry
     chunk_service: ChunkService
     heartbeat: Heartbeat
+    clocks: ClockComparison
     activity: ActivitySharing
     rollback_check: RollbackCheck
     report_receiver: ReportReceiver = field(default_factory=ReportReceiver)
@@ -95,6 +97,7 @@ class PeerEvents:
         self.context.events.record("info", f"connected to {node.short} at {address}")
         self.context.changes.notify()
         self.heartbeat.greet(node)
+        self.clocks.compare_with(node)
         self.chunk_service.peer_returned(node)
 
     def lost(self, node: NodeId, reason: str) -> None:

@@ -120,6 +120,7 @@ class SimClock:
 
     def __init__(self, loop: VirtualLoop, skew_s: float = 0.0) -> None:
         self._loop, self.skew_s = loop, skew_s
+        self.is_synchronized = False
 
     def now(self) -> float:
         return self._loop.time()
@@ -457,6 +458,7 @@ class SimCluster:
             reserve=lambda directory: None,
             host_name=str,
             kernel_id=str,
+            is_clock_synchronized=lambda: node.clock.is_synchronized,
         )
 
     async def _run_process(self, node: SimNode, started: asyncio.Future[None]) -> None:

@@ -5,6 +5,7 @@ from typing import Any
 
 from dfs_core.clock import SystemClock
 from dfs_core.model.ids import ClusterId, NodeId
+from dfs_core.replication.clock_trust import ClockTrust
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 
@@ -34,6 +35,7 @@ def context(**parts: Any) -> Any:
         "node": NodeId(bytes(32)),
         "cluster": ClusterId(bytes(16)),
         "clock": clock,
+        "clock_trust": ClockTrust(NodeId(bytes(32)), clock, connected=tuple, full_nodes=tuple),
         "token": os.urandom,
         "events": EventBus(clock),
         "members": None,

@@ -5,6 +5,7 @@ Invariant: a renamed folder that returns to its old name takes its number of cop
 
 from __future__ import annotations
 
+import time
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING
 from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key
 from dfs_core.encoding.admin_messages import KeyChange
 from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.limits import CLOCK_DIFFERENCE_S_MAX
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
@@ -27,6 +29,7 @@ class FolderRestore:
     entries: list[KeyEntry] = field(default_factory=list)  # the versions of that time that become current again
     current: dict[str, int] = field(default_factory=dict)  # the versions that they replace
     newer: dict[str, int] = field(default_factory=dict)  # the keys that did not exist then, and do not move back
+    misdated: list[KeyEntry] = field(default_factory=list)  # files that only seem newer, and stay despite `delete`
     moves: dict[str, KeyEntry] = field(default_factory=dict)  # old name -> the current file that moves back to it
     renamed: dict[str, str] = field(default_factory=dict)  # current key -> old name, whether it gets the file or a copy
     # Current key -> old name, for the files that have only one of these names in the folder, and so never move back.
@@ -42,11 +45,15 @@ async def compare_with_past(client: Client, prefix: str, at: datetime, *, delete
     """
     plan = FolderRestore(at)
     arrivals: dict[str, KeyEntry] = {}  # old name -> the file, now under a key that loses it
+    latest_ms = (time.time() + CLOCK_DIFFERENCE_S_MAX) * 1000
     async for change in client.changes(prefix, at, folders=True):
         before, now, origin = change.before, change.now, change.origin
         if before is None and now is not None:
             if is_folder_key(now.key) and now.key.count("/") == 1 and not origin:
                 continue  # it may hold the settings of a bucket, which no restore changes
+            if delete and now.stored_ms > latest_ms:  # a wrong clock has dated it, so it may have existed then
+                plan.misdated += [] if is_folder_key(now.key) else [now]
+                continue
             plan.newer[now.key] = now.version
             if delete and origin:
                 arrivals[origin.key] = now

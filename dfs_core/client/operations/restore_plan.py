@@ -30,6 +30,7 @@ from dfs_core.client.operations.warning_types import (
     CopiesChange,
     CopiesMoveBack,
     ForeignJournal,
+    FutureDate,
     MixedRepository,
     NewerJournal,
     OperationWarning,
@@ -263,6 +264,7 @@ async def plan_return_to(client: Client, folder: str, at: datetime, *, delete: b
         quotas = await quotas_by_folder(client) if found.moves else {}
         plan.folders = await folders_moving_back(client, found, {*plan.numbers, *quotas})
         plan.warnings += [] if delete else await _newer_file_warnings(client, found)
+    plan.warnings += [FutureDate(entry.key, entry.stored_ms) for entry in found.misdated]
     plan.warnings += plan.copies_warnings(numbers_after(found, plan.numbers, plan.folders), None)
     for moved, inward in ((found.moved_in, True), (found.moved_out, False)):
         plan.warnings += [OutsideMoves(moved, inward)] * bool(moved)

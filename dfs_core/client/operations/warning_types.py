@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, TypeVar
 
 from dfs_core.problems.advice import KEEP_COPIES, with_advice
-from dfs_core.util.format import counted, shell_word
+from dfs_core.util.format import counted, format_wall, shell_word
 
 
 class Overwrite(NamedTuple):
@@ -98,6 +98,17 @@ class ForeignJournal(NamedTuple):
         return f"{self.key} may belong to another version of {self.main_file} and could damage or block it"
 
 
+class FutureDate(NamedTuple):
+    """A file that a restore does not remove, because a wrong clock has dated it and its real age is unknown."""
+
+    key: str
+    stored_ms: int
+
+    @property
+    def text(self) -> str:
+        return f"{self.key} is kept: it is dated {format_wall(self.stored_ms)}, so a clock is or was wrong"
+
+
 class MixedRepository(NamedTuple):
     """A repository that gets old files back, and keeps newer ones."""
 
@@ -175,6 +186,7 @@ OperationWarning = (
     | LeftOut
     | NewerJournal
     | ForeignJournal
+    | FutureDate
     | MixedRepository
     | OutsideMoves
     | EarlierNames

@@ -122,13 +122,15 @@ class UnfilledFiles:
         return [each for each in await self._current(_RECORDS) if is_within(each.attributes.get(_FOLDER, ""), folder)]
 
     async def _current(self, prefix: str) -> list[KeyEntry]:
-        """Return the records whose keys begin with `prefix`, and delete those that have ended."""
+        """Return the records whose keys begin with `prefix`, unless they have ended.
+
+        The cluster deletes those by the log's time, because the clock of this machine may be wrong.
+        """
         page = await page_of(self._client, prefix)
         records = list(page.entries)
         while page.after:
             page = await page_of(self._client, prefix, after=page.after)
             records += page.entries
-        await self._delete(filter(_has_ended, records))
         return [record for record in records if not _has_ended(record)]
 
     async def _delete(self, records: Iterable[KeyEntry]) -> None:

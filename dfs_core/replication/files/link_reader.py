@@ -44,17 +44,18 @@ class LinkReader:
                     links.append(found.link)
         return links
 
-    def ended_ids(self) -> list[str]:
-        """Return the ids of the links whose records can be deleted."""
-        return [record.id for record, path in self._readable() if self._has_ended(record, path)]
+    def ended_ids(self, trusted_wall: float) -> list[str]:
+        """Return the ids of the links whose records can be deleted. `trusted_wall` is from `ClockTrust`."""
+        return [record.id for record, path in self._readable() if self._has_ended(record, path, trusted_wall)]
 
     def untracked(self) -> dict[str, str]:
         """Return the path of each link that has not ended and has no row in the table `link_state`, by its id."""
         found = self._readable(only_untracked=True)
-        return {record.id: path for record, path in found if not self._has_ended(record, path)}
+        wall = self._context.clock.wall()
+        return {record.id: path for record, path in found if not self._has_ended(record, path, wall)}
 
     def _found(self, record: LinkRecord) -> LinkFound | None:
-        if self._has_expired(record):
+        if record.expires_ms <= self._context.clock.wall() * 1000:
             return None
         catalog, path = self._context.catalog, self._path(record)
         state = catalog.link_state(record.id, path)
@@ -76,8 +77,5 @@ class LinkReader:
         cluster = self._context.cluster
         return open_secret(record.sealed_path, key_id=record.id, secrets=self._secrets(), cluster_id=cluster)
 
-    def _has_expired(self, record: LinkRecord) -> bool:
-        return record.expires_ms <= self._context.clock.wall() * 1000
-
-    def _has_ended(self, record: LinkRecord, path: str) -> bool:
-        return self._has_expired(record) or not self._context.catalog.path_exists(path, or_in_history=True)
+    def _has_ended(self, record: LinkRecord, path: str, wall: float) -> bool:
+        return record.expires_ms <= wall * 1000 or not self._context.catalog.path_exists(path, or_in_history=True)

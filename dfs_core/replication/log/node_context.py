@@ -10,6 +10,7 @@ from dfs_core.clock import Clock
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.storage_state import FAILED, REASON_LENGTH_MAX, Storage, StorageWatch
+from dfs_core.replication.clock_trust import ClockTrust
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.member_list import MemberList
@@ -28,6 +29,7 @@ class NodeContext:
     node: NodeId
     cluster: ClusterId
     clock: Clock
+    clock_trust: ClockTrust
     token: Callable[[int], bytes]  # returns that many random bytes
     events: EventBus
     members: MemberList

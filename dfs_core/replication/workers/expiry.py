@@ -70,6 +70,7 @@ class ExpiryWorker:
         self._consensus, self._catalog, self._forbidden = context.consensus, context.catalog, forbidden
         self._reader, self._state = reader, state
         self._clock, self._token = context.clock, context.token
+        self._clock_trust = context.clock_trust
         self.stats = WorkerStats()
         self._search: SearchState | None = None
         self._saved_rows = 0
@@ -98,7 +99,7 @@ class ExpiryWorker:
         cluster = await asyncio.to_thread(self._catalog.cluster)
         if cluster is None:
             return False
-        commands, search, has_more = await asyncio.to_thread(self._due, cluster)
+        commands, search, has_more = await asyncio.to_thread(self._due, cluster, self._clock_trust.trusted_wall())
         outcomes = await self._propose(commands)
         for command, outcome in zip(commands, outcomes, strict=True):
             if isinstance(command, Expire):
@@ -138,17 +139,17 @@ class ExpiryWorker:
         wall_ms = int(self._clock.wall() * 1000)
         return [Remove(self._token(ID_BYTES), part, wall_ms, purge=True) for part in parts]
 
-    def _delete_ended_links(self) -> list[AnyCommand]:
+    def _delete_ended_links(self, trusted_wall: float) -> list[AnyCommand]:
         """Return the commands that delete the records of links."""
-        ended = self._links.ended_ids()[:STEP_COMMANDS]
+        ended = self._links.ended_ids(trusted_wall)[:STEP_COMMANDS]
         return [RevokeAccess(self._token(ID_BYTES), id_) for id_ in ended]
 
-    def _due(self, cluster: ClusterInfo) -> tuple[list[AnyCommand], ExpirySearch, bool]:
+    def _due(self, cluster: ClusterInfo, trusted_wall: float) -> tuple[list[AnyCommand], ExpirySearch, bool]:
         """Return the next commands, the search that found them, and whether it has more to read."""
         if self._search is None and (saved := self._state.get(DOCUMENT)) is not None:
             self._search = msgspec.msgpack.decode(saved, type=SearchState)
             self._saved_rows = self._search.rows
-        commands = self._purge_stale_parts(cluster) or self._delete_ended_links()
+        commands = self._purge_stale_parts(cluster) or self._delete_ended_links(trusted_wall)
         search = ExpirySearch(self._reader, self._search, Policy.of(cluster.settings), cluster.log_ms)
         room = STEP_COMMANDS - len(commands)
         has_more = room > 0 and search.run(room)

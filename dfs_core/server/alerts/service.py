@@ -32,6 +32,7 @@ from dfs_core.server.alerts.outbox import NO_MACHINE, Outbox
 from dfs_core.server.alerts.receivers import MAIL, Receivers
 from dfs_core.server.alerts.records import OLDER_NODES, AlertRecords
 from dfs_core.server.alerts.requests import AlertRequests
+from dfs_core.server.members.clock_comparison import wrong_clocks
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.problems.alert_conditions import Observer, is_removed
 from dfs_core.server.problems.problem_list import ProblemList
@@ -145,7 +146,7 @@ class Alerts:
         changes = self._timer.advance(incidents, self._seen, passed_s, now_ms)
         self._note_ends({name: incidents[name] for name, each in changes.items() if each is None}, observer, now_ms)
         self.records.incidents.note(changes)
-        self.records.discard_obsolete(self._receivers.by_id(), now_ms)
+        self.records.discard_obsolete(self._receivers.by_id(), self._trusted_ms() if self._seen.has_majority else 0)
         return min(self._outbox.send_due(), self._checked_at + self._timer.next_change_s)
 
     def _observe(self, health: HealthFound) -> tuple[Observer, Observation]:
@@ -189,16 +190,20 @@ class Alerts:
         if self._seen is None or self._has_slept():
             return None
         now_ms = int(self._context.clock.wall() * 1000)
-        records = self.records
+        records, trusted_ms = self.records, self._trusted_ms()
         return rules.Situation(
-            self._seen, records.incidents.all(), now_ms, records.muted(now_ms), records.mute_notes(now_ms)
+            self._seen, records.incidents.all(), now_ms, records.muted(trusted_ms), records.mute_notes(trusted_ms)
         )
+
+    def _trusted_ms(self) -> int:
+        return int(self._context.clock_trust.trusted_wall() * 1000)
 
     def _is_coordinator(self) -> bool:
         context = self._context
         if not context.has_majority() and (self._is_on_a_trip() or self._was_removed()):
             return False
         nodes, leader = couriers(context), context.consensus.leader
+        nodes = nodes - wrong_clocks(context, nodes, self._info.all_reports()) or nodes
         return context.node == min(nodes, key=lambda node: (node != leader, self._may_be_away(node), node))
 
     def _is_on_a_trip(self) -> bool:
@@ -226,7 +231,7 @@ class Alerts:
         """Prepare what each receiver must learn about the incidents that have `ended`."""
         if not ended:
             return
-        muted = self.records.muted(now_ms)
+        muted = self.records.muted(self._trusted_ms())
         for receiver in (OLDER_NODES, *(each.id for each in self._receivers.of_alerts())):
             notices = self.records.notices(receiver)
             for name, incident in ended.items():

@@ -101,7 +101,10 @@ class LinksApi:
         id_ = link_id(self._writer.command_id())
         secrets = self._secrets()
         epoch = secrets.current
-        now_ms = int(context.clock.wall() * 1000)
+        now_ms = created_ms = int(context.clock.wall() * 1000)
+        if not context.clock_trust.is_trusted():  # the command deletes the issuer's links that have expired by its date
+            links = await asyncio.to_thread(context.catalog.links)
+            created_ms = min([now_ms, *(each.expires_ms - 1 for each in links if each.issuer_id == request.issuer_id)])
         command = GrantAccess(
             id=self._writer.command_id(),
             access_key_id=id_,
@@ -109,7 +112,7 @@ class LinksApi:
             read_only=True,
             bucket="",
             epoch=epoch,
-            wall_ms=now_ms,
+            wall_ms=created_ms,
             can=LINK,
             prefix=str(now_ms + request.valid_s * 1000),
             made_by=request.issuer_id.encode(),

@@ -33,7 +33,7 @@ _log = logging.getLogger(__name__)
 class ReturnGrace:
     """Record when nodes returned after being marked out, and decide which nodes keep their surplus copies.
 
-    Times come from this node's wall clock, so adjusting it only lengthens or shortens the grace period.
+    Times come from this node's wall clock. While the node distrusts that, no grace period ends by its date.
     """
 
     def __init__(self, context: NodeContext, state: NodeState, *, kept_s: float) -> None:
@@ -42,6 +42,8 @@ class ReturnGrace:
         `kept_s` is how long surplus copies stay after a return.
         """
         self._state, self._clock, self._kept_s = state, context.clock, kept_s
+        self._clock_trust = context.clock_trust
+        self._over: set[float] = set()  # the times of the returns whose grace period a trusted clock has ended
         self._members, ended = context.members, state.get(ENDED_DOCUMENT)
         self._ended_at = msgspec.msgpack.decode(ended, type=float) if ended else 0.0
         document = state.get(DOCUMENT)
@@ -80,12 +82,12 @@ class ReturnGrace:
 
     def end_grace_period(self) -> None:
         """End the grace period because the space is needed. The next return of a node starts a new one."""
-        self._ended_at = self._clock.wall()
+        self._ended_at = max([self._ended_at, *self._returns().values()])
         self._save(ENDED_DOCUMENT, self._ended_at)
 
     def left_s(self) -> float:
         """Return how much longer the grace period lasts, or 0 if it has ended."""
-        return max((at + self._kept_s - self._clock.wall() for at in self._returns().values()), default=0.0)
+        return max([0.0, *(at + self._kept_s - self._clock.wall() for at in self._returns().values())])
 
     def current(self, reports: Callable[[], Mapping[NodeId, NodeReport]]) -> GracePeriod:
         """Return the running grace period, or an empty one. Nodes that are being emptied keep no surplus copies."""
@@ -97,12 +99,10 @@ class ReturnGrace:
 
     def _returns(self) -> dict[NodeId, float]:
         """Return the nodes whose grace period is running, each with the time of its return."""
-        now, newest = self._clock.wall(), {node: times[-1] for node, times in self._times.items()}
-        return {
-            NodeId.parse(node): at
-            for node, at in newest.items()
-            if 0 <= now - at < self._kept_s and at > self._ended_at
-        }
+        newest = {NodeId.parse(node): times[-1] for node, times in self._times.items() if times[-1] > self._ended_at}
+        if now := self._clock_trust.trusted_wall():
+            self._over = {at for at in newest.values() if not 0 <= now - at < self._kept_s}
+        return {node: at for node, at in newest.items() if at not in self._over}
 
 
 def _log_failure(done: asyncio.Future[None]) -> None:

@@ -26,7 +26,7 @@ from dfs_core.model.settings import SETTINGS
 from dfs_core.problems import cluster_kinds, health_kinds, node_kinds
 from dfs_core.problems.dated_text import dated_text
 from dfs_core.problems.kind import Delay
-from dfs_core.problems.kinds import NEVER_MUTED, NODE_KINDS, is_lasting, kind_of, without_names
+from dfs_core.problems.kinds import KINDS, NEVER_MUTED, NODE_KINDS, is_lasting, kind_of, without_names
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import ERROR, SUGGESTION, Problem, earliest_start
 from dfs_core.replication.log.node_context import FullContext, NodeContext
@@ -138,6 +138,7 @@ class Observer:
         self._out_s = out_s
         self._delays_s = {Delay.NONE: 0.0, Delay.SHORT: min(out_s, SHORT_S), Delay.USUAL: out_s, Delay.DAY: DAY_S}
         self._silences = context.peers.silences()
+        self._trusted_wall = context.clock_trust.trusted_wall()
         # The list is first to know: a follower still names its leader for a moment after their link is lost.
         lists_no_majority = any(each.kind == health_kinds.NO_MAJORITY.name for each in health.problems)
         self._has_leader = context.consensus.leader is not None and not lists_no_majority
@@ -261,10 +262,10 @@ class Observer:
             topic.resolved.format(node=machine, summary=problem.summary),
             delay_s,
             level_of(problem),
-            confirmed_after_s=self._out_s if delay is Delay.DAY else math.inf,
+            confirmed_after_s=self._out_s if delay is Delay.DAY and self._trusted_wall else math.inf,
             since_ms=problem.since_ms,
             alerts=delay in self._delays_s,
-            is_shown=is_lasting(problem, self._context.clock.wall()),
+            is_shown=is_lasting(problem, self._trusted_wall),
             is_absence=topic is _AWAY,
             part_of=HEALTH_NAMES[0] if self._is_named_by_health(problem, node) else "",
         )
@@ -286,6 +287,8 @@ class Observer:
         node, kind = node_of(name), incident.kind
         if name == MAJORITY:
             return True
+        if kind in KINDS and KINDS[kind].by_date and not self._trusted_wall:
+            return False
         if self._is_excused(name) and incident.is_due and kind != _STATE:  # an older node would send it again
             return False
         if name == _BACKUP.name and self._are_vaults_away:

@@ -93,7 +93,8 @@ class _Gateway:
         self.is_frozen = self.silent_s >= FROZEN_AFTER_S
 
     def has_ended(self, wall: float) -> bool:
-        is_abandoned = self.report.has_stopped or wall - self.gone_at >= ABANDONED_AFTER_S or self.saved() is None
+        is_overdue = 0 < self.gone_at <= wall - ABANDONED_AFTER_S
+        is_abandoned = self.report.has_stopped or is_overdue or self.saved() is None
         return self.link is None and self.silent_s >= RESTART_S and is_abandoned
 
     def problems(self) -> Iterator[Problem]:
@@ -186,7 +187,7 @@ class GatewayWatch:
         await self._has_gateways.wait()
         while True:
             await self._context.next_beat(CHECK_INTERVAL_S)
-            wall = self._context.clock.wall()
+            wall = self._context.clock_trust.trusted_wall()
             for gateway in self._gateways.values():
                 gateway.count_time(CHECK_INTERVAL_S, wall)  # however long the machine has slept
             kept = (each for each in self._wanted() if each.report.by_node or not each.has_ended(wall))

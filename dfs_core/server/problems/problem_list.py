@@ -16,7 +16,7 @@ from dfs_core.encoding.admin_messages import GetHealth, HealthFound
 from dfs_core.model.health_finding import HealthFinding, as_finding
 from dfs_core.paths import is_practice
 from dfs_core.problems import cluster_kinds, health_kinds, node_kinds
-from dfs_core.problems.kinds import CLUSTER_KINDS, gravest_first, is_lasting, without_names
+from dfs_core.problems.kinds import CLUSTER_KINDS, gravest_first, kind_of, without_names
 from dfs_core.problems.problem import ERROR, SUGGESTION, Problem, earliest_start
 from dfs_core.problems.suggestion_kinds import SHARED_LINK_PAUSED
 from dfs_core.replication.log.node_context import FullContext, NodeContext
@@ -46,6 +46,7 @@ class ProblemList:
         self._cluster_checks: list[Check] = []
         self._refreshes: list[Callable[[], Awaitable[object]]] = []
         self._catalog_checks: list[Check] = []
+        self._by_date: list[Problem] = []  # as listed when the clock was last trusted
         self._own_starts = ProblemStarts(context)
         self.starts = ProblemStarts(context)
         self.dismissed: Callable[[], Collection[str]] = tuple  # the kinds of suggestion that the owner has dismissed
@@ -115,7 +116,7 @@ class ProblemList:
         problems = [each for each in problems if _is_wanted(each, dismissed, is_practice_cluster=is_practice_cluster)]
         if isinstance(self._context, FullContext):  # a vault reads its list too seldom to know when a problem started
             problems = self.starts.dated(problems)
-        lasting = [each for each in problems if is_lasting(each, self._context.clock.wall())]
+        lasting = [each for each in problems if self.starts.is_lasting(each)]
         return replace(
             found,
             reasons=[each.text for each in reasons],
@@ -155,7 +156,11 @@ class ProblemList:
     def _of_cluster(self) -> list[Problem]:
         has_majority = isinstance(self._context, FullContext) and self._context.has_majority()
         checks = [*self._cluster_checks, *(self._catalog_checks if has_majority else ())]
-        return [problem for check in checks for problem in check()]
+        found = [problem for check in checks for problem in check()]
+        if self._context.clock_trust.is_trusted():
+            self._by_date = [each for each in found if kind_of(each).by_date]
+            return found
+        return [*(each for each in found if not kind_of(each).by_date), *self._by_date]
 
 
 def _is_wanted(problem: Problem, dismissed: Collection[str], *, is_practice_cluster: bool) -> bool:

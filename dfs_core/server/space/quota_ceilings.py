@@ -38,6 +38,7 @@ class QuotaCeilings:
     def __init__(self, context: FullContext, quotas: Callable[[], Quotas], state: NodeState) -> None:
         """Load the saved sizes. Does blocking I/O."""
         self._clock = context.clock
+        self._clock_trust = context.clock_trust
         self._quotas = quotas
         self._state = state
         self._changed = asyncio.Event()
@@ -49,7 +50,7 @@ class QuotaCeilings:
 
     def of(self, folder: str, quota: Quota) -> int:
         """Return the ceiling of `folder`. May be called from any thread."""
-        return ceiling_bytes(self._base(folder, quota).base_bytes)
+        return ceiling_bytes(self._base(folder, quota, self._clock.wall()).base_bytes)
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
         self._update()
@@ -69,7 +70,8 @@ class QuotaCeilings:
         quotas = self._quotas()
         if quotas == self._seen:
             return
-        changed = {_id(path): self._base(path, one) for path, one in quotas.items() if self._seen.get(path) != one}
+        now = self._clock_trust.trusted_wall()
+        changed = {_id(path): self._base(path, one, now) for path, one in quotas.items() if self._seen.get(path) != one}
         bases = self._bases | changed
         for path in self._seen.keys() - quotas.keys():
             del bases[_id(path)]
@@ -78,11 +80,10 @@ class QuotaCeilings:
             self._bases = bases
             self._changed.set()
 
-    def _base(self, folder: str, quota: Quota) -> _Base:
+    def _base(self, folder: str, quota: Quota, now: float) -> _Base:
         known = self._bases.get(_id(folder)) or self._bases.get(_id(quota.moved_from))
         if known is None or known.quota_bytes != quota.quota_bytes:
             return _Base(quota.quota_bytes, max(quota.quota_bytes, quota.used_bytes))
-        now = self._clock.wall()
         if known.base_bytes == quota.quota_bytes or 0 < known.within_since < now - RECENT_S:
             return _Base(quota.quota_bytes, quota.quota_bytes)
         is_within = quota.used_bytes <= quota.quota_bytes

@@ -74,8 +74,9 @@ class RefusedUploads:
 
     async def refresh(self) -> None:
         """Forget the old refusals, and look up which of the refused files have no content."""
-        since_ms = (self._context.clock.wall() - SHOWN_S) * 1000
-        self._records.note({name: None for name, each in self._records.all().items() if each.at_ms < since_ms})
+        if self._context.has_majority():  # a node that is cut off cannot compare its clock
+            since_ms = (self._context.clock_trust.trusted_wall() - SHOWN_S) * 1000
+            self._records.note({name: None for name, each in self._records.all().items() if each.at_ms < since_ms})
         keys = self._saved_keys()
         if keys and self._read_for != (self._context.consensus.applied_index, keys):
             await self._lookup.get()

@@ -67,6 +67,7 @@ def build_dispatcher(
     for handler in (
         meter,
         parts.bans,
+        parts.clocks,
         parts.problems,
         parts.transfers.jobs,
         parts.peer_api,

@@ -25,6 +25,7 @@ from dfs_core.catalog.snapshot import SnapshotInfo, erase_deleted_rows
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.ids import NodeId
+from dfs_core.replication.clock_trust import ClockTrust
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
@@ -47,6 +48,7 @@ from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.abandoned_log import RejoinRenewal, is_rejoining, record_start
 from dfs_core.server.members.activity_sharing import ActivitySharing
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
+from dfs_core.server.members.clock_comparison import ClockComparison
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
 from dfs_core.server.members.operator_authorization import Operators
 from dfs_core.server.members.peer_screening import PeerScreening
@@ -92,6 +94,7 @@ class NodeParts:
     problems: ProblemList
     status: StatusSource
     heartbeat: Heartbeat
+    clocks: ClockComparison
     activity: ActivitySharing
     peer_events: PeerEvents
     peer_api: PeerApi
@@ -170,6 +173,7 @@ async def build_node_parts(
         node=info.node,
         cluster=info.cluster,
         clock=clock,
+        clock_trust=ClockTrust(info.node, clock, mesh.alive, lambda: members.layout.full_nodes),
         token=environment.token,
         events=events,
         members=members,
@@ -270,6 +274,8 @@ async def build_node_parts(
         if part is not None:
             problems.check_node(part.problems)
     problems.check_node(screening.problems)
+    clocks = ClockComparison(context, environment.is_clock_synchronized)
+    problems.check_node(clocks.problems)
     register_checks(problems, context, info, chunk_service, clients, full)
     operators = await asyncio.to_thread(
         Operators,
@@ -305,6 +311,7 @@ async def build_node_parts(
         pointers=pointers,
         chunk_service=chunk_service,
         heartbeat=heartbeat,
+        clocks=clocks,
         activity=activity,
         rollback_check=rollback_check,
         replica=replica,
@@ -350,6 +357,7 @@ async def build_node_parts(
         problems=problems,
         status=status,
         heartbeat=heartbeat,
+        clocks=clocks,
         activity=activity,
         peer_events=peer_events,
         peer_api=peer_api,

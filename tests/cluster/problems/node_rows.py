@@ -105,6 +105,14 @@ async def restored_disk_image(world, monkeypatch):
     await rejoin_and_remove(world, other)
 
 
+@row("clock_wrong")
+async def clock_that_is_set_back(world, monkeypatch):
+    other, _ = await join_voters(world, "full", "full")
+    other.context.clock.ahead_s = -301
+    yield Caused(about=other)
+    other.context.clock.ahead_s = 0
+
+
 @row("catalog_missing")
 async def lost_databases_on_a_full_disk(world, monkeypatch):
     other, _ = await join_voters(world, "full", "full")

@@ -11,7 +11,7 @@ from dfs_core.transport.sender_authorization import refusal
 CHUNKS = {"store_chunk", "store_chunks", "fetch_chunk", "fetch_chunks", "ask_chunks", "check_chunk", "confirm_chunks"}
 VAULT = (
     CHUNKS
-    | {"hurry_repair", "ask_repairs", "ask_lane", "relay", "ask_relied", "offer_chunks"}
+    | {"hurry_repair", "ask_repairs", "ask_lane", "relay", "ask_relied", "offer_chunks", "read_clock"}
     | {"ask_members", "ask_visit", "share_addresses", "report_node", "report_delta", "resend_report", "ask_verdicts"}
     | {"ask_log_place", *(tag_of(kind) for kind in RAFT_MESSAGES)}  # of witnesses; full nodes ignore other vaults
 )
