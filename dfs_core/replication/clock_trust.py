@@ -95,6 +95,11 @@ class ClockTrust:
             return False
         return has_majority or (len(compared) == connected and not _agreeing(compared, compared.values()))
 
+    def is_wrong(self) -> bool:
+        """Return whether the other nodes have shown that this clock is the wrong one."""
+        right = right_clocks(self.readings())
+        return bool(right) and self._node not in right
+
     def readings(self) -> dict[NodeId, Reading]:
         """Return the readings of this node and of the connected ones with which it has compared its clock."""
         self.notice_jump()

@@ -11,6 +11,7 @@ from dfs_core.encoding.choice_messages import MergeRecords
 from dfs_core.errors import InvalidInput
 from dfs_core.model import incidents
 from dfs_core.problems.problem import Problem
+from dfs_core.replication import clock_trust
 from dfs_core.server.alerts import delivery
 from dfs_core.server.api import expected_backups
 from dfs_core.server.records import shared_state
@@ -114,6 +115,7 @@ async def test_a_missing_key_stays_overdue_even_if_it_is_expected_again(own_worl
 
 
 async def test_a_backup_that_is_dated_in_the_future_counts_as_overdue(own_world, monkeypatch):
+    monkeypatch.setattr(clock_trust, "ALONE_S", 0.0)
     clock = type(own_world.node.context.clock)
     wall = clock.wall
     with monkeypatch.context() as wrong:

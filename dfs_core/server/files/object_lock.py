@@ -9,8 +9,10 @@ import asyncio
 
 from dfs_core.encoding.admin_messages import LockKeyVersion
 from dfs_core.encoding.commands import LockVersion
+from dfs_core.errors import Refused
 from dfs_core.model.ids import check_key
 from dfs_core.model.layout import LEVEL_OBJECT_LOCK
+from dfs_core.problems.advice import SET_CLOCK, explained
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import StoredBuckets
 from dfs_core.replication.files.writer import FileWriter
@@ -25,11 +27,13 @@ class ObjectLockApi:
 
     def __init__(self, context: FullContext, *, reader: FileReader, writer: FileWriter, levels: FeatureLevels) -> None:
         self._catalog, self._clock = context.catalog, context.clock
+        self._clock_trust = context.clock_trust
         self._reader, self._writer, self._levels = reader, writer, levels
 
     async def lock(self, request: LockKeyVersion, *, is_from_older_client: bool = False) -> None:
         """Set or change the Object Lock of a version. Raises Refused if the existing lock may not be shortened."""
         await self._levels.require(LEVEL_OBJECT_LOCK)
+        self.check_date(request.until_ms)
         now_ms, mode = int(self._clock.wall() * 1000), request.mode
         if is_from_older_client and await asyncio.to_thread(self._repeats_default, request, now_ms):
             mode = "-"
@@ -45,6 +49,11 @@ class ObjectLockApi:
                 bypass=request.bypass,
             )
             await self._writer.propose(command)
+
+    def check_date(self, until_ms: int) -> None:
+        """Raise Refused if a wrong clock would turn the end of a lock into a wrong duration, which nothing corrects."""
+        if until_ms and self._clock_trust.is_wrong():
+            raise Refused("clock", explained("this node cannot set a lock, because its clock is wrong", SET_CLOCK()))
 
     def _rows(self, key: str, number: int) -> list[tuple[str, int]]:
         """Return the key and number of a version, and in a renamed bucket also those of its stand-ins."""

@@ -113,6 +113,8 @@ class VersionAdmission:
         so that its default retention is unknown.
         """
         await self._check_restore()
+        for lock in (each.lock for each in requests if each.lock):
+            self._object_lock.check_date(lock.until_ms)
         admitted = await self._decide(requests)
         if not self._quotas.quotas():
             yield admitted

@@ -112,6 +112,20 @@ async def test_restoring_removals_of_several_days_names_the_option_for_the_lates
     assert (latest.out, latest.err) == ("restored 1 key below d/\n", "")
 
 
+async def test_a_restore_keeps_and_names_the_files_that_a_wrong_clock_has_dated_in_the_future(at, world, monkeypatch):
+    await store(world, "d/old")
+    await advance(2)
+    then = time.strftime("%Y-%m-%dT%H:%M:%S", time.localtime(time.time()))
+    for key, ahead_s in (("d/almost right", 290), ("d/sub/photo", 310)):
+        with monkeypatch.context() as clock:
+            clock.setattr(world.node.context.clock, "ahead_s", ahead_s)
+            await store(world, key)
+    for option in (["--dry-run"], []):
+        restored = await at("restore", "-r", "d", "--at", then, "--delete", *option)
+        assert restored.code == 0 and "d/sub/photo is kept: it is dated" in restored.err
+    assert (await at("ls", "-R")).out == "d/old\nd/sub/photo\n"
+
+
 async def test_the_restore_command_suggested_by_sync_restores_only_the_missing_files(at, world, tmp_path, monkeypatch):
     folder = tmp_path / "tree"
     folder.mkdir()

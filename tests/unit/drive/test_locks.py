@@ -1,11 +1,13 @@
 """Lock tokens at another drive, and the unfilled file of a LOCK. litmus tests the other rules of locks."""
 
+import time
+from unittest.mock import Mock, patch
 from xml.etree import ElementTree
 
 import pytest
 import pytest_asyncio
 
-from dfs_core.gateway.drive import locks, unfilled_files
+from dfs_core.gateway.drive import locks, login_token, unfilled_files
 from tests.support.drive import LOCK, Visitor, serving
 from tests.support.virtual_time import advance
 
@@ -125,6 +127,20 @@ async def test_every_drive_has_an_unfilled_file_for_its_key_until_it_ends(world,
         await advance(unfilled_files.UNFILLED_S)
     await world.client.store(f"{folder}/kept", b"2")
     assert not await shown(path, dav, moved)
+
+
+@pytest.mark.parametrize("years", [1, -1])
+async def test_a_wrong_clock_of_the_drive_ends_no_unfilled_file_lock_or_sign_in_for_good(dav, visitor, box, years):
+    await locked(dav, path := f"{box}/new")
+    cookie = (await dav("POST", "", query="login")).headers["set-cookie"].partition(";")[0]
+    wrong = Mock(time=lambda: time.time() + years * 365 * 86_400, monotonic=time.monotonic)
+    with patch.object(unfilled_files, "time", wrong), patch.object(locks, "time", wrong):
+        assert await shown(path, dav) == (years < 0)
+        with patch.object(login_token, "time", wrong):
+            assert await visitor().status("GET", f"{box}/first", cookie=cookie) == (200 if years < 0 else 401)
+    assert await shown(path, dav)
+    assert await dav.status("DELETE", path) == 423
+    assert await visitor().status("GET", f"{box}/first", cookie=cookie) == 200
 
 
 @pytest.mark.slow
