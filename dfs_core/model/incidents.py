@@ -67,6 +67,7 @@ class Observation:
     unknown: Set[str] = frozenset()  # their node is silent, or they need a leader
     obsolete: Set[str] = frozenset()  # they end at once, for example because their node was removed
     has_majority: bool = True
+    trusts_clock: bool = True  # otherwise only observed time counts
 
 
 @dataclass(slots=True)
@@ -100,7 +101,7 @@ class IncidentTimer:
         self.next_change_s = math.inf
         changes: dict[str, Incident | None] = {}
         for name, condition in seen.present.items():
-            if changed := self._observe(name, condition, incidents.get(name), now_ms):
+            if changed := self._observe(name, condition, incidents.get(name), now_ms, seen.trusts_clock):
                 changes[name] = changed
         self._absent = self._counts.keys() - seen.present.keys() - seen.unknown
         for name in sorted(self._counts.keys() - seen.present.keys()):
@@ -124,14 +125,16 @@ class IncidentTimer:
             count.since_ms = min(count.since_ms, incident.since_ms)
             count.is_recorded = True
 
-    def _observe(self, name: str, condition: Condition, known: Incident | None, now_ms: int) -> Incident | None:
+    def _observe(
+        self, name: str, condition: Condition, known: Incident | None, now_ms: int, trusts_clock: bool
+    ) -> Incident | None:
         """Return the incident of a present condition if it should be saved now."""
         count = self._counts.setdefault(name, _Count(min(condition.since_ms or now_ms, now_ms)))
         count.absent_s = 0.0
         saved_s = 0.0 if known is None or _starts_again(condition, known, now_ms) else known.observed_s
         count.observed_s = max(count.observed_s, saved_s)
         was_due = known is not None and known.is_due
-        is_due = was_due or _is_due(condition, count, now_ms)
+        is_due = was_due or _is_due(condition, count, now_ms if trusts_clock else count.since_ms)
         if not is_due:
             self.next_change_s = min(self.next_change_s, condition.delay_s - count.observed_s)
         # Messages about ends wait until the incident shows that this problem is no brief one.

@@ -18,7 +18,7 @@ DECISIONS = {
     "an error stops the node": """
         AddressAnnouncer:run ApplyListener:run AutolockSwitchApi:run HealthBoard:run LeaderTransfer:run LoadMeter:run
         RecoveryService:_run RecoveryService:_share SharedAddressApi:run VoterManager:run WorkerPool:_report_changes
-        RivalRestores:run db_repair:watch_for_damage
+        ClockComparison:run RivalRestores:run db_repair:watch_for_damage
     """,
     "it survives only a full disk": """
         Consensus:_apply Consensus:_write GatewayReach:run NumberSkip:run TimedInvitations:run

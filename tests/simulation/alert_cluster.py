@@ -14,6 +14,7 @@ from unittest.mock import patch
 
 from dfs_core.model import incidents
 from dfs_core.model.raft_types import RaftSettings
+from dfs_core.replication import clock_trust
 from dfs_core.server.alerts import outbox, service
 from dfs_core.server.members import heartbeat
 from dfs_core.server.node_dependencies import Environment
@@ -41,6 +42,7 @@ def scaled_delays() -> Iterator[None]:
         for replacement in (
             (incidents, "RESOLVE_AFTER_S", RESOLVE_S),
             (incidents, "SAVE_AFTER_S", RESOLVE_S / 2),
+            (clock_trust, "ALONE_S", service.SETTLE_S),
             (outbox, "RETRY_S", RETRY_S / 2),
             (outbox, "RETRY_S_MAX", RETRY_S),
             (outbox, "HEARTBEAT_S", HEARTBEAT_S),

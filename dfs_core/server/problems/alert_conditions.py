@@ -156,7 +156,7 @@ class Observer:
         others = incidents.keys() - present.keys()
         obsolete = {name for name in others if self._is_obsolete(name)}
         unknown = {name for name in others - obsolete if not self._can_observe(name, incidents[name])}
-        return Observation(present, unknown, obsolete, self._has_majority)
+        return Observation(present, unknown, obsolete, self._has_majority, bool(self._trusted_wall))
 
     def why_void(self, name: str) -> str:
         """Return why the end of the condition `name` is no repair. Returns "" if it is one."""
@@ -262,7 +262,7 @@ class Observer:
             topic.resolved.format(node=machine, summary=problem.summary),
             delay_s,
             level_of(problem),
-            confirmed_after_s=self._out_s if delay is Delay.DAY and self._trusted_wall else math.inf,
+            confirmed_after_s=self._out_s if delay is Delay.DAY else math.inf,
             since_ms=problem.since_ms,
             alerts=delay in self._delays_s,
             is_shown=is_lasting(problem, self._trusted_wall),
