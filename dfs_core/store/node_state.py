@@ -7,10 +7,10 @@ period, so that invitations expire even on a node that is killed repeatedly. Whi
 cannot be used. Each restart may shorten an invitation by one period; a kill may extend it by an eighth of the running
 time.
 
-**Damage.** The number of times that the node has started (its *incarnation*), open invitations, and the documents that
-no other node could supply are also written to a small backup file, `state.copy`. If state.sqlite is lost or rolled
-back, they are restored from that file. `replication.log.rollback_detection` detects the case that both files were
-rolled back.
+**Damage.** The number of times that the node has started (its *incarnation*), open invitations, and all documents
+except those in `_WITHOUT_BACKUP` are also written to a small backup file, `state.copy`. If state.sqlite is lost or
+rolled back, they are restored from that file. `replication.log.rollback_detection` detects the case that both files
+were rolled back.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from dfs_core.store.thread_safe_db import SharedDatabase
 _log = logging.getLogger(__name__)
 
 COPY_NAME = "state.copy"
-_BACKUP_BYTES_MAX = 64 * MIB  # the member list is the largest part
+_BACKUP_BYTES_MAX = 64 * MIB  # the member list and the shared records are the largest parts
 _CHECK_BYTES = 16
 
 
@@ -80,12 +80,20 @@ def saved_document(data_dir: Path, name: str) -> bytes | None:
     return _backup_in(data_dir).documents.get(name)
 
 
-def _needs_backup(document: str) -> bool:
-    names = ("members", "name", "recovery", "fence", "witness", "rejoin", "choices")
-    return document in names or document.startswith("worker ")
-
-
 _STARTED = "started"  # the document that holds the last incarnation of a release that writes page checksums
+
+# A new document has a backup unless it is added here. Never add one that holds something that the owner has set.
+_WITHOUT_BACKUP = {
+    # The progress of work that starts again.
+    *("scrub", "expiry", "leftovers", "drill", "lost files", "sync checkpoints", "alerts owed"),
+    # What the node observes again, or learns from the others.
+    *("names", "levels", "operators", "incarnations", "rejected peers", "differing catalogs", "returns"),
+    *("returns_ended", "gateways", "known gateways"),
+    # Without it, the node assumes that all deleted files were purged. It changes with every deletion.
+    "erasure",
+    # These describe the database itself.
+    *("start", _STARTED),
+}
 
 
 def was_used_by_older_release(path: Path) -> bool:
@@ -143,13 +151,14 @@ class NodeState:
         with self.file.writing() as connection:
             connection.execute("INSERT OR REPLACE INTO kept VALUES (?, ?)", (name, value))
             connection.execute("INSERT OR REPLACE INTO seal VALUES (?, ?)", (name, _hash(value)))
-        if _needs_backup(name):
+        if name not in _WITHOUT_BACKUP:
             with self._backup_lock:
                 self._backup.documents[name] = value
                 self._write_backup()
 
     def delete(self, name: str) -> None:
         """Delete the document with this name, which must be one without a backup."""
+        assert name in _WITHOUT_BACKUP, "the backup would bring it back"
         with self.file.writing() as connection:
             connection.execute("DELETE FROM kept WHERE name = ?", (name,))
             connection.execute("DELETE FROM seal WHERE name = ?", (name,))
@@ -247,12 +256,14 @@ class NodeState:
                 "INSERT OR REPLACE INTO kept VALUES (?, ?)", [(_STARTED, b"%d" % boot)] * self._checksums_are_current()
             )
             names = [name for (name,) in connection.execute("SELECT name FROM kept").fetchall()]
-        documents = {name: self.get(name) or b"" for name in names if _needs_backup(name)}  # raises if one is damaged
+        # This raises if a document is damaged.
+        documents = {name: self.get(name) or b"" for name in names if name not in _WITHOUT_BACKUP}
         with self._backup_lock:
             self._backup = _Backup(
                 int(boot), documents | ({_STARTED: b"%d" % boot} if self._checksums_are_current() else {})
             )
-        self._back_up_invitations()
+        with suppress(StoreFull):  # the node must start, to make space; its other files record the incarnation too
+            self._back_up_invitations()
         return int(boot)
 
     def _checksums_are_current(self) -> bool:

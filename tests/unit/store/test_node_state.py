@@ -1,10 +1,12 @@
 """A node's local state: incarnations, invitations, address records, the resync queue, and the backup file."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 
-from dfs_core.errors import FileDamaged, InvalidInput, StoreError
+from dfs_core.errors import FileDamaged, InvalidInput, StoreError, StoreFull
 from dfs_core.limits import UPTIME_SAVE_PERIOD_S
 from dfs_core.model.ids import NodeId
 from dfs_core.store.node_state import COPY_NAME, NodeState, StateFile, was_used_by_older_release
@@ -144,7 +146,7 @@ def test_a_lost_or_older_state_continues_with_the_copy(tmp_path):
     state.next_boot()
     state.put("members", b"new")
     state.put("fence", b"7")
-    state.put("addresses", b"told by others")
+    state.put("names", b"told by others")
     state.close()
 
     path.write_bytes(older)
@@ -153,9 +155,37 @@ def test_a_lost_or_older_state_continues_with_the_copy(tmp_path):
     state.close()
     path.unlink()
     state = NodeState(path)
-    assert (state.get("members"), state.get("fence"), state.get("addresses")) == (b"new", b"7", None)
+    assert (state.get("members"), state.get("fence"), state.get("names")) == (b"new", b"7", None)
     assert state.next_boot() == 4
     state.close()
+
+
+def test_the_copy_has_each_table_and_any_new_document(state, path):
+    """A new table fails this test until the copy has its rows, or it is listed as one that holds no setting."""
+    without_settings = {"address_record", "resync"}
+
+    def content(state):
+        with state.file.reading() as connection:
+            tables = {name for (name,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")}
+            return {name: connection.execute(f"SELECT * FROM {name}").fetchall() for name in tables - without_settings}
+
+    state.next_boot()
+    state.put("a future setting", b"on")
+    state.issue_invitation(LINE, "vault", 60.0)
+    before = content(state)
+    assert all(before.values()), "put a row into each table"
+    state.close()
+    path.unlink()
+    with closing(NodeState(path)) as restored:
+        assert content(restored) == before
+
+
+def test_a_node_starts_although_its_copy_has_no_room_to_grow(state, path):
+    state.next_boot()
+    with patch.object(NodeState, "_replace_backup", side_effect=StoreFull("the disk is full")):
+        with pytest.raises(StoreFull):
+            state.put("records", bytes(100_000))
+        assert state.next_boot() == 2
 
 
 def test_invitations_survive_a_lost_state_and_expire_no_later(tmp_path):
