@@ -33,12 +33,14 @@ if TYPE_CHECKING:
     import aiohttp
 
 KINDS = ("webhook", "ntfy", "mail", "heartbeat")
-TIMEOUT_S = 15.0
+TIMEOUT_S = 45.0  # long, because a receiver that responds too late has the message, and gets it again
+CONNECT_TIMEOUT_S = 15.0  # another node may have a way to the receiver
 ADDRESS_CHARS_MAX = 2000
 TEXT_BYTES_MAX = 1500  # ntfy accepts 4096 bytes, Discord 2000 characters
 NTFY = "https://ntfy.sh/"
 SMTP = ("localhost", 25)  # the mail server of this machine
 
+_NO_SUCH_CHECK = b"OK (not found)"  # the response of healthchecks.io, with the status 200
 _MAILBOX = re.compile(r"[A-Za-z0-9_.+=-]+@[A-Za-z0-9.-]+")
 _TOPIC = re.compile(r"[-_A-Za-z0-9]{1,64}")  # `topicRegex` in ntfy's server/server.go
 # `DefaultDisallowedTopics` in ntfy's server/config.go
@@ -161,9 +163,15 @@ async def _request(
     address: str, request: Callable[[aiohttp.ClientSession], aiohttp.client._RequestContextManager]
 ) -> str:
     http = await asyncio.to_thread(importlib.import_module, "aiohttp")  # slow to import, and rarely needed
+    timeout = http.ClientTimeout(connect=CONNECT_TIMEOUT_S)
     try:
-        async with http.ClientSession(trust_env=True) as client, request(client) as answer:
-            return "" if answer.status < 300 else f"the server responded with HTTP status {answer.status}"
+        async with http.ClientSession(trust_env=True, timeout=timeout) as client, request(client) as answer:
+            if answer.status >= 300:
+                return f"the server responded with HTTP status {answer.status}"
+            is_heartbeat = answer.method == "GET"
+            if is_heartbeat and await answer.content.read(len(_NO_SUCH_CHECK)) == _NO_SUCH_CHECK:
+                return "the service has no check with this address: remove the receiver, and add the right address"
+            return ""
     except http.ClientConnectorError as error:
         return f"no connection: {error.os_error.strerror or type(error.os_error).__name__}"
     except (http.ClientError, ValueError, OSError) as error:  # their messages may contain the address

@@ -18,13 +18,14 @@ from dfs_core.model.ids import NodeId
 from dfs_core.problems.cluster_kinds import ALERT_UNDELIVERED
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.alerts.courier import Courier
-from dfs_core.server.alerts.delivery import TEXT_BYTES_MAX
+from dfs_core.server.alerts.delivery import TEXT_BYTES_MAX, TIMEOUT_S
 from dfs_core.server.alerts.older_nodes import HEAD_START_S, OlderNodes
 from dfs_core.server.alerts.receivers import HEARTBEAT, Receivers
 from dfs_core.server.alerts.records import OLDER_NODES, AlertRecords, Failure
 from dfs_core.server.problems.alert_conditions import condition_names, needs_majority
 
 RETRY_S, RETRY_S_MAX = 60.0, 600.0  # the pause after a failure doubles
+UNANSWERED_RETRY_S_MAX = 3600.0  # a receiver that has not responded in time may get the message with each attempt
 HEARTBEAT_S = 45.0  # by default, Uptime Kuma expects one every 60 s; healthchecks.io accepts five in a minute
 HEARTBEAT_FAILURES = 3  # in a row make a problem
 NO_MACHINE = "no machine on which it was added is reachable"
@@ -39,6 +40,7 @@ class _Attempts:
     next_at: float = -math.inf
     failures: int = 0  # in a row
     routes: set[NodeId] = field(default_factory=set)  # that the last attempt had
+    is_unanswered: bool = False  # the last attempt has run into the timeout
     owed_since: float = math.inf
 
 
@@ -133,8 +135,11 @@ class Outbox:
             routes = self._courier.routes(receiver)
             attempts.routes = set(routes)
             errors = []
+            attempts.is_unanswered = False
             for node in routes:
+                began_at = clock.now()
                 error = await self._deliver(node, receiver)
+                attempts.is_unanswered |= clock.now() - began_at >= TIMEOUT_S
                 if not error:
                     attempts.failures = 0
                     return
@@ -177,7 +182,8 @@ class Outbox:
     def _failed(self, receiver: Receiver, attempts: _Attempts, routes: list[NodeId], error: str) -> None:
         attempts.failures += 1
         if receiver.kind != HEARTBEAT:
-            pause_s = min(RETRY_S * 2 ** min(attempts.failures - 1, 10), RETRY_S_MAX)
+            longest_s = UNANSWERED_RETRY_S_MAX if attempts.is_unanswered else RETRY_S_MAX
+            pause_s = min(RETRY_S * 2 ** min(attempts.failures - 1, 10), longest_s)
             attempts.next_at = self._context.clock.now() + pause_s
         elif attempts.failures < HEARTBEAT_FAILURES:
             return

@@ -191,6 +191,24 @@ async def test_another_node_delivers_if_the_leader_cannot_and_only_deliveries_ar
     assert found.delivered_to == [[receiver.id]] and text.startswith(entry.text)
 
 
+async def test_a_receiver_that_never_responds_in_time_is_tried_less_and_less_often(own_world, internet, monkeypatch):
+    times = []
+
+    async def send(*_, **__):
+        times.append(asyncio.get_running_loop().time())
+        await asyncio.sleep(1.5)
+        return "no response"
+
+    monkeypatch.setattr(delivery, "send", send)
+    for name in ("TIMEOUT_S", "RETRY_S", "RETRY_S_MAX"):
+        monkeypatch.setattr(outbox, name, 1.0)
+    await own_world.client.change_setting("out_ms", 1000)
+    await own_world.client.add_alert("webhook", HOOK)
+    await own_world.run("workers", "pause", "audit")
+    await advance_until(lambda: len(times) == 5)
+    assert times[-1] - times[-2] >= 8
+
+
 async def test_the_start_and_what_was_told_outlast_the_leader_and_a_new_receiver_hears_it(own_world, internet, sent):
     second, third = node_in(own_world, "n2"), node_in(own_world, "n3")
     await own_world.client.change_setting("copies", 2)

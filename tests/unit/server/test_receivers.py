@@ -30,13 +30,15 @@ class Inbox:
         self.got: list[tuple[str, dict[str, str], str]] = []
         self.methods: dict[str, str] = {}  # by path
         self.status, self.url = 200, ""
+        self.body, self.delay_s = "OK", 0.0
 
     async def take(self, request: web.BaseRequest) -> web.Response:
         self.got.append((request.path, dict(request.headers), await request.text()))
         self.methods[request.path] = request.method
         if not self.status:
             await asyncio.Event().wait()
-        return web.Response(status=self.status)
+        await asyncio.sleep(self.delay_s)
+        return web.Response(status=self.status, text=self.body)
 
 
 @pytest.fixture
@@ -70,6 +72,8 @@ async def test_each_kind_of_receiver_gets_a_message_and_no_secret_is_shown(clien
     heartbeat = await client.add_alert("heartbeat", f"{inbox.url}/ping")
     assert [each.error for each in await client.try_alerts(heartbeat.id)] == [""]
     assert inbox.methods[f"/{SECRET}/ping"] == "GET", "Uptime Kuma 1 accepts no other"
+    inbox.status, inbox.body = 200, "OK (not found)"
+    assert "no check with this address" in (await client.try_alerts(heartbeat.id))[0].error
     assert SECRET not in str(await client.alerts()) + str([hook, topic, mail])
     seen = (tmp_path / "arguments").read_text()
     assert "sh" in seen and SECRET not in seen, "everybody on the machine can read them"
@@ -81,6 +85,12 @@ async def test_each_kind_of_receiver_gets_a_message_and_no_secret_is_shown(clien
     assert {each.kind for each in (await client.alerts()).receivers} == {"ntfy", "mail", "heartbeat"}
     with pytest.raises(NotFound):
         await client.try_alerts(hook.id)
+
+
+async def test_a_slow_receiver_counts_as_told(client, inbox):
+    await client.add_alert("webhook", inbox.url)
+    inbox.delay_s = 40.0
+    assert [each.error for each in await client.try_alerts()] == [""]
 
 
 @pytest.mark.real_time  # runs a command
