@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from dfs_core.model.quantities import exact_duration
-from dfs_core.problems.advice import ADD, INVITE, REPLACE, STAY_INTERMITTENT, invite_command, it
+from dfs_core.problems.advice import ADD, INVITE, REMOVE_REPLACED, REPLACE, STAY_INTERMITTENT, invite_command, it
 from dfs_core.problems.name_lists import some_names
 
 if TYPE_CHECKING:
     from dfs_core.model.member import Member
 
 
-def replace_absent(absent: Iterable[Member], add_command: str) -> str:
+def replace_absent(absent: Sequence[Member], add_command: str) -> str:
     """Return the advice for the case that the nodes in `absent` do not return. `add_command` adds a full node."""
     alike: dict[tuple[str, int], list[str]] = {}
     for member in absent:
@@ -24,6 +24,11 @@ def replace_absent(absent: Iterable[Member], add_command: str) -> str:
         steps.append(REPLACE(it=it(len(nodes)) if len(alike) == 1 else some_names(nodes), add=command))
         if away_ms:
             steps.append(STAY_INTERMITTENT(away=exact_duration(away_ms // 1000)))
+    # A dead node is a problem for as long as it is a member.
+    if len(absent) == 1:
+        steps.append(REMOVE_REPLACED(node=absent[0].node.short))
+    else:
+        steps.append(REMOVE_REPLACED(node="NAME", each=" for each old one"))
     return "; ".join(steps)
 
 

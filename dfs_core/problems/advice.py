@@ -54,6 +54,7 @@ MOUNT_NODE_DISK = Advice(
 START = Advice("start {it}, or check the network between the machines")
 START_OR_REMOVE = Advice("start {it}; if you cannot bring {it} back, use 'dfs-core remove'")
 REPLACE = Advice("if you cannot bring {it} back, add another node: '{add}'", add=INVITE)
+REMOVE_REPLACED = Advice("then run 'dfs-core remove {node}'{each}", each="")
 STAY_INTERMITTENT = Advice("give 'dfs-core join' the option --away {away}")
 AWAIT_LEADER = Advice("wait a moment, then try again: a leader is being elected, or the nodes are overloaded")
 # Do not reword: this is part of `errors.MAYBE_STALE`, which clients of other releases look for in errors.
@@ -193,6 +194,7 @@ TURN_ON_COMPRESSION = Advice("once all nodes run 0.10.0 or later, 'dfs-core sett
 TEST_ALERTS = Advice("'dfs-core alerts test {receiver}' tries it from each full node")
 UNMUTE = Advice("to end that, run 'dfs-core alerts unmute {kind}'")
 ADD_ALERTS = Advice("'dfs-core alerts add' sends alerts through ntfy, a webhook or mail")
+ADD_HEARTBEAT = Advice("'dfs-core alerts add heartbeat URL' lets a service such as healthchecks.io tell you")
 KEEP_SHEET = Advice("print the sheet ('dfs-core recovery show'), then run 'dfs-core recovery confirm'")
 
 # the steps after a theft or a recovery
@@ -248,7 +250,8 @@ FREE_DISK = Advice("delete other files on {disk}; the node then resumes by itsel
 USE_ANOTHER_NODE = Advice("use another full node, or delete files and run 'dfs-core free'")
 FIT_CAPACITY = Advice("correct the layout: 'dfs-core layout set {node} --capacity {mib}M'")
 SEE_HELD = Advice(
-    "add a vault ('dfs-core invite --role vault'), or wait for the deletion hold to end ('dfs-core held' shows when)"
+    "add a vault ('dfs-core invite --role vault'), so that the backup continues; this one has space again when its"
+    " deletion hold ends ('dfs-core held' shows when)"
 )
 CHECK_DELETION = Advice(
     "if you ordered that, do nothing: this ends within a day. Otherwise, 'dfs-core held' on the vault shows what it"

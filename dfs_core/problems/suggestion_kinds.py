@@ -53,6 +53,13 @@ NO_ALERTS = Kind(
     "alerts",
     "Nobody receives [alerts](../alerts.md).",
 )
+NO_HEARTBEAT = Kind(
+    "no_heartbeat",
+    SUGGESTION,
+    "alerts",
+    "Only one full node is always on, and it cannot report its own failure. Add a"
+    " [heartbeat](../alerts.md#a-cluster-that-is-off).",
+)
 NO_AUTOLOCK = Kind(
     "no_autolock",
     SUGGESTION,

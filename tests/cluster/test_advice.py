@@ -60,7 +60,7 @@ from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_tui.cluster import events
 from dfs_tui.cluster.empty_view_placeholders import lost
 from dfs_tui.widgets.cells import text_of
-from tests.cluster.problems.test_every_kind import ADVICE
+from tests.cluster.problems.test_every_kind import ROWS
 from tests.support.advice_patterns import pattern_of
 from tests.support.certificates import self_signed
 from tests.support.virtual_time import WITHIN_S, advance, advance_until, settle
@@ -70,7 +70,7 @@ from tests.world import CHUNK, World, back_up_running
 
 FILES = {f"file {number}": Random(number).randbytes(200_000) for number in range(3)}
 TABLE = {name: each for name, each in vars(advice).items() if isinstance(each, Advice)}
-_covered: set[Advice] = {step for steps in ADVICE.values() for step in steps}
+_covered: set[Advice] = {step for row in ROWS.values() for step in row.advice}
 _seen: set[Advice] = set()
 
 

@@ -20,16 +20,16 @@ from dfs_core.errors import DfsError
 from dfs_core.model import alerts as rules
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incidents import SAVE_AFTER_S, Incident, IncidentTimer, Observation
-from dfs_core.problems.advice import ADD_ALERTS, TEST_ALERTS
+from dfs_core.problems.advice import ADD_ALERTS, ADD_HEARTBEAT, TEST_ALERTS
 from dfs_core.problems.cluster_kinds import ALERT_UNDELIVERED
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.released_texts import decode_refusal
-from dfs_core.problems.suggestion_kinds import NO_ALERTS
+from dfs_core.problems.suggestion_kinds import NO_ALERTS, NO_HEARTBEAT
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.alerts.courier import Courier, Send, couriers
 from dfs_core.server.alerts.older_nodes import OlderNodes
 from dfs_core.server.alerts.outbox import NO_MACHINE, Outbox
-from dfs_core.server.alerts.receivers import MAIL, Receivers
+from dfs_core.server.alerts.receivers import HEARTBEAT, MAIL, Receivers
 from dfs_core.server.alerts.records import OLDER_NODES, AlertRecords
 from dfs_core.server.alerts.requests import AlertRequests
 from dfs_core.server.members.clock_comparison import wrong_clocks
@@ -97,6 +97,8 @@ class Alerts:
         receivers = self._receivers.by_id()
         if not self.has_receivers():
             yield NO_ALERTS("nobody is told when a machine fails", ADD_ALERTS())
+        elif self._has_one_sender() and all(each.kind != HEARTBEAT for each in receivers.values()):
+            yield NO_HEARTBEAT("nobody is told when the only always-on full node fails", ADD_HEARTBEAT())
         for receiver in receivers.values():
             error = self._outbox.error(receiver)
             if receiver.kind == MAIL and all(map(self._is_missing, self._receivers.machines(receiver))):
@@ -106,6 +108,10 @@ class Alerts:
                 advice = TEST_ALERTS(receiver=receiver.id)
                 details = f"{summary}: {error}"
                 yield ALERT_UNDELIVERED(summary, advice, details=details, subject=receiver.id, arguments=[receiver.id])
+
+    def _has_one_sender(self) -> bool:
+        members = self._context.members.layout.members
+        return sum(each.holds_secrets and not each.is_intermittent for each in members) == 1
 
     async def run(self) -> None:
         """Check for problems and send alerts until cancelled."""

@@ -151,6 +151,7 @@ def _problem(name: str, refusals: Refusals, lost: dict[str, int], room_steps: Se
         *room_steps,
         *restores,
         "save the refused files again, since a mounted drive may not have shown the error",
+        "this ends a day after the last refusal",
         details=details,
         subject="" if name == _CLUSTER else name,
     )

@@ -246,6 +246,8 @@ async def file_larger_than_its_quota(world, monkeypatch):
     with pytest.raises(QuotaExceeded):
         await world.client.store("phone/a", bytes(101))
     yield Caused(seen_on=other)
+    await succeed(world, "quota", "phone", "1M")
+    await world.client.store("phone/a", bytes(101))
     monkeypatch.setattr(refused_uploads, "SHOWN_S", 0.0)
 
 

@@ -18,6 +18,18 @@ async def join_voters(world, *roles):
     return nodes
 
 
+async def accept_invitation(world, output):
+    invitation = next(word for word in output.split() if word.startswith("dfs1-"))
+    folder = f"n{len(world.folders) + 1}"
+    await succeed(world, "join", invitation, "--capacity", "1G", "--listen", "127.0.0.1:0", folder=folder)
+    await world.start(folder)
+
+
+async def add_node(world, *options):
+    _, output = await world.run("invite", *options)
+    await accept_invitation(world, output)
+
+
 async def store_everywhere(world, key="file", chunks=3):
     """Store a file with a copy on each running node."""
     copies = len(world.nodes)

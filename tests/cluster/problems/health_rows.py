@@ -94,6 +94,8 @@ async def node_with_autolock_in_another_network(world, monkeypatch):
         await world.start("n2")
 
     other = await join_with_autolock(world)
+    await world.join("full")  # without a majority, the alert would be about that
+    await advance_until(lambda: len(world.node.voters) == 3)
     await switch_off(world, other)
     async with waiting_elsewhere(other) as waiting:
         yield Caused(about=other, after_remedy=continue_start)

@@ -27,6 +27,7 @@ from dfs_core.server.problems import gateway_watch
 from dfs_core.server.s3_process import GatewayProcess
 from dfs_core.util.child_python import python_command
 from tests.cluster.problems.cluster_setup import (
+    add_node,
     back_up,
     fill_disk,
     force_quorum,
@@ -261,6 +262,7 @@ async def vault_filled_with_a_purged_file(world, monkeypatch):
     await store_and_purge(world)
     await succeed(world, "layout", "set", vault.node_id, "--capacity", "2M")
     yield Caused(about=vault)
+    await add_node(world, "--role", "vault")
     await succeed(world, "held", "--release", "--deleted-after", "1h", node=vault)
 
 

@@ -21,6 +21,7 @@ from dfs_core.server.members.port_mapping import PortMapping
 from dfs_core.server.problems import suggestions
 from dfs_core.server.startup import open_data_dir
 from dfs_core.server.status import status_source
+from tests.cluster.problems.cluster_setup import accept_invitation
 from tests.cluster.problems.machine_setup import (
     Systemd,
     add_synced_folder,
@@ -36,13 +37,6 @@ from tests.cluster.problems.table import Caused, row
 from tests.support.programs import require
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance_until
-
-
-async def accept_invitation(world, output):
-    invitation = next(word for word in output.split() if word.startswith("dfs1-"))
-    folder = f"n{len(world.folders) + 1}"
-    await succeed(world, "join", invitation, "--capacity", "1G", "--listen", "127.0.0.1:0", folder=folder)
-    await world.start(folder)
 
 
 @row("shared_link_paused", advice.RESUME_LINK, advice.END_LINK)
@@ -91,6 +85,14 @@ async def no_receiver(world, monkeypatch):
     yield Caused(seen_on=await world.join("full"))
     with closed_port() as address:
         await succeed(world, "alerts", "add", "webhook", f"http://{address}/")
+
+
+@row("no_heartbeat", advice.ADD_HEARTBEAT)
+async def single_node_with_a_receiver(world, monkeypatch):
+    with closed_port() as address:
+        await succeed(world, "alerts", "add", "webhook", f"http://{address}/")
+        yield Caused()
+        await succeed(world, "alerts", "add", "heartbeat", f"http://{address}/")
 
 
 @row("no_autolock", advice.TURN_ON_AUTOLOCK)

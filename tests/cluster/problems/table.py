@@ -1,14 +1,20 @@
 """The table of `test_every_kind.py`: for each kind of problem, how to cause it and how to remove the cause."""
 
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from typing import NamedTuple
 
 from dfs_core.server import Node
 from tests.support.virtual_time import advance_until
 
-ROWS = {}
-MARKS = {}  # by kind: the marks of pytest for its row
-ADVICE = {}  # by kind: the pieces of advice that its row must see, which then need no test in `test_advice.py`
+
+class Row(NamedTuple):
+    kind: str
+    cause: object  # takes a `World` and `monkeypatch`, and returns a context manager
+    advice: tuple  # the pieces of advice that it must see, which then need no test in `test_advice.py`
+    marks: object  # of pytest
+
+
+ROWS = {}  # the first row of a kind by the name of the kind, and each later one by that and its own name
 
 
 class Caused(NamedTuple):
@@ -29,11 +35,27 @@ def row(kind, *advice, marks=()):
     """
 
     def register(cause):
-        assert kind not in ROWS
-        ROWS[kind] = asynccontextmanager(cause)
-        ADVICE[kind] = advice
-        MARKS[kind] = marks
+        name = f"{kind}-{cause.__name__}" if kind in ROWS else kind
+        assert name not in ROWS
+        ROWS[name] = Row(kind, asynccontextmanager(cause), advice, marks)
+        cause.row = ROWS[name]
         return cause
+
+    return register
+
+
+def row_after(first, *advice):
+    """Register another remedy for the problem of the row `first`: a coroutine function of a `World` and `Caused`."""
+
+    def register(remedy):
+        async def cause(world, monkeypatch):
+            async with aclosing(first(world, monkeypatch)) as steps:
+                caused = await anext(steps)
+                yield caused
+                await remedy(world, caused)
+
+        cause.__name__ = remedy.__name__
+        return row(first.row.kind, *advice, marks=first.row.marks)(cause)
 
     return register
 

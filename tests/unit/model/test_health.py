@@ -167,7 +167,7 @@ def test_the_advice_to_add_a_node_names_the_command_of_a_local_cluster():
     layout, totals = replace(LAYOUT, members=(member(0), member(1, "out"))), Totals(stored=True)
     for reachable in (NODES[:1], NODES[:2]):
         _, reasons = cluster_health(totals, layout, reachable, reachable, add_command="dfs-core local add")
-        assert reasons[-1].remedy.text.endswith("node: 'dfs-core local add'")
+        assert "node: 'dfs-core local add'" in reasons[-1].remedy.text
 
 
 def test_long_lists_of_names_are_shortened():
