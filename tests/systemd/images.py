@@ -1,4 +1,5 @@
-"""The downloads that test machines are made of: Debian's root file systems, systemd-nspawn and Python wheels.
+"""The downloads that test machines are made of: Debian's root file systems, systemd-nspawn, Python wheels, and
+the package of an older release.
 
 Each is fetched once and kept in the directory `DFS_SYSTEMD_CACHE`. An entry NAME is complete when NAME.done exists, and
 is never changed afterwards.
@@ -10,6 +11,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 import tomllib
 from collections.abc import Callable
 from pathlib import Path
@@ -19,6 +21,7 @@ from tests.released.program import RELEASES, ROOT
 CACHE = Path(os.environ.get("DFS_SYSTEMD_CACHE") or "/var/cache/dfs-systemd-tests").absolute()
 
 OLD = "0.8.0"  # the release that machines are upgraded from
+OLD_PACKAGE = "0.15.0"  # the same for machines with a shared address
 GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", ROOT)
 
 DEBIAN_12, DEBIAN_13 = "bookworm", "trixie"
@@ -93,6 +96,19 @@ def wheels(pyproject: str) -> Path:
     return cached(f"wheels-{_digest(needs)}", lambda directory: output_of(*download, "--dest", directory, *needs))
 
 
+def old_package() -> Path:
+    """Return a directory with the Debian package of the release `OLD_PACKAGE`, as its own tools build it."""
+
+    def build(directory: Path) -> None:
+        with tempfile.TemporaryDirectory(dir=CACHE) as source:
+            output_of(*GIT, "archive", "--output", f"{source}/source.tar", RELEASES[OLD_PACKAGE])
+            output_of("tar", "--extract", "--file", "source.tar", cwd=Path(source))
+            options = ("--formats", "deb", "--fast", "--output", directory)
+            output_of(sys.executable, "-m", "tools.packages", *options, cwd=Path(source))
+
+    return cached(f"package-{OLD_PACKAGE}", build)
+
+
 def _digest(packages: list[str]) -> str:
     return hashlib.sha256(" ".join(packages).encode()).hexdigest()[:12]
 
@@ -102,5 +118,6 @@ def fetch_all() -> None:
     for suite in PACKAGES:
         debian(suite)
     nspawn()
+    old_package()
     wheels(output_of(*GIT, "show", f"{RELEASES[OLD]}:pyproject.toml"))
     wheels((ROOT / "pyproject.toml").read_text(encoding="utf-8"))

@@ -1,13 +1,14 @@
 """Set up a shared address as "When a machine fails" says, with the real keepalived, and let its machine fail.
 
-The tests share the machines. `pytest -s` shows the pauses of the clients, which the tests do not judge: they depend on
-the load of the host.
+The tests share the machines. These begin with the package of 0.15.0, and the first test upgrades them. `pytest -s`
+shows the pauses of the clients, which the tests do not judge: they depend on the load of the host.
 """
 
 import asyncio
 import json
 import os
 import shlex
+import shutil
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -18,12 +19,13 @@ from tests.browser.chromium import chromium
 from tests.browser.file_page import FilePage
 
 from . import manual
-from .checks import install, invitations, newer_package
+from .checks import install, invitations
 from .device import AUTHORITY, Device
-from .images import DEBIAN_12, DEBIAN_13, output_of
+from .images import DEBIAN_12, DEBIAN_13, old_package, output_of
 from .machines import ADMIN, SHARE, Machine, Network, eventually, on_each
 
 ADDRESS = "10.43.0.100"
+CONFIGURATION = "/etc/dfs/keepalived.conf"
 OWN_CONFIGURATION = "/etc/keepalived/keepalived.conf"
 # The owner's own keepalived, on one machine. Its router id is that of the shared address.
 OWN_KEEPALIVED = """
@@ -49,6 +51,7 @@ class Home:
         suites = {"nas": DEBIAN_12, "desk": DEBIAN_13, "attic": DEBIAN_12}
         self.machines = [network.boot(name, suite) for name, suite in suites.items()]
         self.laptop = network.boot("laptop", DEBIAN_12)
+        self.outdated = list(self.machines)
 
     def holders(self) -> list[Machine]:
         show = f"ip -oneline address show to {ADDRESS}"
@@ -90,19 +93,29 @@ class Home:
         on_each(self.machines, lambda machine: machine.soon("dfs-core health"))
         eventually(check)
 
+    def rolling_upgrade(self) -> None:
+        """Upgrade the machines that are outdated, each if possible while it has the address."""
+        while self.outdated:
+            assert "outdated_authority" not in self.problems()
+            machine = holder if (holder := self.holder()) in self.outdated else self.outdated[0]
+            install(machine, manual.UPGRADE)
+            self.outdated.remove(machine)
+            self.wait_until_all_take_part()
+
 
 @pytest.fixture(scope="module")
 def installation(network: Network) -> Home:
     home = Home(network)
     nas, *others = home.machines
-    on_each(home.machines, install)
+    shutil.copytree(old_package(), network.share / "old")
+    on_each(home.machines, lambda machine: install(machine, directory=f"{SHARE}/old"))
     for machine, invitation in zip(others, invitations(nas.login(manual.FIRST_MACHINE)), strict=True):
         machine.login(manual.OTHER_MACHINE.replace(manual.INVITATION, invitation))
 
     def prepare(machine: Machine) -> None:
         settings = shlex.quote(manual.GATEWAY_SETTINGS)
         machine.run(f"printf %s {settings} >>/var/lib/dfs/node.toml")
-        machine.login(manual.PREPARE_MACHINE)
+        machine.login(f"{manual.PREPARE_MACHINE}\nsudo apt install curl")  # for the checks of 0.15.0
 
     on_each(home.machines, prepare)
     on_each(home.machines, lambda machine: machine.soon("dfs-core health"))
@@ -110,11 +123,13 @@ def installation(network: Network) -> Home:
     nas.login(here(manual.SET_ADDRESS))
     for machine in home.machines:
         machine.login(manual.TAKE_PART)
+    home.wait_until_all_take_part()
     return home
 
 
 @pytest.fixture
 def home(installation: Home) -> Home:
+    installation.rolling_upgrade()  # if the first test was not selected
     installation.wait_until_all_take_part()
     return installation
 
@@ -179,6 +194,17 @@ async def assert_clients_go_on(device: Device, page: FilePage, directory: Path, 
     assert device.machine.run(f"curl --silent --fail {shlex.quote(presigned)}") == "hello"
 
 
+async def test_clients_go_on_during_a_rolling_upgrade_which_renews_the_service(installation, device, page, tmp_path):
+    home, show = installation, f"ip -oneline address show to {ADDRESS}"
+    assert "dfs:shared" in home.holder().run(show)
+    await assert_clients_go_on(device, page, tmp_path, home.rolling_upgrade)
+    assert "dfs:shared" not in home.holder().run(show)
+    for machine in home.machines:
+        machine.run(f"! grep dfs:shared {CONFIGURATION}")
+        machine.login("sudo apt remove curl")  # the guide does not install it
+    assert "outdated_authority" in home.problems()
+
+
 def test_status_names_the_machine_that_has_the_address(home):
     for machine in home.machines:
         assert f"{ADDRESS} is on {home.holder()}; " in machine.login(manual.SHOW_HOLDER)
@@ -204,21 +230,6 @@ async def test_clients_go_on_while_the_service_is_stopped(home, device, page, tm
     await assert_clients_go_on(device, page, tmp_path, stop_service)
     assert home.holder() is not holder
     holder.run("systemctl start dfs")
-
-
-async def test_clients_go_on_during_a_rolling_upgrade(home, device, page, tmp_path, network):
-    (package,) = network.share.glob("*.deb")
-    newer_package(package, network.share / "newer")
-
-    def rolling_upgrade() -> None:
-        waiting = list(home.machines)
-        while waiting:
-            machine = holder if (holder := home.holder()) in waiting else waiting[0]
-            install(machine, manual.UPGRADE, f"{SHARE}/newer")
-            home.wait_until_all_take_part()
-            waiting.remove(machine)
-
-    await assert_clients_go_on(device, page, tmp_path, rolling_upgrade)
 
 
 def test_a_node_without_a_majority_yields_the_address_unless_no_other_does_better(home, device):
@@ -265,13 +276,40 @@ def test_an_address_that_a_stranger_has_is_refused_and_the_old_one_is_given_up(h
     nas.login(here(manual.SET_ADDRESS))
 
 
+def assert_uninstalled(machine: Machine) -> None:
+    machine.run(f"test ! -e {CONFIGURATION}; ! systemctl cat dfs-address 2>/dev/null")
+    assert not machine.run("find /etc/systemd -name 'dfs-address*'")
+
+
+def test_removing_the_package_stops_the_service_until_it_is_installed_again(home):
+    machine = home.holder()
+    machine.login(manual.REMOVE)
+    machine.run("! systemctl is-active dfs-address")
+    assert home.holder() is not machine
+    machine.reboot()
+    machine.run("systemctl is-system-running --wait || true; ! systemctl is-active dfs-address")
+    install(machine)
+    machine.run("systemctl is-enabled dfs-address")
+    home.wait_until_all_take_part()
+
+
+def test_purging_the_package_uninstalls_the_service(home):
+    machine = home.holder()
+    machine.login(manual.PURGE)
+    assert_uninstalled(machine)
+    machine.run("! systemctl is-active dfs-address")
+    assert home.holder() is not machine
+    install(machine)
+    machine.login(f"{manual.START_AFTER_PURGE}\n{manual.TAKE_PART}")
+
+
 def test_undoing_it_hands_the_address_over_and_leaves_the_owners_keepalived(home):
     nas = home.machines[0]
     for machine in home.machines:
         assert home.holder()
         machine.login(manual.LEAVE)
         assert machine not in home.holders()
-        machine.run("test ! -e /etc/dfs/keepalived.conf; ! systemctl cat dfs-address 2>/dev/null")
+        assert_uninstalled(machine)
     assert nas.run(f"cat {OWN_CONFIGURATION}") == OWN_KEEPALIVED.strip()
     assert nas.soon("ip -oneline address show to 10.43.0.200 | grep host0")
     on_each(home.machines, lambda machine: machine.login(manual.TAKE_PART))
