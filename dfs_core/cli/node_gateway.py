@@ -135,9 +135,9 @@ class _Service:
     def _on_ready(self, listener: Listener) -> None:
         self._listener = listener
         listener.on_change = lambda: self._on_ready(listener)
-        self._report("ready", url=listener.url, fingerprint=listener.fingerprint)
+        self._report("ready", url=listener.url, fingerprint=listener.fingerprint, own=listener.beside_shared)
 
-    def _report(self, event: str, **fields: str) -> None:
+    def _report(self, event: str, **fields: object) -> None:
         print_event(event, service=self._name, listen=self.settings.listen, **fields)
 
 
@@ -168,7 +168,7 @@ def listen_error_text(error: OSError, listen: str, option: str) -> str:
     return describe_listen_error(*read_address(listen), error, option)
 
 
-def print_event(event: str, **fields: str) -> None:
+def print_event(event: str, **fields: object) -> None:
     out(json.dumps({"event": event, **fields}))
     sys.stdout.flush()
 

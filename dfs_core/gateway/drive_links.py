@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import stat
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
 
 from dfs_core.client import (
     Client,
@@ -18,7 +20,7 @@ from dfs_core.client import (
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.client.folders.batch_listing_and_hashing import release_of
 from dfs_core.gateway.key_mapping import can_be_bucket
-from dfs_core.gateway.share_links import Reach, reach_of, running_peers, served_path, signing_key
+from dfs_core.gateway.share_links import Reach, reach_of, running_peers, served_path, signing_key, unheld_warning
 from dfs_core.model.shared_links import check_validity as check_validity
 
 _LINKS_RELEASE = (0, 13)
@@ -34,9 +36,26 @@ def address_of(drive: RunningDrive) -> str:
     return drive.public_url or drive.url
 
 
-def preference(drive: RunningDrive) -> tuple[Reach, bool, bool]:
+def avoiding(drive: RunningDrive, unheld: Sequence[str]) -> RunningDrive:
+    """Return `drive` at its machine's own address if there are `unheld_hosts`, and other people can reach that."""
+    if unheld and drive.own_url and reach_of(drive.own_url) is Reach.OTHERS:
+        return replace(drive, url=drive.own_url, fingerprint=drive.own_fingerprint)
+    return drive
+
+
+def address_note(url: str, drive: RunningDrive, unheld: Sequence[str]) -> str:
+    """Return what `unheld_hosts` mean for a link of `drive` that begins with `url`, or ""."""
+    if warning := unheld_warning(url, unheld):
+        return warning
+    if unheld and url == drive.own_url and not drive.public_url:
+        return "no machine has the shared address now, so this link has the address of one machine, and needs that one"
+    return ""
+
+
+def preference(drive: RunningDrive, unheld: Sequence[str] = ()) -> tuple[Reach, bool, bool, bool]:
     """Return the sort key that puts the most widely reachable drive first, and then one at the shared address."""
-    return reach_of(address_of(drive)), not drive.public_url, not drive.own_url
+    address = address_of(drive)
+    return reach_of(address), not drive.public_url, bool(unheld_warning(address, unheld)), not drive.own_url
 
 
 def fingerprint_at(drive: RunningDrive, url: str) -> str:
@@ -44,14 +63,14 @@ def fingerprint_at(drive: RunningDrive, url: str) -> str:
     return {drive.own_url: drive.own_fingerprint, drive.url: drive.fingerprint}.get(url, "")
 
 
-def choose_drive(peers: Iterable[PeerStatus], path: str) -> RunningDrive:
+def choose_drive(peers: Iterable[PeerStatus], path: str, unheld: Sequence[str] = ()) -> RunningDrive:
     """Return the running drive for a link to `path`. Raises InvalidInput if there is none."""
-    running = [(peer, drive) for peer in running_peers(peers) for drive in peer.drives]
+    running = [(peer, avoiding(drive, unheld)) for peer in running_peers(peers) for drive in peer.drives]
     if not running:
         raise InvalidInput(
             "no drive is running: start one with 'dfs-core serve drive', or give its URL with --endpoint"
         )
-    peer, drive = min(running, key=lambda each: preference(each[1]))
+    peer, drive = min(running, key=lambda each: preference(each[1], unheld))
     if why := why_too_old(peer.name, peer.version, path):
         raise InvalidInput(why)
     if reach_of(address_of(drive)) is Reach.UNKNOWN:

@@ -62,6 +62,11 @@ class Listener:
         tls = self._tls
         return self._at(tls.port.shared.host, tls) if tls is not None and tls.port.is_served else None
 
+    @property
+    def beside_shared(self) -> Address:
+        """The address on this machine if `url` is the shared one. Otherwise it is empty."""
+        return self.own if self.shared else Address("")
+
     def _at(self, host: str, tls: _Tls) -> Address:
         return Address(with_host(self.bound_url, host), tls.choice.fingerprint_for(host))
 

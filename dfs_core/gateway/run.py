@@ -15,7 +15,7 @@ from dfs_core.client import Client, RunningDrive
 from dfs_core.client.api.gateway_reports import GatewayReporter
 from dfs_core.gateway.certificates import CERTIFICATE_POLL_S, tls_context, watch_certificate
 from dfs_core.gateway.endpoint import AUTHORITY_PATH, Endpoint, read_address
-from dfs_core.gateway.listener import Address, Listener, listening, running
+from dfs_core.gateway.listener import Listener, listening, running
 from dfs_core.gateway.notifications import EventNotifier
 from dfs_core.gateway.plain_http import plain_url
 from dfs_core.gateway.server import S3Gateway, connection_to
@@ -114,7 +114,7 @@ async def serve_drive(
         ready(listener)
 
         async def announce(at: str, fingerprint: str) -> None:
-            own = listener.own if listener.shared else Address("")
+            own = listener.beside_shared
             await client.announce_drive(RunningDrive(at, fingerprint, by_node, url.removesuffix("/"), *own))
 
         await listener.stay_announced(announce)

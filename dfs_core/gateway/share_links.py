@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from enum import IntEnum
 from ipaddress import ip_address
 from urllib.parse import urlsplit
@@ -22,6 +22,8 @@ from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import release_of
 from dfs_core.gateway.key_mapping import SIGNER, TOP_LEVEL, can_be_bucket, dfs_key, object_key
 from dfs_core.gateway.signing import EXPIRES_MAX_S, presigned
+from dfs_core.problems.cluster_kinds import ADDRESS_UNHELD
+from dfs_core.util.host_names import is_loopback
 
 TOP_LEVEL_RELEASE = (0, 10)  # the first release whose gateways serve files that are in no folder
 _DEFAULT_PORT = {"http": ":80", "https": ":443"}
@@ -84,6 +86,21 @@ def gateways_for(peers: Iterable[PeerStatus], key: str, shared: SharedAddress = 
     able = (peer for peer in running_peers(peers) if "/" in key or release_of(peer.version) >= TOP_LEVEL_RELEASE)
     urls = (url for peer in able for url in peer.gateways)
     return sorted(urls, key=lambda url: (reach_of(url), not shared.is_in(url), not url.startswith("https:")))
+
+
+def unheld_hosts(status: NodeStatus) -> list[str]:
+    """Return the shared address and its name if no machine has them. The seconds of a move do not count."""
+    shared = status.shared_address
+    is_listed = any(each.kind == ADDRESS_UNHELD.name for each in status.problems or ())
+    is_set_up = any(peer.address_state for peer in status.peers) or is_loopback(shared.address)
+    return shared.hosts if is_listed or not is_set_up else []
+
+
+def unheld_warning(link: str, unheld: Sequence[str]) -> str:
+    """Return a warning if `link` leads to one of `unheld_hosts`, or else ""."""
+    if urlsplit(link).hostname not in unheld:
+        return ""
+    return "no machine has the shared address now, so this link does not work until one has it"
 
 
 def advice(link: str) -> str:

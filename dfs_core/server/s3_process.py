@@ -47,6 +47,7 @@ class GatewayProcess:
         self._supervisor: asyncio.Task[None] | None = None
         self._input: asyncio.StreamWriter | None = None
         self._ready: dict[str, tuple[str, str]] = {}  # the URL and fingerprint of each service that runs
+        self._own: dict[str, list[str]] = {}  # the same for the machine's own address, if that URL is the shared one
         self._starting: dict[str, asyncio.Future[str | None]] = {}
 
     @contextlib.asynccontextmanager
@@ -69,7 +70,8 @@ class GatewayProcess:
         """The drive, which is empty unless it runs."""
         if "drive" not in self._ready:
             return RunningDrive()
-        return RunningDrive(*self._ready["drive"], by_node=True, public_url=self.config.drive_url.removesuffix("/"))
+        url, fingerprint = self._ready["drive"]
+        return RunningDrive(url, fingerprint, True, self.config.drive_url.removesuffix("/"), *self._own["drive"])
 
     @property
     def s3(self) -> S3Setting:
@@ -195,10 +197,16 @@ class GatewayProcess:
         match report:
             case {"service": "s3" | "drive" as service, "listen": listen} if listen != getattr(self.config, service):
                 pass
-            case {"event": "ready", "service": str(service), "url": str(url), "fingerprint": str(fingerprint)}:
+            case {
+                "event": "ready",
+                "service": str(service),
+                "url": str(url),
+                "fingerprint": str(fingerprint),
+                "own": list(own),
+            }:
                 self._failures.pop(service, None)
                 self._update_alarm()
-                self._ready[service] = url, fingerprint
+                self._ready[service], self._own[service] = (url, fingerprint), own
                 self._resolve(service, None)
             case {"event": "failed", "service": str(service), "error": str(error)}:
                 self._note_failure(service, error)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import urlsplit
 
@@ -29,19 +29,22 @@ T = TypeVar("T")
 _SAVES_URL_RELEASE = (0, 14)
 
 
-def route_to_drive(view: ClusterView, audience: DriveAudience) -> DriveRoute:
+def route_to_drive(view: ClusterView, audience: DriveAudience, unheld: Sequence[str] = ()) -> DriveRoute:
     """Return the running drive that serves `audience`, or else the node that should start one.
 
-    A drive that other machines can reach is always used, because locks hold only within one drive.
+    A drive that other machines can reach is always used, because locks hold only within one drive. Its address
+    avoids the hosts `unheld`.
     """
-    from dfs_core.gateway.drive_links import address_of, preference  # imported here for a faster start
+    from dfs_core.gateway.drive_links import address_of, avoiding, preference  # imported here for a faster start
     from dfs_core.gateway.endpoint import DRIVE_PORT
     from dfs_core.gateway.share_links import Reach, reach_of
 
     versions = {peer.name: peer.version for peer in view.reference.peers} if view.reference else {}
-    running = [(row.name, row.drive, link_to_node(view, row.node)) for row in drives(view) if row.drive]
+    running = [
+        (row.name, avoiding(row.drive, unheld), link_to_node(view, row.node)) for row in drives(view) if row.drive
+    ]
     silent = {row.name for row in node_rows(view) if row.state not in RESPONDING}
-    running.sort(key=lambda each: (reach_of(address_of(each[1])), each[0] in silent, preference(each[1])))
+    running.sort(key=lambda each: (reach_of(address_of(each[1])), each[0] in silent, preference(each[1], unheld)))
     host = ALL_ADDRESSES if audience is DriveAudience.NETWORK else LOOPBACK
     for name, drive, link in running:
         version = versions.get(name, "")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
-from dfs_core.client import SharedAddress
+from dfs_core.client import RunningDrive, SharedAddress
 from dfs_tui.gateways.state import ALL_ADDRESSES, DriveRoute, Gateway, Route
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Tone, cell
@@ -45,7 +45,16 @@ def terms(route: Route, expires_s: float, width: int) -> list[Cell]:
         works = f"{until}, but the link ends permanently when this dashboard quits or switches to another cluster"
     else:
         works = f"{until}, whenever the gateway at {route.endpoint} runs; it is not listed, and cannot be ended alone"
-    return _reach(route, width) + _labelled("works", works, "", width)
+    return _reach(route, width) + _labelled("works", works, "", width) + _address_note(route, width)
+
+
+def _address_note(route: Route, width: int) -> list[Cell]:
+    from dfs_core.gateway.drive_links import address_note  # imported here: few sessions share files
+
+    url = link_address(route.drive) if route.drive else route.endpoint
+    running = route.drive.running if route.drive else None
+    note = address_note(url, running or RunningDrive(), route.unheld) if url else ""
+    return _labelled("note", note, "warn", width) if note else []
 
 
 def _reach(route: Route, width: int) -> list[Cell]:

@@ -72,10 +72,10 @@ async def make_link(bridge: Bridge, own: OwnGateways, key: str, route: Route, fo
 
     options = ["--for", f"{for_s:.0f}s"]
     if route.drive:
-        drive = await _ready_drive(bridge, key, route.drive)
+        drive = await _ready_drive(bridge, key, route.drive, route.unheld)
         if isinstance(drive, str):
             return drive
-        route = Route(endpoint=link_address(drive), drive=drive)
+        route = replace(route, endpoint=link_address(drive), drive=drive)
         options.append("--drive")
     if route.endpoint:
         options += ["--endpoint", route.endpoint]
@@ -97,9 +97,9 @@ async def make_link(bridge: Bridge, own: OwnGateways, key: str, route: Route, fo
     return failure
 
 
-async def _ready_drive(bridge: Bridge, key: str, route: DriveRoute) -> DriveRoute | str:
+async def _ready_drive(bridge: Bridge, key: str, route: DriveRoute, unheld: tuple[str, ...]) -> DriveRoute | str:
     """Start and configure the drive as far as needed, but only if `key` can be shared. Returns a message on failure."""
-    from dfs_core.gateway.drive_links import shareable_path
+    from dfs_core.gateway.drive_links import avoiding, shareable_path
     from dfs_core.gateway.share_links import Reach, reach_of
 
     try:
@@ -111,7 +111,7 @@ async def _ready_drive(bridge: Bridge, key: str, route: DriveRoute) -> DriveRout
         drive = await set_drive_url(bridge, route.link, route.address)
     if isinstance(drive, str):
         return drive
-    ready = replace(route, running=drive)
+    ready = replace(route, running=avoiding(drive, unheld))
     if not route.running and not route.address:  # a stopped drive does not report its public address
         ready = replace(ready, address=drive.public_url)
     if reach_of(link_address(ready)) is Reach.UNKNOWN:
@@ -121,17 +121,19 @@ async def _ready_drive(bridge: Bridge, key: str, route: DriveRoute) -> DriveRout
 
 def _route(bridge: Bridge, key: str, audience: Audience, endpoint: str, *, is_remote: bool) -> Route:
     from dfs_core.gateway.drive_links import why_too_old
+    from dfs_core.gateway.share_links import unheld_hosts
 
+    unheld = tuple(unheld_hosts(bridge.view.reference)) if bridge.view.reference else ()
     if audience in (Audience.PRESIGNED, Audience.TEMPORARY) and is_remote:
         return Route(problem="Only a dashboard on a full node's machine can sign such a URL. Choose a link above.")
     if audience is Audience.PRESIGNED:
-        return _route_through(endpoint)
+        return replace(_route_through(endpoint), unheld=unheld)
     if audience is Audience.TEMPORARY:
         hosts = [each for each in machine_addresses(socket.AF_INET) if each != shared_address(bridge.view).address]
         return Route(host=hosts[0]) if hosts else Route(problem="This machine is not connected to a network.")
-    drive = route_to_drive(bridge.view, DriveAudience[audience.name])
+    drive = route_to_drive(bridge.view, DriveAudience[audience.name], unheld)
     too_old = why_too_old(drive.name, drive.version, key) if drive.version else ""
-    return Route(drive=drive, problem=drive.problem or too_old)
+    return Route(drive=drive, problem=drive.problem or too_old, unheld=unheld)
 
 
 def _route_through(endpoint: str) -> Route:

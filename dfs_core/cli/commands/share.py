@@ -51,15 +51,17 @@ def share(key: str, for_s: float, endpoint: str, drive: bool, where: NodeSelecto
 
 
 async def _presigned_url(client: Client, key: str, for_s: float, endpoint: str) -> tuple[str, list[str]]:
-    from dfs_core.gateway.share_links import advice, link_to
+    from dfs_core.gateway.share_links import advice, link_to, unheld_hosts, unheld_warning
 
     url = await link_to(client, key, for_s, endpoint)
-    return url, [f"until it expires, this URL also serves any file that is later stored as {key!r}", advice(url)]
+    later_files = f"until it expires, this URL also serves any file that is later stored as {key!r}"
+    return url, [later_files, advice(url), unheld_warning(url, unheld_hosts(await client.status()))]
 
 
 async def _drive_link(client: Client, key: str, for_s: float, endpoint: str) -> tuple[str, list[str]]:
     from dfs_core.client import RunningDrive
     from dfs_core.gateway.drive_links import (
+        address_note,
         address_of,
         choose_drive,
         drive_link,
@@ -67,13 +69,16 @@ async def _drive_link(client: Client, key: str, for_s: float, endpoint: str) -> 
         link_warnings,
         shareable_path,
     )
-    from dfs_core.gateway.share_links import Reach, reach_of
+    from dfs_core.gateway.share_links import Reach, reach_of, unheld_hosts
     from dfs_core.model.shared_links import check_drive_url
 
     path = await shareable_path(client, key)
-    drive = RunningDrive(check_drive_url(endpoint)) if endpoint else choose_drive(await client.peers(), path)
+    status = await client.status()
+    unheld = unheld_hosts(status)
+    drive = RunningDrive(check_drive_url(endpoint)) if endpoint else choose_drive(status.peers, path, unheld)
     address = address_of(drive)
     notes = link_warnings(path, has_own_authority=bool(fingerprint_at(drive, address)))
+    notes.append(address_note(address, drive, unheld))
     if reach_of(address) is Reach.THIS_MACHINE:
         notes.append("this link works only on the drive's machine; for others, see 'dfs-core serve drive --help'")
     return await drive_link(client, path, for_s, address), notes

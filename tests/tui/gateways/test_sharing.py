@@ -12,6 +12,7 @@ from yarl import URL
 
 from dfs_core.client import RunningDrive
 from dfs_core.gateway.drive.login_token import LINK, is_valid
+from dfs_core.gateway.listener import running
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.source_settings import POLICY
 from dfs_tui.app.terminal_commands import TerminalCommands
@@ -22,7 +23,7 @@ from dfs_tui.gateways.render import terms
 from dfs_tui.gateways.state import LOOPBACK, Gateway, Route
 from dfs_tui.local_pane.tasks import FolderPair, SyncRequest, synchronise
 from dfs_tui.widgets.cells import text_of
-from tests.support.shared_address import ADDRESS, give_address
+from tests.support.shared_address import ADDRESS, OWN_URL, SHARED_URL, give_address
 from tests.support.virtual_time import advance
 from tests.tui.app_driver import dashboard
 from tests.tui.qr_scanner import scanned
@@ -374,6 +375,23 @@ async def test_sharing_names_the_holder_and_hands_the_terminal_over_for_keepaliv
             await drive.press("tab", "y")
     install = f"sudo dfs-core shared-address install --data-dir {own_world.node.data_dir}"
     assert commands == [install, "sudo dfs-core shared-address uninstall"]
+
+
+@pytest.mark.slow
+async def test_a_link_has_the_drives_own_address_while_no_machine_has_the_shared_one(own_world):
+    await own_world.client.store("letter", b"hello")
+    await own_world.client.set_shared_address(ADDRESS)
+    announcement = own_world.client.announce_drive(RunningDrive(SHARED_URL, own_url=OWN_URL))
+    async with running(announcement), on(own_world, (80, 24)) as (drive, _):
+        await drive.press("7")
+        await drive.sees(SHARED_URL)
+        await drive.press("4")
+        await drive.sees("letter")
+        await drive.press("L")
+        await drive.sees("no machine has the shared address now")
+        await drive.press("enter")
+        await drive.sees("The link was copied")
+        assert drive.app.clipboard.startswith(OWN_URL) and "no machine has the shared address now" in drive.text
 
 
 async def test_the_form_does_not_propose_a_key_to_all_files(own_world):
