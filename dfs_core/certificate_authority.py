@@ -42,6 +42,8 @@ RENEWAL_MARGIN = timedelta(days=60)
 _BACKDATING = timedelta(days=1)  # for devices whose clock is behind
 
 _ROOT, _SIGNER, _HOSTS, _SERVER = "authority.crt", "signer.pem", "hosts", "server.pem"
+# It has no common name: in a certificate without a host name, GnuTLS would check that against the name constraints.
+SERVER_SUBJECT = x509.Name([x509.NameAttribute(x509.NameOID.ORGANIZATION_NAME, "dfs gateway")])
 _SIGNS_CERTIFICATES = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
 _SIGNS_HANDSHAKES = x509.KeyUsage(True, False, False, False, False, False, False, False, False)
 
@@ -111,7 +113,7 @@ class Authority:
 
     def _certify(self, key: ec.EllipticCurvePrivateKey, hosts: Sequence[str], now: datetime) -> x509.Certificate:
         names = [x509.IPAddress(ip_address(host)) if is_address(host) else x509.DNSName(host) for host in hosts]
-        builder = _builder(_named("dfs gateway"), key, self.signer.subject, self.signer_key, now, SERVER_LIFETIME)
+        builder = _builder(SERVER_SUBJECT, key, self.signer.subject, self.signer_key, now, SERVER_LIFETIME)
         builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         builder = builder.add_extension(_SIGNS_HANDSHAKES, critical=True)
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
@@ -121,6 +123,13 @@ class Authority:
 def fingerprint_of(pem: bytes) -> str:
     """Return the SHA-256 of a certificate, spelled as OpenSSL and Android show it."""
     return x509.load_pem_x509_certificate(pem).fingerprint(SHA256()).hex(":").upper()
+
+
+def is_refused_by_gnutls(pem: bytes) -> bool:
+    """Return whether a server certificate has a common name but no host name, as 0.15.0 issued it for an address."""
+    certificate = x509.load_pem_x509_certificate(pem)
+    hosts = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    return certificate.subject != SERVER_SUBJECT and not hosts.get_values_for_type(x509.DNSName)
 
 
 def is_among(host: str, hosts: Sequence[str]) -> bool:

@@ -8,19 +8,31 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Sequence
+from contextlib import suppress
 
 from dfs_core.certificate_authority import fingerprint_of
-from dfs_core.gateway.certificates import GeneratedCertificates, OwnCertificate
+from dfs_core.gateway.certificates import GeneratedCertificates, OwnCertificate, ServedCertificates
 from dfs_core.gateway.shared_address import SharedCertificate, SharedPort
 from dfs_core.util.host_names import is_address
 
 
-class CertificateChoice:
-    """The certificates of one port. `names` are the hosts that the owner has listed for it."""
+class CertificateChoice(ServedCertificates):
+    """All certificates of one port. `names` are the hosts that the owner has listed for it."""
 
     def __init__(self, own: GeneratedCertificates | OwnCertificate, port: SharedPort, names: Sequence[str]) -> None:
-        self._own, self._port = own, port
+        super().__init__(own.reporter, own.wall)
+        self._own, self._port, self.poll_s = own, port, own.poll_s
         self._listed_addresses = [each for each in names if is_address(each)]
+
+    async def select(self) -> None:
+        await self._own.select()
+        self.validities = list(self._own.validities)
+        for host in self._port.certificates:
+            is_former_address = is_address(host) and host != self._port.shared.address  # no device arrives there
+            if not is_former_address and (shared := self._shared_for(host)):
+                with suppress(OSError):  # the previous one stays for now, and is reported if it expires
+                    shared.select(self._now())
+                self.validities += shared.validities
 
     def context_at(self, address: str) -> ssl.SSLContext:
         """Return the context for a connection to the local `address`. It changes if the client names a host."""

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from cryptography import x509
 
 from dfs_core.certificate_authority import RENEWAL_MARGIN, Authority
-from dfs_core.problems.advice import RENEW_CERTIFICATE
+from dfs_core.problems.advice import RENEW_CERTIFICATE, REPLACE_AUTHORITY
 from dfs_core.problems.node_kinds import GATEWAY_CERTIFICATE
 from dfs_core.problems.problem import ERROR, WARNING, Problem
 
@@ -46,6 +46,12 @@ def generated_validities(authority: Authority) -> list[Validity]:
     ]
 
 
+def shared_validities(server: x509.Certificate, signer: x509.Certificate) -> list[Validity]:
+    """Return how long a certificate of the shared address is valid. The last one ends with its authority."""
+    end = min(server.not_valid_after_utc, signer.not_valid_after_utc)
+    return [Validity("its certificate for the shared address", server.not_valid_before_utc, end, REPLACE_AUTHORITY())]
+
+
 def validities_in(file: Path) -> list[Validity]:
     """Return the validity of the owner's certificate, and of its chain. Does blocking I/O.
 
@@ -75,7 +81,7 @@ def expiry_problems(validities: Iterable[Validity], now: datetime) -> list[Probl
         if now >= each.end:
             return [_problem(each, f"expired on {_date(each.end)}, so clients refuse it", ERROR)]
         if now < each.start:
-            early = each._replace(remedy="check the clock of that machine")
+            early = each._replace(remedy=f"check the clock of that machine; if it is right, {each.remedy}")
             return [_problem(early, f"is not valid before {_date(each.start)}", ERROR)]
     for each in by_end:
         if each.end - now <= each.notice:

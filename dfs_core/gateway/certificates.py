@@ -12,6 +12,7 @@ import logging
 import socket
 import ssl
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -70,24 +71,55 @@ def _renewal_task(reporter: GatewayReporter) -> GatewayTask:
     return task
 
 
-class OwnCertificate:
+class ServedCertificates(ABC):
+    """Certificates that a port presents, and the one loop that keeps them current and reports their dates."""
+
+    poll_s: float
+
+    def __init__(self, reporter: GatewayReporter, wall: Callable[[], float]) -> None:
+        self.reporter, self.wall = reporter, wall
+        self.validities: list[Validity] = []  # of the certificates in use
+
+    @abstractmethod
+    async def select(self) -> None:
+        """Use the certificates that are due for new connections, and update `validities`."""
+
+    async def check(self) -> None:
+        """Select the certificates, and report if clients refuse one of them, or soon will."""
+        await self.select()
+        self.reporter.set_problems(expiry_problems(self.validities, self._now()))
+
+    async def keep_current(self, changed: Callable[[], None] = lambda: None) -> NoReturn:
+        """Repeat `check` until cancelled. `changed` is called after each."""
+        while True:
+            await asyncio.sleep(self.poll_s)
+            await self.check()
+            changed()
+
+    def _now(self) -> datetime:
+        return datetime.fromtimestamp(self.wall(), UTC)
+
+
+class OwnCertificate(ServedCertificates):
     """The owner's certificate, which `context` presents to new connections."""
 
+    poll_s = FILE_POLL_S
+
     def __init__(self, context: ssl.SSLContext, certificate: Path, key: Path | None, reporter: GatewayReporter) -> None:
-        self._context, self._certificate, self._key, self._reporter = context, certificate, key, reporter
+        super().__init__(reporter, time.time)
+        self._context, self._certificate, self._key = context, certificate, key
         self._task = _renewal_task(reporter)
         self._loaded: list[tuple[int, int, int]] = []  # the stamps of the files
-        self._validities: list[Validity] = []
         self._hosts: list[str] = []
 
     def context_at(self, _: str) -> ssl.SSLContext:
         return self._context
 
     def covers(self, host: str) -> bool:
-        """Return whether the certificate that `check` has loaded is valid for `host`."""
+        """Return whether the certificate that `select` has loaded is valid for `host`."""
         return is_among(host, self._hosts)
 
-    async def check(self) -> None:
+    async def select(self) -> None:
         """Load the files if they have changed. If they are unusable, the previous certificate stays in use."""
         certificate, key = self._certificate, self._key
         try:
@@ -99,21 +131,13 @@ class OwnCertificate:
                 self._context.load_cert_chain(certificate, key)
                 if self._loaded:
                     log.info("%s was renewed and is used from now on", certificate)
-                self._loaded, self._validities = stamps, validities
+                self._loaded, self.validities = stamps, validities
                 self._hosts = [each.lower() for each in hosts]
         except (ConfigError, OSError) as error:
             if self._task.failed(error):
                 log.warning("could not load the new certificate, so the previous one stays in use: %s", error)
         else:
             self._task.succeeded()
-        self._reporter.set_problems(expiry_problems(self._validities, datetime.fromtimestamp(time.time(), UTC)))
-
-    async def keep_current(self, changed: Callable[[], None] = lambda: None) -> NoReturn:
-        """Poll the files until cancelled. `changed` is called after each check."""
-        while True:
-            await asyncio.sleep(FILE_POLL_S)
-            await self.check()
-            changed()
 
 
 async def watch_certificate(context: ssl.SSLContext, certificate: Path, key: Path | None) -> NoReturn:
@@ -128,13 +152,15 @@ def _stamps(*files: Path) -> list[tuple[int, int, int]]:
     return [(found.st_ino, found.st_size, found.st_ctime_ns) for found in map(Path.stat, files)]
 
 
-class GeneratedCertificates:
+class GeneratedCertificates(ServedCertificates):
     """The generated certificates of one port, which are kept in `directory`.
 
     `host` is the name or address that clients should use. `domains` are the S3 gateway's domains for buckets. The
     constructor does blocking I/O, and raises ConfigError if `directory` is unusable. `reporter` must not run yet.
     `shared()` returns the cluster's shared address, which is not one of this machine's.
     """
+
+    poll_s = ADDRESS_POLL_S
 
     def __init__(
         self,
@@ -145,16 +171,15 @@ class GeneratedCertificates:
         reporter: GatewayReporter | None = None,
         shared: Callable[[], str] = str,
     ) -> None:
+        super().__init__(reporter or GatewayReporter(), wall)
         self._shared = shared
-        self._directory, self._endpoint, self._domains, self._wall = directory, endpoint, domains, wall
+        self._directory, self._endpoint, self._domains = directory, endpoint, domains
         self._by_host: dict[str, tuple[Authority, ssl.SSLContext]] = {}
         self._addresses: list[str] = []
-        self._validities: list[Validity] = []
         self._faults: list[str] = []  # of the last refresh
-        self._reporter = reporter or GatewayReporter()
-        self._task = _renewal_task(self._reporter)
+        self._task = _renewal_task(self.reporter)
         self._refresh()
-        self._report()
+        self._record_faults()
 
     @cached_property
     def context(self) -> ssl.SSLContext:
@@ -175,30 +200,21 @@ class GeneratedCertificates:
         """Return the authority that vouches for the gateway to a client that connects to `host`."""
         return self._serving(host)[0]
 
-    async def keep_current(self, changed: Callable[[], None]) -> NoReturn:
-        """Renew the certificates and follow the machine's addresses until cancelled. `changed` is called afterwards."""
-        checked_at = self._wall()
-        while True:
-            await asyncio.sleep(ADDRESS_POLL_S)
-            is_due = abs(self._wall() - checked_at) >= CERTIFICATE_POLL_S  # also after a sleep, or a corrected clock
-            if is_due or self._faults or await asyncio.to_thread(self._detect_addresses) != self._addresses:
-                checked_at = self._wall()
-                try:
-                    await asyncio.to_thread(self._refresh)
-                except ConfigError as error:
-                    self._faults.append(f"the previous certificate stays in use: {error}")
-                self._report()
-                changed()
+    async def select(self) -> None:
+        """Renew the certificates, and follow the machine's addresses."""
+        is_due = abs(self.wall() - self._refreshed_at) >= CERTIFICATE_POLL_S  # also if the clock was corrected
+        if is_due or self._faults or await asyncio.to_thread(self._detect_addresses) != self._addresses:
+            try:
+                await asyncio.to_thread(self._refresh)
+            except ConfigError as error:
+                self._faults.append(f"the previous certificate stays in use: {error}")
+            self._record_faults()
 
-    def _report(self) -> None:
-        self._reporter.set_problems(expiry_problems(self._validities, self._now()))
+    def _record_faults(self) -> None:
         if not self._faults:
             self._task.succeeded()
         elif self._task.failed(error := ConfigError("; ".join(dict.fromkeys(self._faults)))):
             log.warning("%s", error)
-
-    def _now(self) -> datetime:
-        return datetime.fromtimestamp(self._wall(), UTC)
 
     def _choose_context(self, connection: ssl.SSLObject, name: str | None, _: ssl.SSLContext) -> None:
         if name is not None:  # a client that connects to an address sends none
@@ -229,7 +245,7 @@ class GeneratedCertificates:
         """Create the authority and the certificates that are missing or due, and use them for new connections."""
         addresses, fixed, now = self._detect_addresses(), self._fixed_hosts(), self._now()
         hosts = fixed if self._endpoint.names else [*addresses, *fixed]
-        self._faults = []
+        self._faults, self._refreshed_at = [], now.timestamp()
         try:
             for _ in range(_ATTEMPTS):  # the other port may create an authority at the same moment
                 authorities = authorities_in(self._directory, now, self._faults.append)
@@ -252,7 +268,7 @@ class GeneratedCertificates:
                 " the key: let the node run the gateway, with the setting 'drive' or 's3' in node.toml"
             ) from None
         self._by_host = {host: (each, contexts[each.directory]) for host, each in used.items()}
-        self._addresses, self._validities = addresses, validities
+        self._addresses, self.validities = addresses, validities
         if not self._endpoint.names:  # the address that was shown before stays, also if a VPN takes the default route
             hosts = [each.hosts[0] for each in authorities if each.hosts[0] in addresses] + hosts
         self.host = next(host for host in hosts if not host.startswith("*"))

@@ -110,13 +110,14 @@ async def _load_tls(
     if endpoint.certificate is not None:
         context = await asyncio.to_thread(tls_context, endpoint.certificate, endpoint.key)
         own = OwnCertificate(context, endpoint.certificate, endpoint.key, reporter)
-        await own.check()  # the first report replaces the problems from before a restart
     else:
         directory = await asyncio.to_thread(certificates_directory, Path((await client.status()).data_dir))
         own = await asyncio.to_thread(
             GeneratedCertificates, directory, endpoint, domains, reporter=reporter, shared=lambda: port.shared.address
         )
-    return _Tls(own, port, CertificateChoice(own, port, endpoint.names))
+    choice = CertificateChoice(own, port, endpoint.names)
+    await choice.check()  # the first report replaces the problems from before a restart
+    return _Tls(own, port, choice)
 
 
 @contextlib.asynccontextmanager
@@ -167,7 +168,7 @@ async def listening(
         listener = Listener(url, await asyncio.to_thread(url_for_clients, url, endpoint.certificate), tls)
         if tls:
             await tls.port.start((host, port), lambda second: listen(sock=second))
-        upkeep = [each.keep_current(listener.refreshed.set) for each in (tls.own, tls.port)] if tls else []
+        upkeep = [each.keep_current(listener.refreshed.set) for each in (tls.choice, tls.port)] if tls else []
         async with running(reporter.run(client, url.partition("//")[2]), *upkeep):
             yield listener
     finally:

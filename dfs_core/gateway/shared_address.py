@@ -6,10 +6,10 @@ import asyncio
 import logging
 import secrets
 import socket
-import ssl
 import time
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, NoReturn
+from datetime import UTC, datetime
+from typing import NoReturn
 
 from aiohttp import web
 from cryptography import x509
@@ -18,6 +18,7 @@ from dfs_core.certificate_authority import RENEWAL_MARGIN
 from dfs_core.client import Client, DfsError, SharedAddress
 from dfs_core.client.api.gateway_reports import GatewayReporter, GatewayTask
 from dfs_core.client.api.shared_certificates import HostCertificates, shared_certificates
+from dfs_core.gateway.certificate_expiry import shared_validities
 from dfs_core.gateway.certificates import CERTIFICATE_POLL_S, server_context
 from dfs_core.gateway.floating_socket import floating_socket
 from dfs_core.gateway.idle_connections import Handler
@@ -30,11 +31,25 @@ HOLDER_HEADER = "x-dfs-holder"
 log = logging.getLogger("dfs.s3")
 
 
-class SharedCertificate(NamedTuple):
-    """The context for a host of the shared address, and the certificate of its authority in PEM format."""
+class SharedCertificate:
+    """The certificates from one of the cluster's authorities. `context` presents one, and `root` is in PEM format."""
 
-    context: ssl.SSLContext
-    root: bytes
+    def __init__(self, issued: HostCertificates) -> None:
+        self._issued, self.root = issued, issued.root.encode()
+        self._series = [x509.load_pem_x509_certificate(pem.encode()) for pem in issued.series]
+        self._selected = -1
+        self.select(datetime.fromtimestamp(time.time(), UTC))
+
+    def select(self, now: datetime) -> None:
+        """Use the certificate that is due. The switch is in the middle of the overlap, since clocks may be wrong."""
+        begun = [each for each in self._series[1:] if each.not_valid_before_utc <= now - RENEWAL_MARGIN / 2]
+        due, issued = len(begun), self._issued
+        if due != self._selected:
+            context = server_context()
+            load_key(context, issued.key.encode(), (issued.series[due] + issued.signer).encode())
+            self.context, self._selected = context, due
+            signer = x509.load_pem_x509_certificate(issued.signer.encode())
+            self.validities = shared_validities(self._series[due], signer)
 
 
 class SharedPort:
@@ -80,7 +95,7 @@ class SharedPort:
             return False
         if found is None:
             return False
-        current = [await asyncio.to_thread(_current_certificate, each) for each in found.certificates]
+        current = [await asyncio.to_thread(SharedCertificate, each) for each in found.certificates]
         pairs = zip(found.certificates, current, strict=True)
         self.certificates = {host: certificate for issued, certificate in pairs for host in issued.hosts}
         self.shared, self._checksum = found.shared, found.checksum
@@ -131,16 +146,3 @@ class SharedPort:
     def _failed(self, error: Exception) -> None:
         if self._task.failed(error):
             log.warning("could not follow the cluster's shared address: %s", error)
-
-
-def _current_certificate(issued: HostCertificates) -> SharedCertificate:
-    """Return the certificate that is due. The switch is in the middle of the overlap, since clocks may be wrong."""
-    due_s = time.time() - RENEWAL_MARGIN.total_seconds() / 2
-    begun = [pem for pem in issued.series if _start_s(pem) <= due_s] or issued.series[:1]
-    context = server_context()
-    load_key(context, issued.key.encode(), (begun[-1] + issued.signer).encode())
-    return SharedCertificate(context, issued.root.encode())
-
-
-def _start_s(pem: str) -> float:
-    return x509.load_pem_x509_certificate(pem.encode()).not_valid_before_utc.timestamp()

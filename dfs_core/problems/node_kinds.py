@@ -108,7 +108,7 @@ GATEWAY_CERTIFICATE = Kind(
     "gateways",
     "The certificate of a drive or an S3 gateway, or one of its chain, has expired or is not valid yet."
     " [Renew it](../certificates.md#renewing-it). This is a warning in its last 14 days, or later for a short-lived"
-    " one from an authority.",
+    " one from an authority. For that of the shared address, run `dfs-core shared-address replace-authority`.",
     alert=Delay.USUAL,
 )
 WORKER_PAUSED = Kind(

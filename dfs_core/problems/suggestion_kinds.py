@@ -95,6 +95,15 @@ LONE_GATEWAY = Kind(
     "The cluster outlasts any one machine, but the address of its drive or S3 gateway does not. Set up a [shared"
     " address](../failover.md), or dismiss this if you have a load balancer.",
 )
+OUTDATED_AUTHORITY = Kind(
+    "outdated_authority",
+    SUGGESTION,
+    "shared address",
+    "Programs that use GnuTLS, such as wget, git, ffmpeg and GNOME's Files, reject the certificates that 0.15.0 has"
+    " issued for the shared address. Replace the authority, and [install the new one](../certificates.md"
+    "#installing-the-authority-on-a-device) on every device. Dismiss this if all your programs work.",
+    command="shared-address replace-authority",
+)
 SHARED_MACHINE = Kind(
     "shared_machine",
     SUGGESTION,

@@ -27,6 +27,7 @@ PROGRAMS = {  # what a test may need: how to get it
     "curl": "apt install curl",
     "ip": "apt install iproute2",
     "openssl": "apt install openssl",
+    "certtool": "apt install gnutls-bin",
     "systemd-analyze": "apt install systemd",
     "chromium": "apt install chromium",
     "zsh": "apt install zsh",

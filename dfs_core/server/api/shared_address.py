@@ -7,7 +7,7 @@ because they must also start without a majority.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 
@@ -15,6 +15,7 @@ import msgspec
 
 from dfs_core.catalog.apply_context import ApplyResult, SharedAddressChanged
 from dfs_core.catalog.query import SharedAddressRecord
+from dfs_core.certificate_authority import is_refused_by_gnutls
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import SetSharedAddress
 from dfs_core.encoding.shared_address_messages import (
@@ -28,12 +29,15 @@ from dfs_core.encoding.shared_address_messages import (
     SharedAddressFound,
     SharedCertificates,
 )
-from dfs_core.errors import InvalidInput, Refused
+from dfs_core.errors import InvalidInput, Refused, SealBroken
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_SHARED_ADDRESS
 from dfs_core.model.member import split_host_port
 from dfs_core.model.shared_address import AUTHORITIES_MAX, NO_AUTHORITY, SharedAddress, checked_address
 from dfs_core.paths import certificates_directory
+from dfs_core.problems.advice import REPLACE_AUTHORITY
+from dfs_core.problems.problem import Problem
+from dfs_core.problems.suggestion_kinds import OUTDATED_AUTHORITY
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
@@ -96,6 +100,25 @@ class SharedAddressApi:
         self._record = record
         self._kept = msgspec.msgpack.decode(record.authorities, type=list[KeptAuthority]) if record.log_index else []
         self.current = SharedAddress(record.address, record.name, [each.public for each in self._kept])
+
+    def problems(self) -> Iterator[Problem]:
+        """Suggest a new authority if some programs reject the address, once no node would repeat that fault."""
+        if self._is_refused_by_gnutls() and self._are_full_nodes_upgraded():
+            summary = f"wget, git, ffmpeg and GNOME's Files reject the certificate of {self.current.address}"
+            yield OUTDATED_AUTHORITY(summary, REPLACE_AUTHORITY(), "every device then needs the new authority")
+
+    def _is_refused_by_gnutls(self) -> bool:
+        for kept in self._kept:
+            if self.current.address in kept.public.hosts:
+                with suppress(SealBroken):  # this node does not have the newest secret yet
+                    return is_refused_by_gnutls(kept.opened(self._secrets(), self._context.cluster).series[0].encode())
+        return False
+
+    def _are_full_nodes_upgraded(self) -> bool:
+        """Return whether each full node is known to run a later release than 0.15, the first with a shared address."""
+        members, reports = self._context.members.layout.members, self._info.all_reports()
+        full = [each.node for each in members if each.is_node and each.role == "full"]
+        return all(node in reports and not reports[node].version.startswith("0.15.") for node in full)
 
     @answers(GetSharedAddress)
     async def _get(self, exchange: Exchange, _: GetSharedAddress) -> None:

@@ -9,6 +9,7 @@ from dfs_core.model.address_holding import SERVES
 from dfs_core.problems import advice
 from tests.cluster.problems.cluster_setup import start_again
 from tests.cluster.problems.table import Caused, row, until_gone
+from tests.support.certificates import as_in_0_15
 from tests.support.shared_address import (
     ADDRESS,
     OWN_URL,
@@ -27,6 +28,13 @@ async def address_without_keepalived(world, monkeypatch):
     await world.client.set_shared_address(ADDRESS)
     yield Caused()
     give_address(world, world.node)
+
+
+@row("outdated_authority", advice.REPLACE_AUTHORITY)
+async def address_set_by_the_first_release_that_had_one(world, monkeypatch):
+    with as_in_0_15():
+        await world.client.set_shared_address(ADDRESS)
+    yield Caused(given="yes\n")
 
 
 @row("address_conflict", advice.ALLOW_VRRP)

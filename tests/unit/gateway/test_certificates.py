@@ -17,6 +17,7 @@ from dfs_core.gateway import certificates
 from dfs_core.gateway.certificates import ADDRESS_POLL_S, GeneratedCertificates, tls_context
 from dfs_core.gateway.endpoint import Endpoint
 from dfs_core.util.host_names import is_address
+from tests.support.certificates import is_accepted_by_gnutls
 from tests.support.virtual_time import advance
 
 ALL_ADDRESSES = Endpoint("0.0.0.0", 7443)  # never bound: the handshakes are in memory
@@ -72,6 +73,15 @@ def test_a_stolen_key_cannot_vouch_for_another_host(tmp_path, other):
     for trusted in (authority.pem, authority.signer.public_bytes(Encoding.PEM)):
         with pytest.raises(ssl.SSLCertVerificationError, match="subtree violation"):
             connect(lambda _: forged, other, trusted)
+
+
+@pytest.mark.needs("certtool")
+@pytest.mark.parametrize("host", ["192.168.1.10", "dev.local", "box.s3.example.org", "bank.dev", "8.8.8.8"])
+def test_gnutls_accepts_exactly_the_hosts_of_the_authority(tmp_path, host):
+    authority = GeneratedCertificates(tmp_path / "gateway", ALL_ADDRESSES, ["s3.example.org"]).authority_for(None)
+    _, (first, *_) = authority.server_series([host], datetime.now(UTC))
+    chain = (first + authority.signer_pem).decode()
+    assert is_accepted_by_gnutls(chain, host, authority.pem.decode(), tmp_path) == authority.covers(host)
 
 
 async def test_the_certificate_is_renewed_under_the_same_authority(tmp_path):

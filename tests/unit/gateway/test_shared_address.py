@@ -1,9 +1,11 @@
 """The shared address on real nodes. 127.0.0.1 stands for it, and each gateway's port for a machine."""
 
 import asyncio
+import re
 import ssl
 import time
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
+from functools import partialmethod
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -11,14 +13,19 @@ import pytest
 from cryptography import x509
 
 from dfs_core.certificate_authority import fingerprint_of
-from dfs_core.client import InvalidInput, NotAllowed, Refused
+from dfs_core.client import InvalidInput, NotAllowed, Refused, RunningDrive
 from dfs_core.client.api.shared_certificates import shared_certificates
-from dfs_core.gateway import shared_address
+from dfs_core.encoding.peer_messages import NodeReport
+from dfs_core.gateway.certificates import ADDRESS_POLL_S, GeneratedCertificates
 from dfs_core.gateway.endpoint import Endpoint
 from dfs_core.gateway.listener import running
 from dfs_core.gateway.run import serve_drive, serve_s3
-from tests.support.certificates import self_signed
+from dfs_core.server.status import status_source
+from tests.cluster.problems.table import listed_on
+from tests.support.certificates import as_in_0_15, is_accepted_by_gnutls, self_signed
 from tests.support.drive import basic
+from tests.support.shared_address import ADDRESS as FLOATING
+from tests.support.shared_address import OWN_URL, SHARED_URL, announced, give_address
 from tests.support.virtual_time import advance, advance_until
 
 pytestmark = pytest.mark.slow
@@ -172,16 +179,54 @@ async def test_a_gateway_that_starts_without_a_majority_serves_it(own_world):
         assert fingerprint_of(await install(drive, NAME)) == shared.authorities[0].fingerprint
 
 
-async def test_the_certificate_is_valid_for_as_long_as_the_authority(own_world):
+async def test_the_certificate_follows_the_clock_and_is_reported_once_its_authority_ends(own_world, monkeypatch):
+    now_s = start_s = time.time()
+    monkeypatch.setattr(
+        GeneratedCertificates, "__init__", partialmethod(GeneratedCertificates.__init__, wall=lambda: now_s)
+    )
     await own_world.client.set_shared_address(ADDRESS)
     async with gateway(own_world, own_world.node) as drive:
-        for days in (0, 360, 390, 5000, 7290):
-            now_s = time.time() + days * DAY_S
-            with patch.object(shared_address, "time", SimpleNamespace(time=lambda now_s=now_s: now_s)):
-                await own_world.client.set_shared_address(ADDRESS, f"day{days}.example.org")  # wakes the gateway
-                await advance(1)
+        for days in (360, 5000, 390, 7280):
+            now_s = start_s + days * DAY_S
+            await advance(ADDRESS_POLL_S)
             shown = (await request(drive, ADDRESS, None)).certificate
             assert shown.not_valid_before_utc.timestamp() < now_s < shown.not_valid_after_utc.timestamp() - 29 * DAY_S
+        for days, state in ((7290, "expires on"), (7301, "expired on"), (-2, "is not valid before")):
+            now_s = start_s + days * DAY_S
+            await advance(ADDRESS_POLL_S + 2)
+            (problem,) = await listed_on(own_world.node, "gateway_certificate")
+            assert f"for the shared address {state}" in problem.text and "replace-authority" in problem.text
+        assert not re.search("ok +drive", (await own_world.run("doctor"))[1])
+
+
+@pytest.mark.needs("certtool")
+@pytest.mark.parametrize("is_old", [False, True], ids=["now", "0.15.0"])
+async def test_a_new_authority_is_suggested_exactly_if_gnutls_refuses_the_address(own_world, tmp_path, is_old):
+    for address, name, is_alone in (
+        ("192.0.2.100", "", True),
+        ("192.0.2.100", NAME, True),  # the name gets a certificate of its own
+        ("192.0.2.101", "other.example.org", False),
+        ("192.0.2.102", "other.example.org", True),
+    ):
+        with as_in_0_15() if is_old else nullcontext():
+            await own_world.client.set_shared_address(address, name)
+        (issued,) = (
+            each for each in (await shared_certificates(own_world.client)).certificates if address in each.hosts
+        )
+        is_refused = not is_accepted_by_gnutls(issued.series[0] + issued.signer, address, issued.root, tmp_path)
+        assert is_refused == (is_old and is_alone) == bool(await listed_on(own_world.node, "outdated_authority"))
+
+
+async def test_a_new_authority_is_not_suggested_while_a_full_node_would_repeat_the_fault(own_world):
+    versions = {"full": "0.15.0", "vault": "0.15.0"}
+    with as_in_0_15():
+        await own_world.client.set_shared_address("192.0.2.100")
+    with patch.object(status_source, "NodeReport", lambda **of: NodeReport(**of | {"version": versions[of["role"]]})):
+        await own_world.join("vault")
+        await advance(3)
+        assert not await listed_on(own_world.node, "outdated_authority")
+        versions["full"] = "0.16.0"
+        await advance_until(lambda: listed_on(own_world.node, "outdated_authority"))
 
 
 async def test_links_lead_to_the_shared_address_and_never_to_a_dead_node(own_world):
@@ -206,6 +251,37 @@ async def test_links_lead_to_the_shared_address_and_never_to_a_dead_node(own_wor
         await world.end(second)
         assert any(peer.gateways for peer in await world.client.peers())
         assert "no S3 gateway is running" in (await world.run("share", "family/letter"))[1]
+
+
+async def test_a_link_avoids_an_address_that_no_machine_has_or_comes_with_a_warning(own_world):
+    world = own_world
+    await world.client.store("family/letter", b"hello")
+    await world.client.set_shared_address(FLOATING)
+
+    async def share(key, *others, **drive):
+        """Return the beginning of the link, and the note on the shared address."""
+        drives = (*others, RunningDrive(SHARED_URL, **drive))
+        async with running(*map(world.client.announce_drive, drives)):
+            await advance(1)
+            output = (await world.run("share", key))[1]
+        return re.search("https://[^/]+", output)[0], output.partition("no machine has the shared address now")[2]
+
+    async def assert_avoided():
+        url, note = await share("family/", RunningDrive(SHARED_URL, own_url=SHARED_URL), own_url=OWN_URL)
+        assert url == OWN_URL and "has the address of one machine" in note
+        assert await share("family/", own_url=OWN_URL, public_url="https://proxy") == ("https://proxy", "")
+        for url, note in (await share("family/", own_url=SHARED_URL), await share("family/letter")):
+            assert FLOATING in url and "does not work until one has it" in note
+
+    async with announced(world, world.node, s3=f"https://{FLOATING}:443"):
+        await assert_avoided()
+        give_address(world, world.node)
+        await advance(2)
+        assert await share("family/", own_url=OWN_URL) == (SHARED_URL, "")
+        assert await share("family/letter") == (f"https://{FLOATING}", "")
+        give_address(world)
+        await advance_until(lambda: listed_on(world.node, "address_unheld"))
+        await assert_avoided()
 
 
 @pytest.mark.parametrize(
