@@ -34,6 +34,7 @@ from dfs_core.server.problems.permitted_absences import explained_shortfalls, un
 from dfs_core.util.task_record import FAILING_S, RETRY_S
 
 SHORT_S = 120.0  # longer than a congested network link or a leader election lasts
+USUAL_S = SETTINGS["out_ms"].default / 1000
 DAY_S = 86_400.0
 
 HEALTH_NAMES = ("health", "health-2", "health-3")  # at least DEGRADED, at least AT RISK, LOST
@@ -251,7 +252,7 @@ class Observer:
         delay = kind.alert_delay(problem.severity)
         delay_s = self._delays_s.get(delay, SHORT_S)
         if problem.kind in NEVER_MUTED:  # a longer `out_ms` must not do what a mute may not
-            delay_s = min(delay_s, SETTINGS["out_ms"].default / 1000)
+            delay_s = min(delay_s, USUAL_S)
         topic = _topic(problem.kind)
         machine = self._context.events.name_nodes(node.short) if node else ""
         shown = without_names(problem)

@@ -17,19 +17,30 @@ from dfs_core.problems.kind import Delay
 from dfs_core.problems.kinds import kind_of
 from dfs_core.problems.problem import Problem
 
-_ONLY_DEGRADING = {each.name for each in (kinds.COUNTING, kinds.COUNT_OUTDATED, kinds.LAGGING, kinds.SNAPSHOT_DAMAGED)}
+_ONLY_DEGRADING = {
+    each.name
+    for each in (
+        kinds.COUNTING,
+        kinds.COUNT_OUTDATED,
+        kinds.LAGGING,
+        kinds.SNAPSHOT_DAMAGED,
+        kinds.FEW_NODES,
+        kinds.FEW_NODES_FOR_FOLDER,
+    )
+}
 
 
 def explained_shortfalls(health: HealthFound, layout: Layout, excused: Set[NodeId]) -> list[Problem]:
     """Return the listed shortfalls that the intermittent storing nodes `excused` can account for.
 
-    Those hold only additional copies, so each node that is always on must have its own.
+    Those hold only additional copies, so each node that is always on must have its own. Copies for which
+    the cluster has no node are a problem of their own.
     """
     always_on = sum(not each.is_intermittent for each in layout.storing())
     subjects = {
         copies_of(copies, target)
         for target in range(1, COPIES_MAX + 1)
-        for copies in range(max(always_on, target - len(excused)), target)
+        for copies in range(max(always_on, layout.target_copies(target) - len(excused)), target)
     }
     return [each for each in health.problems if each.kind == kinds.FEW_COPIES.name and each.subject in subjects]
 

@@ -1,8 +1,11 @@
 """Which problems of real nodes cause an alert, and who delivers it. `tests/unit/model/test_alerts.py` has the rules."""
 
 import asyncio
+import os
 import re
+import time
 from collections import Counter, defaultdict
+from unittest.mock import patch
 
 import pytest
 import pytest_asyncio
@@ -13,10 +16,18 @@ from dfs_core.encoding.control_messages import WatchedFolder
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.errors import InvalidInput, NotFound
 from dfs_core.model import incidents
+from dfs_core.model.alerts import format_time
+from dfs_core.model.folder_records import NO_DIRECTORY
 from dfs_core.server.alerts import delivery, outbox, service
+from dfs_core.server.maintenance import vault_hold
 from dfs_core.server.problems import alert_conditions, member_checks
 from dfs_core.server.problems.problem_list import ProblemList
+from dfs_core.server.records.record_store import RECORDS
+from dfs_core.store.node_state import NodeState
 from dfs_core.util.format import format_wall
+from dfs_core.util.rate_estimator import TimeLeft
+from tests.cluster.problems.health_rows import full_log_disk
+from tests.cluster.problems.node_rows import store_and_purge, watchful_vault
 from tests.support.virtual_time import advance, advance_until
 
 OUT_S = 10
@@ -348,3 +359,166 @@ async def test_removing_the_last_vault_does_not_make_its_backup_up_to_date(own_w
     assert code == 0, output
     await advance_until(lambda: "nothing else is wrong" in sent[-1])
     assert "up to date" not in str(sent) and "because the cluster has no vault" in str(sent)
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def sent_by_one(internet, own_world):
+    """The texts that a webhook receives from a single node."""
+    await own_world.client.rename_node(str(own_world.node.node_id), "n1")
+    await own_world.client.change_setting("copies", 1)
+    await own_world.run("recovery", "confirm")
+    await own_world.client.change_setting("out_ms", OUT_S * 1000)
+    await own_world.client.add_alert("webhook", HOOK)
+    return internet.received[HOOK]
+
+
+async def report_folder(world, name, result, error=""):
+    await Connection(world.client).send(ReportFolder(name, f"/home/{name}", name, "host", result=result, error=error))
+
+
+async def test_a_waiting_folder_hides_no_other_even_if_it_is_muted(own_world, sent_by_one):
+    sent = sent_by_one
+    await report_folder(own_world, "diary", "waiting", "a change")
+    await next_alert(sent)
+    await own_world.client.mute_alerts("folder_waiting", 3600)
+    for name in ("letters", "photos"):
+        await report_folder(own_world, name, "waiting", "a change")
+    text = await next_alert(sent)
+    assert text.startswith("a synced folder on n1 is waiting") and "letters" not in text
+
+    await report_folder(own_world, "letters", "synced")
+    text = await next_alert(sent)
+    assert text.startswith("resolved") and "still wrong: a synced folder" in text and "muted" not in text
+    for name in ("diary", "photos"):
+        await report_folder(own_world, name, "synced")
+    _, note, all_clear, _ = (await next_alert(sent)).splitlines()
+    (mute,) = (await own_world.client.alerts()).muted
+    assert format_time(mute.until_ms) in note and "'dfs-core alerts unmute folder_waiting'" in note
+    assert all_clear == "nothing else is wrong"
+
+    await report_folder(own_world, "diary", "waiting", "a change")
+    await advance(QUIET_S)
+    assert sent == []
+
+
+async def test_a_lost_disk_or_a_paused_worker_of_a_vault_hides_no_other(own_world, sent_by_one):
+    own_world.on_disk.add("n2")
+    vault = await own_world.join("vault")
+    for name in ("first", "second"):
+        await own_world.run("disk", "add", str(own_world.place / name), "--capacity", "50M", node=vault)
+    for name in ("first", "second"):
+        (own_world.place / name).rename(own_world.place / f"unmounted {name}")
+        assert (await next_alert(sent_by_one)).startswith(f"the disk {own_world.place / name} ")
+        await own_world.client.mute_alerts("disk_lost", 3600)
+    own_world.resume()
+    for name in ("resync", "rebalance"):
+        await own_world.run("workers", "pause", name, node=vault)
+        assert f"the worker {name} is paused" in (await next_alert(sent_by_one)).splitlines()[0]
+
+
+async def test_a_folder_whose_directory_is_missing_says_so_after_a_day(own_world, sent_by_one, monkeypatch):
+    async def switch_off_for(hours):
+        async with own_world.stopped():
+            monkeypatch.setattr(time, "time", lambda before=time.time: before() + hours * 3600)
+        await advance(2 * QUIET_S)
+
+    await report_folder(own_world, "photos", "waiting", NO_DIRECTORY)
+    await advance(QUIET_S)
+    await switch_off_for(23)
+    assert sent_by_one == []
+    await switch_off_for(1)
+    (text,) = sent_by_one
+    assert text.startswith("a synced folder on n1 is not up to date: its directory is missing") and "photos" not in text
+    assert [each.state for each in await own_world.client.remembered_folders()] == ["waiting"]
+
+
+async def with_laptop(world, copies, away="3d"):
+    """Add nodes until there is one for each copy, and return the last, which is intermittent."""
+    for _ in range(copies - 1):
+        laptop = await world.join("full")
+    code, output = await world.run("layout", "set", laptop.node_id.short, "--away", away, "--yes")
+    assert code == 0, output
+    await world.client.change_setting("copies", copies)
+    world.resume()
+    await world.put("file", data=bytes(range(256)) * 100)
+    await advance_until(lambda: world.node.health.state == "HEALTHY" and laptop.node_id not in world.node.voters)
+    return laptop
+
+
+@pytest.mark.parametrize(("copies", "state"), [(2, "AT RISK"), (3, "DEGRADED")])
+async def test_a_laptop_that_takes_a_needed_copy_along_sends_nothing_and_wakes_no_disk(
+    own_world, sent_by_one, monkeypatch, copies, state
+):
+    laptop = await with_laptop(own_world, copies)
+    await advance(QUIET_S)
+    sent_by_one.clear()
+    await own_world.stop(laptop)
+    await advance(QUIET_S)
+    saved, put = [], NodeState.put
+    monkeypatch.setattr(NodeState, "put", lambda self, name, value: saved.append(name) or put(self, name, value))
+    await advance(2 * QUIET_S)
+    assert sent_by_one == [] and RECORDS not in saved
+    assert own_world.node.health.state == state
+
+    await own_world.client.change_setting("copies", copies + 1)
+    assert f"should have {copies + 1} copies" in await next_alert(sent_by_one)
+    await advance(QUIET_S)
+    assert sent_by_one == [], "the absence does not make that worse"
+    await own_world.client.change_setting("copies", copies)
+    text = await next_alert(sent_by_one)
+    assert "only intermittent nodes lack copies" in text and "HEALTHY" not in text and "AT RISK" not in text
+
+
+async def test_a_laptop_that_is_back_sends_nothing_while_it_fetches_its_copies(own_world, sent_by_one):
+    laptop = await with_laptop(own_world, 2)
+    await advance(QUIET_S)
+    sent_by_one.clear()
+    own_world.pause("resync", "rebalance")
+    await own_world.stop(laptop)
+    await own_world.put("night", data=os.urandom(50_000))
+    with patch.object(TimeLeft, "at", return_value=3600.0):
+        await own_world.start("n2")
+        await advance(QUIET_S)
+        assert sent_by_one == [] and own_world.node.health.state == "AT RISK"
+    assert (await next_alert(sent_by_one)).startswith("AT RISK"), "it makes no progress"
+
+
+async def test_the_only_vault_may_be_away_for_longer_than_a_day(own_world, sent_by_one, monkeypatch):
+    monkeypatch.setattr(alert_conditions, "DAY_S", 2.0 * OUT_S)
+    vault = await own_world.join("vault")
+    await own_world.run("layout", "set", vault.node_id.short, "--away", "14d", "--yes")
+    await own_world.end(vault)
+    await advance(2 * QUIET_S)
+    assert sent_by_one == []
+
+
+async def test_an_open_alert_of_the_health_does_not_hide_a_lagging_node(own_world, sent):
+    await own_world.client.change_setting("copies", 4)
+    assert (await next_alert(sent)).startswith("DEGRADED")
+    with full_log_disk(node_in(own_world, "n2")):
+        await own_world.put("a")
+        await advance_until(lambda: any("not catching up" in text.splitlines()[0] for text in sent), within_s=120)
+
+
+async def test_an_absence_is_overdue_by_its_date_and_sends_one_alert(own_world, sent_by_one, monkeypatch):
+    laptop = await with_laptop(own_world, 2)
+    await advance(QUIET_S)
+    sent_by_one.clear()
+    await own_world.stop(laptop)
+    await advance(QUIET_S)
+    async with own_world.stopped():
+        monkeypatch.setattr(time, "time", lambda before=time.time: before() + 3 * 86_400)
+    await advance(OUT_S)
+    assert sent_by_one == []
+    await advance(2 * QUIET_S)
+    (text,) = sent_by_one
+    assert "has been offline for more than 3" in text and "AT RISK" in text
+
+
+async def test_a_long_usual_delay_does_not_hold_back_a_mass_deletion(own_world, sent_by_one, monkeypatch):
+    monkeypatch.setattr(alert_conditions, "USUAL_S", OUT_S)
+    monkeypatch.setattr(vault_hold, "SNAPSHOTS_BYTES", 0)
+    await own_world.client.change_setting("out_ms", 86_400_000)
+    await watchful_vault(own_world, monkeypatch)
+    await store_and_purge(own_world)
+    await advance_until(lambda: "deleted" in str(sent_by_one))

@@ -3,15 +3,18 @@
 import asyncio
 import json
 import shutil
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from dfs_core.client import Client
 from dfs_core.client.api.gateway_sync_registration import FolderAnnouncement
+from dfs_core.client.folders.plan import missing_disks
 from dfs_core.client.sync_service import reporter, worker
 from dfs_core.client.sync_service.config import NodeTarget
 from dfs_core.client.sync_service.connections import Connection
+from dfs_core.disk.mounts import Mount
 from dfs_core.encoding.control_messages import WatchedFolder
 from dfs_core.encoding.synced_folder_messages import ReportFolder, ReportFolderRemoved
 from dfs_core.errors import InvalidInput, NoMajority, NotAllowed
@@ -79,6 +82,22 @@ async def test_a_missing_disk_is_a_problem_of_its_machine_until_a_pass_succeeds(
     (known,) = map(json.loads, (await world.run("folder", "list", "--all", "--json", node=other))[1].splitlines())
     assert (known["machine"], known["state"], known["error"]) == ("laptop", "synced", "its directory is missing")
     assert known["success_ms"] >= known["error_ms"] >= problem.since_ms > 0
+
+
+async def test_an_unmounted_disk_is_missing_and_no_change_that_needs_an_answer(world, machine, folder, monkeypatch):
+    mounts = [Mount(Path("/"), ""), Mount(folder, "")]
+    monkeypatch.setattr(missing_disks, "mounts_of", lambda _: mounts)
+    machine.add(folder)
+    (folder / "a").write_text("a")
+    async with machine.running(lambda state: state.state == "same"):
+        pass
+    mounts.pop()
+    (folder / "a").unlink()
+    async with machine.running():
+        (problem,) = await advance_until(lambda: listed_on(world.node, "folder_failing"))
+        assert "a disk is missing" in problem.summary and machine.state().state == "waits"
+        assert not await listed_on(world.node, "folder_waiting")
+    assert await world.names("k/")
 
 
 async def test_a_question_outlasts_the_service_and_is_listed_once(world, machine, folder):
