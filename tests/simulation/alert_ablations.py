@@ -12,9 +12,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from dfs_core.model import alerts as rules
+from dfs_core.problems.cluster_kinds import FOLDER_WAITING
 from dfs_core.server.alerts import receivers, records
 from dfs_core.server.alerts.courier import Courier
 from dfs_core.server.alerts.outbox import Outbox
+from dfs_core.server.members.clock_comparison import ClockComparison
+from dfs_core.server.problems import alert_conditions, folder_checks
 from dfs_core.server.records.record_store import RecordStore, Topic
 from tests.simulation.ablation_search import Replacement, print_first_failures
 
@@ -62,6 +65,15 @@ def _keep_address(receiver, address="", **changes):
     return replace(receiver, **changes)
 
 
+def _name_without_thing(kind: str, subject: str = "", node=None, name=alert_conditions.condition_name) -> str:
+    return name(kind, "" if node else subject, node)
+
+
+def _muted_by_kind(alerts: records.AlertRecords, now_ms: int) -> set[str]:
+    kinds = {kind for kind, each in alerts.mutes.all().items() if now_ms < each.until_ms}
+    return {name for name, each in alerts.incidents.all().items() if each.kind in kinds}
+
+
 ABLATIONS = {
     "the start of a problem is shared": Ablation((records, "Topic", _unshared("incidents")), 6, "which lasts"),
     "what a receiver was told is shared": Ablation((records, "Topic", _unshared("notices")), 27, "repeats"),
@@ -72,6 +84,17 @@ ABLATIONS = {
     "a message has its sender": Ablation((rules, "signed", _signed_with("at {time}")), 6, "does not name its sender"),
     "a missed problem is named": Ablation((rules, "missed", lambda *_: {}), 1, "has not got the missed"),
     "a mail command never travels": Ablation((receivers, "replace", _keep_address), 2, "has the mail command"),
+    "each thing has its own incident": Ablation(
+        (alert_conditions, "condition_name", _name_without_thing), 14, "has not got"
+    ),
+    "a mute covers only what is failing": Ablation((records.AlertRecords, "muted", _muted_by_kind), 14, "has not got"),
+    "a permitted absence is excused": Ablation(
+        (alert_conditions, "explained_shortfalls", lambda *_: []), 10, "has no cause|ordinary life"
+    ),
+    "a missing directory is no question": Ablation(
+        (folder_checks, "kind_of_error", lambda _: FOLDER_WAITING), 10, "invents"
+    ),
+    "a wrong clock is a problem": Ablation((ClockComparison, "problems", lambda _: ()), 7, "clock"),
 }
 
 if __name__ == "__main__":

@@ -4,6 +4,9 @@
    If a receiver cannot be told, that is a problem too.
 2. A message is true when it arrives. It says what is still wrong, and is good only if nothing is.
 3. Silence ends no problem, and ordinary life starts none.
+4. These rules hold for each thing by itself, whatever else is wrong or muted. A mute covers only the things that were
+   failing when it was set. It lasts until its date, and the message about their end says so.
+5. A wrong clock is a problem like any other, and makes no other problem start or end early.
 
 A receiver hears nothing twice, unless a crash or a partition has kept the sender from knowing the first message. The
 oracle therefore follows each fact from node to node: `knowers` are the full nodes that have had the time to learn it.
@@ -11,10 +14,24 @@ oracle therefore follows each fact from node to node: `knowers` are the full nod
 
 import math
 import time
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from tests.simulation.alert_texts import ABSENT, BACKUP, WARNING, Reading, Trouble, read
+from tests.simulation.alert_texts import (
+    ABSENT,
+    BACKUP,
+    CLOCK,
+    DISK,
+    FOLDER_KINDS,
+    MISSING,
+    UNSERVED,
+    WAITING,
+    WARNING,
+    Reading,
+    Trouble,
+    read,
+)
 
 # The scaled delays.
 DELAY_S = 25.0  # before the alert of an error
@@ -33,6 +50,11 @@ DEADLINE_S = DUE_S + RESOLVE_S + 3 * RETRY_S  # and by then, the receivers know 
 HEARTBEAT = "heartbeat"
 TEXT_KINDS = ("webhook", "ntfy", "mail")
 
+AFTER_A_DAY = (WARNING, MISSING)
+NOT_REPEATED = (*AFTER_A_DAY, WAITING)
+OF_CLUSTER = (BACKUP, *FOLDER_KINDS)  # a majority knows them without their machine, and no minority does
+OF_ABSENCE = (ABSENT, UNSERVED)
+
 Group = frozenset[int]
 
 
@@ -44,6 +66,7 @@ class Truth:
     always_on: Group
     full: Group
     voters: Group
+    with_gateways: Group
     troubles: frozenset[Trouble]  # apart from absences, which depend on the observer
     routes: frozenset[tuple[int, str]]  # each node with each kind of receiver that it could reach
 
@@ -61,16 +84,25 @@ class Truth:
         return any((node, kind) in self.routes for node in group)
 
     def wrong_for(self, group: Group) -> set[Trouble]:
-        return {*self.troubles, *(Trouble(ABSENT, node) for node in self.always_on - group)}
+        absent = {Trouble(ABSENT, node) for node in self.always_on - group}
+        return {*self.troubles, *absent, *(Trouble(UNSERVED, node) for node in self.with_gateways - group)}
+
+    def knows_the_date(self, group: Group) -> bool:
+        """Return whether several full nodes in `group`, and most of them, have the right time."""
+        right = [node for node in group & self.full if Trouble(CLOCK, node) not in self.troubles]
+        return len(right) > 1 and 2 * len(right) > len(group & self.full)
 
     def visible_to(self, group: Group) -> set[Trouble]:
         """Return the problems that the nodes in `group` can see for themselves, and must report."""
         if not self.may_send(group):
             return set()
-        own = {each for each in self.troubles if each.node in group}
+        own = {each for each in self.troubles if each.node in group and each.kind not in OF_CLUSTER}
+        if len(group) == 1:  # there is no clock to compare with
+            own = {each for each in own if each.kind != CLOCK}
         if not self.has_majority(group):
             return own | {Trouble(ABSENT, node) for node in self.voters - group}
-        return own | {each for each in self.wrong_for(group) if each.kind in (ABSENT, BACKUP)}
+        others = {each for each in self.wrong_for(group) if each.kind in (*OF_ABSENCE, *OF_CLUSTER)}
+        return own | (others if self.knows_the_date(group) else others - {Trouble(BACKUP)})
 
 
 @dataclass
@@ -95,11 +127,20 @@ class Message:
 
 
 @dataclass
+class Mute:
+    until_wall: float
+    surely: set[Trouble]  # the troubles that it covers
+    maybe: set[Trouble]  # also those that had only just begun or ended
+    knowers: set[int]
+
+
+@dataclass
 class Receiver:
     messages: list[Message] = field(default_factory=list)
     told: dict[Trouble, Message] = field(default_factory=dict)  # what it believes to be wrong, and since which message
     heard: dict[str, Message] = field(default_factory=dict)  # the lines that would be a repetition now
     has_cause: bool = False  # a problem has outlasted its delay since the receiver's last good message
+    unnamed: Counter = field(default_factory=Counter)  # the failures of folders that no line has announced or ended yet
 
 
 class Oracle:
@@ -120,6 +161,9 @@ class Oracle:
         self._absences_s = 0.0  # for how long nodes have been missing, with only short breaks
         self._absence_at = -math.inf
         self._blocked_wall = math.inf  # since when a way to some receiver is broken
+        self._first_wall: dict[Trouble, float] = {}  # when each trouble first began
+        self._mutes: list[Mute] = []
+        self._clock_errors_s = {0.0}
 
     @property
     def truth(self) -> Truth:
@@ -136,6 +180,30 @@ class Oracle:
             for receiver in self.receivers.values():
                 receiver.has_cause = True
 
+    def muted(self, kinds: Collection[str], home: Group, for_s: float) -> None:
+        """Record that the owner has muted the current troubles of `kinds` at one of the nodes `home`."""
+        for mute in self._mutes:  # the new one replaces it, at least where it is known
+            mute.surely = {each for each in mute.surely if each.kind not in kinds}
+        recent = set.union(*(truth.wrong_for(home) for truth in self._recent(NOTICE_S)))
+        last_seen = {each for each in self._first_wall if each.node not in home}
+        maybe = {each for each in recent | last_seen if each.kind in kinds}
+        surely = {each for each in maybe & self.truth.visible_to(home) if self._open[each].knowers & home}
+        self._mutes.append(Mute(self._wall + for_s, surely, maybe, {*(home & self.truth.full)}))
+
+    def _may_be_muted(self, trouble: Trouble, group: Group) -> bool:
+        knows_the_date = self.truth.knows_the_date(group) and self.truth.has_majority(group)
+        return any(
+            trouble in each.maybe and (self._wall < each.until_wall or not knows_the_date) for each in self._mutes
+        )
+
+    def _surely_muted(self, group: Group) -> set[Trouble]:
+        known = (each for each in self._mutes if each.knowers & group and self._wall < each.until_wall)
+        return {trouble for each in known for trouble in each.surely}
+
+    def clock_set(self, error_s: float) -> None:
+        """Record that some clock is off by `error_s`, so that its node may sign with that time."""
+        self._clock_errors_s.add(error_s)
+
     def _recent(self, seconds: float) -> list[Truth]:
         """Return the truths of the last `seconds`."""
         ends = [*(at for at, _ in self._history[1:]), math.inf]
@@ -149,7 +217,11 @@ class Oracle:
         home = max(truth.groups, key=lambda group: (truth.has_majority(group), len(group)), default=frozenset())
         wrong = truth.wrong_for(home)
         if not truth.has_majority(home):  # an absence ends only when the node is back in a majority
-            wrong |= {each for each in self._open if each.kind == ABSENT}
+            wrong |= {each for each in self._open if each.kind in OF_ABSENCE}
+        for trouble in wrong - self._open.keys():
+            self._first_wall.setdefault(trouble, self._wall)
+            for receiver in self.receivers.values() if trouble.kind in FOLDER_KINDS else ():
+                receiver.unnamed.update((trouble.kind, trouble.node, is_end) for is_end in (False, True))
         self._open = {each: self._open.get(each) or Episode(each, self._now) for each in sorted(wrong)}
         if not truth.has_majority(home) or not self.is_steady(home, DUE_S):
             return
@@ -159,7 +231,7 @@ class Oracle:
                 episode.lasting_wall = self._wall
                 self._episodes.append(episode)
             if not episode.knowers or episode.knowers & home:
-                episode.is_due = trouble.kind != WARNING or self._wall - episode.lasting_wall >= DAY_S
+                episode.is_due |= trouble.kind not in AFTER_A_DAY or self._is_a_day_old(trouble, home)
             episode.knowers |= home & truth.full
 
     def watched_crash_loop(self, node: int, began_at: float, home: Group) -> None:
@@ -174,7 +246,7 @@ class Oracle:
                 message.knowers |= message.group & self.truth.full
         for group in self.truth.groups:
             if self.is_steady(group, NOTICE_S + SHARE_S):
-                for fact in (*messages, *self._episodes):
+                for fact in (*messages, *self._episodes, *self._mutes):
                     if fact.knowers & group:
                         fact.knowers |= group & self.truth.full
 
@@ -195,7 +267,8 @@ class Oracle:
         if self._absence_at == self._now and self._absences_s >= DELAY_S - NOTICE_S * 3 / 4:
             return True
         return any(
-            each.kind != ABSENT and self._now - self._open[each].began_at >= DELAY_S - RESOLVE_S for each in self._open
+            each.kind not in OF_ABSENCE and self._now - self._open[each].began_at >= DELAY_S - RESOLVE_S
+            for each in self._open
         )
 
     # -- each request
@@ -208,15 +281,39 @@ class Oracle:
                 self.faults.append(f"node {sender} sent a heartbeat without a majority")
             return
         receiver = self.receivers[kind]
-        message = Message(self._now, self._wall, is_good, read(text, self._numbers), self.truth.group_of(sender))
+        reading = read(text, self._numbers, self._resolve)
+        message = Message(self._now, self._wall, is_good, reading, self.truth.group_of(sender))
         faults = [*self._untruths(message, sender, text, views), *self._needless(message, receiver)]
+        faults += self._against_mutes(message)
         self.faults += [f"{kind} got a message that {fault}:\n{text}" for fault in faults]
         self._remember(message, receiver)
+
+    def _resolve(self, alike: set[Trouble], is_end: bool) -> set[Trouble]:
+        """Return those of the troubles `alike` of which a line could be true. If there are none, it means all."""
+        recent = [truth.troubles for truth in self._recent(NOTICE_S)]
+        known = alike & self._first_wall.keys()
+        fitting = known - frozenset.intersection(*recent) if is_end else alike & frozenset.union(*recent)
+        return fitting or known or alike
+
+    def _against_mutes(self, message: Message) -> Iterator[str]:
+        reading = message.reading
+        # The health state names absent nodes too, and may have got worse.
+        muted = {each for each in self._surely_muted(message.group) if each.kind != ABSENT}
+        for line, troubles in reading.named.items():
+            if troubles and troubles <= muted:
+                if line in reading.news:
+                    yield f"announces the muted {sorted(troubles)}"
+                elif line in reading.ends and not reading.has_mute_note:
+                    yield f"does not say that {sorted(troubles)} stays muted"
 
     def _untruths(self, message: Message, sender: int, text: str, views: list[tuple[Truth, Group]]) -> Iterator[str]:
         """Yield what is untrue in `message`. `views` are the recent truths, each with the sender's group in it."""
         reading = message.reading
-        times = [time.strftime("%Y-%m-%d %H:%M", time.localtime(self._wall - age_s)) for age_s in (0, NOTICE_S)]
+        has_wrong_clock = any(
+            each.kind == CLOCK and each.node in group for truth, group in views for each in truth.troubles
+        )
+        walls = [self._wall + error_s for error_s in (self._clock_errors_s if has_wrong_clock else [0.0])]
+        times = [time.strftime("%Y-%m-%d %H:%M", time.localtime(at - age_s)) for at in walls for age_s in (0, NOTICE_S)]
         if not any(each in reading.signature for each in times):
             yield "was not composed now"
         if not any(name in reading.signature for name, number in self._numbers.items() if number == sender):
@@ -227,12 +324,18 @@ class Oracle:
             yield "comes from a node that is away"
         wrong = [truth.wrong_for(group) for truth, group in views]
         for trouble in sorted(reading.wrong - reading.unconfirmed - set.union(*wrong)):
-            yield f"invents {trouble}"
+            is_last_known = trouble.kind == DISK and trouble in self._first_wall and trouble.node not in message.group
+            if not is_last_known:
+                yield f"invents {trouble}"
+        for line in reading.news:
+            troubles = {each for each in reading.named[line] if each.kind in AFTER_A_DAY}
+            if troubles and all(self._wall - self._first_wall.get(each, -math.inf) < DAY_S for each in troubles):
+                yield f"announces {sorted(troubles)} before a day has passed"
         for kind in sorted(reading.unreached):
             if all(truth.reaches(truth.group_of(sender), kind) for truth in self._recent(2 * NOTICE_S)):
                 yield f"invents that {kind} cannot be reached"
         if not any(truth.has_majority(group) for truth, group in views):
-            if Trouble(BACKUP) in reading.wrong | reading.ended:
+            if any(each.kind in OF_CLUSTER for each in reading.wrong | reading.ended):
                 yield "relies on a stale catalog"
             if any(each.kind == ABSENT for each in reading.ended):
                 yield "calls a node back that the majority may still miss"
@@ -254,6 +357,11 @@ class Oracle:
         reading = message.reading
         is_clear = not receiver.messages or receiver.messages[-1].is_good
         heard = {line: each for line, each in receiver.heard.items() if self._wall - each.wall < WEEK_S}
+        for line in (*reading.news, *reading.ends):  # another folder of a machine has the same line
+            keys = {(each.kind, each.node, line in reading.ends) for each in reading.named[line]}
+            if any(receiver.unnamed[key] > 0 for key in keys):
+                receiver.unnamed.subtract(keys)
+                heard.pop(line, None)
         if repeated := [line for line in (*reading.news, *reading.ends) if line in heard]:
             self.duplicates += 1
             yield from (f"repeats {line!r}" for line in repeated if heard[line].knowers & message.group)
@@ -294,15 +402,18 @@ class Oracle:
         truth = self.truth
         for trouble in sorted(truth.visible_to(group)):
             told = receiver.told.get(trouble)
-            if told is None and (trouble.kind != WARNING or self._is_a_day_old(trouble, group)):
+            if self._may_be_muted(trouble, group):
+                continue
+            if told is None and (trouble.kind not in AFTER_A_DAY or self._is_a_day_old(trouble, group)):
                 yield f"the alert of {trouble}"
-            elif told is not None and trouble.kind != WARNING and self._wall - told.wall > WEEK_S + DEADLINE_S:
+            elif told and trouble.kind not in NOT_REPEATED and self._wall - told.wall > WEEK_S + DEADLINE_S:
                 yield f"a reminder of {trouble}"
         if not truth.has_majority(group):
             return
         for episode in self._episodes:
             has_ended = episode.trouble not in self._open and episode.trouble.node in {0, *group}
-            if has_ended and episode.is_due and episode.knowers & group:
+            is_frozen = episode.trouble.kind == BACKUP and not truth.knows_the_date(group)
+            if has_ended and not is_frozen and episode.is_due and episode.knowers & group:
                 yield from self._debts_for_ended(episode, receiver, group)
 
     def _debts_for_ended(self, episode: Episode, receiver: Receiver, group: Group) -> Iterator[str]:
@@ -311,13 +422,15 @@ class Oracle:
         told = receiver.told.get(trouble)
         is_believed = told and told.at >= episode.began_at and told.knowers & group
         if not any(trouble in each.reading.wrong | each.reading.ended | each.reading.missed for each in since):
-            yield f"the missed {trouble}"
+            if all(trouble not in each.maybe for each in self._mutes):
+                yield f"the missed {trouble}"
         elif is_believed and not any(each.at > told.at and trouble in each.reading.ended for each in since):
             yield f"the end of {trouble}"
 
     def _is_a_day_old(self, trouble: Trouble, group: Group) -> bool:
         episode = self._open[trouble]
-        return bool(episode.knowers & group) and self._wall - episode.lasting_wall >= DAY_S
+        is_old = self._wall - episode.lasting_wall >= DAY_S
+        return is_old and bool(episode.knowers & group) and self.truth.knows_the_date(group)
 
     def is_unwatched(self) -> bool:
         """Return whether a majority sees a problem that has not lasted for `DUE_S` yet."""

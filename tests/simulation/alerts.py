@@ -2,7 +2,7 @@
 
 Each round causes or mends a few faults, and often lets a night or a holiday pass. It then waits until the receivers
 know all that they must. At the end everything is mended, and the last message must be good. Every fifth seed has no
-faults, only ordinary life, and must send no alert at all.
+faults, only a day of ordinary life, and must send no alert at all. Seed 100 has a month of it.
 """
 
 import asyncio
@@ -12,11 +12,25 @@ from contextlib import suppress
 from functools import partial
 from random import Random
 
-from dfs_core.errors import DfsError
+from dfs_core.encoding.admin_messages import MemberChange
+from dfs_core.errors import DfsError, NotFound
 from dfs_core.problems.problem import SUGGESTION
 from tests.simulation.alert_cluster import ADDRESSES, AlertCluster, scaled_delays
 from tests.simulation.alert_oracle import DAY_S, DEADLINE_S, DUE_S, NOTICE_S, SHARE_S, WEEK_S, Group, Oracle, Truth
-from tests.simulation.alert_texts import BACKUP, ERROR, WARNING, WORKERS, Trouble
+from tests.simulation.alert_texts import (
+    ABSENT,
+    BACKUP,
+    CLOCK,
+    DISK,
+    ERROR,
+    FOLDER_KINDS,
+    GATEWAY,
+    MISSING,
+    WAITING,
+    WARNING,
+    Trouble,
+)
+from tests.simulation.alert_things import Things
 from tests.simulation.cluster import SimNode, run_seed
 
 SHAPES = (  # none has a spare voter, so the oracle knows who votes
@@ -26,8 +40,21 @@ SHAPES = (  # none has a spare voter, so the oracle knows who votes
     {"nodes": 3, "vaults": 1},
     {"nodes": 3, "laptop": True},
     {"nodes": 2, "witness": True, "laptop": True},
+    {"nodes": 2, "laptop": True},  # that of every tenth seed: the laptop has the third copy
 )
 ROUNDS = 3
+MONTH_SEED, MONTH_DAYS = 100, 30
+NIGHT_S = 0.6 * DAY_S
+DISKS_SHARE = 0.4  # of the nodes have three real disks, which cost more CPU time than one in memory
+MUTED_BY = {  # the troubles that the mute of each kind of problem can cover
+    "unreachable": (ABSENT,),
+    "worker_paused": (ERROR, WARNING),
+    "disk_lost": (DISK,),
+    "gateway_certificate": (GATEWAY,),
+    "folder_waiting": (WAITING,),
+    "folder_failing": (MISSING,),
+    "clock_wrong": (CLOCK,),
+}
 LAPTOP_AWAY_MS = 90 * 86_400_000  # longer than a run
 BACKUP_KEY, BACKUP_EVERY_S = "last-backup", 1.5 * DAY_S
 CRASHES, CRASH_DOWN_S, CRASH_UP_S = 4, 18, 1  # no single absence outlasts the delay
@@ -40,13 +67,16 @@ class AlertSimulation:
         self.steps: list[str] = []
         self._random = Random(f"alerts {seed}")
         self._is_ordinary = seed % 5 == 0
-        shape = dict(self._random.choice(SHAPES[3:] if self._is_ordinary else SHAPES))
+        self._days = MONTH_DAYS if seed == MONTH_SEED else 1
+        shapes = SHAPES[-1:] if seed % 10 == 0 else SHAPES[3:] if self._is_ordinary else SHAPES
+        shape = dict(self._random.choice(shapes))
         self._has_laptop = shape.pop("laptop", False)
         self._cluster = AlertCluster(seed, directory, **shape)
         self._voters = {*range(1, shape["nodes"] + 1 + shape.get("witness", 0))}
         self._laptop: SimNode | None = None
         self._mail_nodes: set[int] = set()
-        self._paused: set[Trouble] = set()
+        self._things = Things(self._cluster)
+        self._is_laptop_overdue = False
         self._makes_backups = True
         self._backup_wall = 0.0
         self._mends: dict[str, Callable[[], Awaitable[bool | None]]] = {}  # False means that it cannot be done now
@@ -57,15 +87,7 @@ class AlertSimulation:
         try:
             await self._set_up()
             began_wall = self._wall()
-            for number in range(ROUNDS):
-                for _ in range(self._random.randint(1, 3)):
-                    await self._act()
-                    await self._wait(self._random.choice((0, 0, 1, 4)))
-                if number == ROUNDS - 1:
-                    await self._all_off(max(PAUSES_S[0], began_wall + 2 * WEEK_S - self._wall()))
-                elif self._random.random() < 0.3:
-                    await self._all_off(self._random.choice(PAUSES_S))
-                await self._settle()
+            await (self._live_ordinarily() if self._is_ordinary else self._live_with_faults())
             await self._mend_all()
             self._check_mail_command()
             self.stats["days"] = round((self._wall() - began_wall) / DAY_S)
@@ -79,12 +101,33 @@ class AlertSimulation:
         finally:
             await cluster.close()
 
+    async def _live_with_faults(self) -> None:
+        began_wall = self._wall()
+        for number in range(ROUNDS):
+            for _ in range(self._random.randint(1, 3)):
+                await self._act()
+                await self._wait(self._random.choice((0, 0, 1, 4)))
+            if number == ROUNDS - 1:
+                await self._all_off(max(PAUSES_S[0], began_wall + 2 * WEEK_S - self._wall()))
+            elif self._random.random() < 0.3:
+                await self._all_off(self._random.choice(PAUSES_S))
+            await self._settle()
+
     async def _set_up(self) -> None:
         cluster = self._cluster
         await cluster.found()
         if self._has_laptop:
             await cluster.join("full", LAPTOP_AWAY_MS)
             self._laptop = cluster.nodes[-1]
+        for node in cluster.nodes:
+            has_disks = (
+                node.ready.context.members.member(node.node_id).stores_chunks and self._random.random() < DISKS_SHARE
+            )
+            await cluster.equip(node, disks=has_disks, gateways=node in self._always_on(cluster.full_nodes))
+        await asyncio.sleep(10)  # for the election
+        for node in cluster.full_nodes:
+            await self._things.sync_folders(node)
+        await self._store_photo()
         first = cluster.nodes[0]
         await cluster.command(first, lambda client: client.confirm_recovery())
         await self._back_up(first)
@@ -116,7 +159,7 @@ class AlertSimulation:
     # -- the truth
 
     def _wall(self) -> float:
-        return self._cluster.nodes[0].clock.wall()
+        return self._cluster.wall()
 
     def _always_on(self, nodes: list[SimNode]) -> list[SimNode]:
         return [node for node in nodes if node is not self._laptop]
@@ -127,12 +170,14 @@ class AlertSimulation:
         full = frozenset(node.number for node in cluster.full_nodes)
         routes = {(node, kind) for node in full for kind in ADDRESSES if kind != "mail" or node in self._mail_nodes}
         is_overdue = self._wall() - self._backup_wall > BACKUP_EVERY_S
+        expected = cluster.nodes if self._is_laptop_overdue else self._always_on(cluster.nodes)
         return Truth(
             groups=frozenset(frozenset(side) for side in (awake & cluster.cut_off, awake - cluster.cut_off) if side),
-            always_on=frozenset(node.number for node in self._always_on(cluster.nodes)),
+            always_on=frozenset(node.number for node in expected),
             full=full,
             voters=frozenset(self._voters),
-            troubles=frozenset(self._paused | ({Trouble(BACKUP)} if is_overdue else set())),
+            with_gateways=frozenset(cluster.gateways),
+            troubles=frozenset(self._things.failed | ({Trouble(BACKUP)} if is_overdue else set())),
             routes=frozenset(routes - cluster.broken),
         )
 
@@ -213,11 +258,34 @@ class AlertSimulation:
 
     # -- ordinary life
 
+    async def _live_ordinarily(self) -> None:
+        """Each night the laptop sleeps and a synced USB disk is unplugged. Now and then all nodes are upgraded."""
+        cluster = self._cluster
+        usb = Trouble(MISSING, self._random.choice(cluster.full_nodes).number, "usb")
+        for day in range(self._days):
+            await self._cause(usb)
+            await self._travel()
+            await self._wait(int(NOTICE_S))
+            await self._store_photo()
+            await self._all_off(NIGHT_S)
+            await self._wait(int(DUE_S))
+            await self._travel()
+            await self._wait(10)
+            assert await self._mend(f"end {usb}")
+            await self._wait(int(NOTICE_S))
+            for node in cluster.nodes if day % 7 == 0 else ():
+                await self._restart(node)
+            await self._all_off(DAY_S - NIGHT_S)
+            await self._wait(int(NOTICE_S))
+
+    async def _store_photo(self) -> None:
+        node = self._cluster.nodes[0]
+        await self._cluster.ask(node, node.ready.store(f"photo {len(self.steps)}", self._random.randbytes(20_000)))
+
     async def _act(self) -> None:
-        actions = {self._restart: 2, self._travel: 2 * self._has_laptop}
-        if not self._is_ordinary:
-            actions |= {self._lose_node: 4, self._pause_worker: 4, self._break_routes: 4, self._end_backups: 1}
-            actions |= {self._remove_node: 1, self._crash_loop: 1, self._mend: 3 * len(self._mends)}
+        actions = {self._restart: 2, self._travel: 2 * self._has_laptop, self._overstay: self._has_laptop}
+        actions |= {self._lose_node: 4, self._fail_thing: 8, self._break_routes: 3, self._end_backups: 1}
+        actions |= {self._mute: 2, self._remove_node: 1, self._crash_loop: 1, self._mend: 3 * len(self._mends)}
         (action,) = self._random.choices([*actions], [*actions.values()])
         self.stats[action.__name__.lstrip("_")] += 1
         await action()
@@ -229,9 +297,9 @@ class AlertSimulation:
         leaders = [node for node in awake if not node.is_vault and node.ready.context.consensus.leads]
         return self._random.choice(awake + 2 * leaders) if awake else None
 
-    async def _restart(self) -> None:
+    async def _restart(self, node: SimNode | None = None) -> None:
         """Restart a node, as for an upgrade."""
-        if node := self._choose_node():
+        if node := node or self._choose_node():
             self._note(f"restart {node.number}")
             await self._cluster.stop(node)
             await self._wait(1)
@@ -246,7 +314,6 @@ class AlertSimulation:
             await self._mend(name)
         else:
             await self._lose_node(self._laptop)
-            await self._wait(int(DUE_S) if self._is_ordinary else 0)
 
     async def _all_off(self, seconds: float) -> None:
         """Let `seconds` pass while each machine sleeps or is shut down."""
@@ -310,20 +377,83 @@ class AlertSimulation:
             await self._wait(CRASH_UP_S)
         self._oracle.watched_crash_loop(node.number, began_at, home - {node.number})
 
-    async def _pause_worker(self) -> None:
-        if node := self._choose_node():
-            trouble = Trouble(self._random.choice((ERROR, WARNING)), node.number)
-            self._note(f"cause {trouble}")
-            await self._set_worker(trouble, "pause")
-            self._mends[f"end {trouble}"] = partial(self._set_worker, trouble, "resume")
+    async def _fail_thing(self, like: Trouble | None = None) -> None:
+        """Let a thing fail, often one of the same kind and machine as a thing that has failed already."""
+        failed = sorted(self._things.failed)
+        if like is None and failed and self._random.random() < 0.4:
+            like = self._random.choice(failed)
+        node = self._node(like.node) if like else self._choose_node()
+        possible = list(self._things.possible(node)) if node else []
+        kinds = sorted({each.kind for each in possible})
+        if kinds:
+            kind = like.kind if like and like.kind in kinds else self._random.choice(kinds)
+            await self._cause(self._random.choice([each for each in possible if each.kind == kind]))
 
-    async def _set_worker(self, trouble: Trouble, action: str) -> bool:
-        node = self._node(trouble.node)
-        if not self._cluster.is_awake(node):
+    async def _cause(self, trouble: Trouble) -> None:
+        if await self._set(trouble, fails=True):
+            self._note(f"cause {trouble}")
+            self.stats[trouble.kind] += 1
+            self._mends[f"end {trouble}"] = partial(self._set, trouble, fails=False)
+
+    async def _set(self, trouble: Trouble, *, fails: bool) -> bool:
+        node, is_folder = self._node(trouble.node), trouble.kind in FOLDER_KINDS
+        if not self._cluster.is_awake(node) or (is_folder and node.number not in self._home(steady_s=8)):
             return False
-        await self._cluster.command(node, lambda client: client.set_worker(WORKERS[trouble.kind], action))
-        (self._paused.add if action == "pause" else self._paused.discard)(trouble)
-        return True
+        is_done = await self._things.set(node, trouble, fails=fails)
+        self._oracle.clock_set(node.clock.wall() - self._wall())
+        await self._wait(2 * is_folder)  # until the other nodes know the report
+        return is_done
+
+    async def _mute(self) -> None:
+        """Mute a problem after its alert. Then often another thing fails, or the same one again."""
+        if not self._things.failed:
+            await self._fail_thing()
+        await self._settle()
+        home = self._home(NOTICE_S + SHARE_S)
+        visible = sorted(self._oracle.truth.visible_to(home)) if home else []
+        choices = [(name, each) for name, kinds in MUTED_BY.items() for each in visible if each.kind in kinds]
+        vias = [node for node in sorted(home & self._oracle.truth.full) if Trouble(CLOCK, node) not in visible]
+        if not choices or not vias:
+            return
+        name, trouble = self._random.choice(choices)
+        for_s = self._random.choice((DAY_S, 30 * DAY_S))
+        with suppress(NotFound):  # it has only just begun
+            await self._cluster.command(self._node(vias[0]), lambda client: client.mute_alerts(name, for_s))
+            self._note(f"mute {name} for {for_s / DAY_S:.0f} days")
+            self.stats["mutes"] += 1
+            self._oracle.muted(MUTED_BY[name], home, for_s)
+        if trouble.kind == ABSENT:
+            return
+        if self._random.random() < 0.6:
+            await self._fail_thing(like=trouble)
+        elif await self._mend(f"end {trouble}"):
+            await self._settle()
+            await self._cause(trouble)
+
+    async def _overstay(self) -> None:
+        """Keep the laptop away for longer than it may be, while the others are off for most of that time."""
+        laptop, home = self._laptop, self._home(NOTICE_S)
+        if (
+            laptop is None
+            or len(home) < len(self._cluster.nodes)
+            or not self._oracle.truth.knows_the_date(home - {laptop.number})
+        ):
+            return
+        self._note("the laptop overstays")
+        await self._allow_absence(DAY_S)
+        await self._lose_node(laptop)
+        await self._wait(int(NOTICE_S + SHARE_S))
+        await self._all_off(2 * DAY_S)
+        self._is_laptop_overdue = True
+        await self._settle()
+        await self._mend(f"bring back {laptop.number}")
+        await self._wait(int(NOTICE_S))
+        self._is_laptop_overdue = False
+        await self._allow_absence(LAPTOP_AWAY_MS / 1000)
+
+    async def _allow_absence(self, away_s: float) -> None:
+        change = MemberChange(str(self._laptop.node_id), away_s=away_s)
+        await self._cluster.command(self._cluster.full_nodes[0], lambda client: client.change_layout(change))
 
     async def _break_routes(self) -> None:
         """Take a receiver down, or a node's internet, or only one node's way to one receiver."""
@@ -359,6 +489,9 @@ class AlertSimulation:
             return
         self._note(f"remove {node.number}")
         via = next(each for each in others if each.number in home)
+        storing = via.ready.context.members.layout.members
+        copies = min(cluster.copies, sum(each.stores_chunks and each.node != node.node_id for each in storing))
+        await cluster.command(via, lambda client: client.change_setting("copies", copies))
         await cluster.ask(via, via.ready.full.admission.remove(node.node_id))
         if node.number in cluster.asleep:
             cluster.wake(node)
@@ -366,20 +499,24 @@ class AlertSimulation:
         cluster.nodes.remove(node)
         self._voters = voters
         self._laptop = None if node is self._laptop else self._laptop
-        self._paused = {each for each in self._paused if each.node != node.number}
-        for name in (f"bring back {node.number}", *(f"end {Trouble(kind, node.number)}" for kind in WORKERS)):
+        cluster.gateways.pop(node.number, None)
+        gone = {each for each in self._things.failed if each.node == node.number}
+        self._things.failed -= gone
+        for name in (f"bring back {node.number}", *(f"end {each}" for each in gone)):
             self._mends.pop(name, None)
 
-    async def _mend(self, name: str = "") -> None:
+    async def _mend(self, name: str = "") -> bool:
         name = name or self._random.choice([*self._mends])
         if await self._mends[name]() is not False:
             self._note(name)
             del self._mends[name]
         self._observe()
+        return name not in self._mends
 
     async def _mend_all(self) -> None:
         for name in sorted(self._mends):  # the nodes first
-            await self._mend(name)
+            while not await self._mend(name):
+                await self._wait(2)
         if not self._mail_nodes & self._oracle.truth.full:
             await self._add_receiver(self._cluster.full_nodes[0], "mail")
         await self._settle(is_last=True)
