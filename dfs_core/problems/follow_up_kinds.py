@@ -82,7 +82,8 @@ ALERTS_LOST = Kind(
     "alerts_lost",
     WARNING,
     "recovery",
-    "Vaults do not keep the receivers of [alerts](../alerts.md), so a restored cluster has none. Add them again.",
+    "Vaults do not keep the receivers of [alerts](../alerts.md), so a restored cluster has none. Neither has a"
+    " single full node that has lost `state.sqlite` and its backup. Add them again.",
 )
 
 AFTER_THEFT = (THEFT_REVIEW, THEFT_SECRET, THEFT_ACCESS_KEY, THEFT_AUTHORITY)

@@ -52,6 +52,7 @@ class _Backup(msgspec.Struct):
     documents: dict[str, bytes] = {}
     up_s: float = 0.0
     invitations: list[tuple[bytes, str, float]] = []  # hash of the secret, role, running time at which it expires
+    has_settings: bool = False  # up to dfs 0.15.0, it lacked the receivers of alerts and the shared records
 
 
 def _read_backup(path: Path) -> _Backup | None:
@@ -121,7 +122,10 @@ class NodeState:
         """
         self.file = StateFile(path)
         self._backup_lock, self._backup_path = threading.Lock(), path.with_name(COPY_NAME)
+        with self.file.reading() as connection:
+            is_new = not connection.execute("SELECT boot FROM life").get
         self._backup = self._restore_from_backup()
+        self.is_blank = is_new and not self._backup.has_settings  # any settings of earlier starts are gone
 
     def close(self) -> None:
         """Close the file. Idempotent."""
@@ -259,9 +263,8 @@ class NodeState:
         # This raises if a document is damaged.
         documents = {name: self.get(name) or b"" for name in names if name not in _WITHOUT_BACKUP}
         with self._backup_lock:
-            self._backup = _Backup(
-                int(boot), documents | ({_STARTED: b"%d" % boot} if self._checksums_are_current() else {})
-            )
+            started = {_STARTED: b"%d" % boot} if self._checksums_are_current() else {}
+            self._backup = _Backup(int(boot), documents | started, has_settings=True)
         with suppress(StoreFull):  # the node must start, to make space; its other files record the incarnation too
             self._back_up_invitations()
         return int(boot)

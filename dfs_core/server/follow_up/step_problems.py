@@ -87,8 +87,13 @@ def recovery_problems(steps: Sequence[Step], facts: Facts) -> Iterator[Problem]:
     if _of(kinds.NEWER_FILES, steps):
         summary = "your computers may have newer files than the restored cluster"
         yield kinds.NEWER_FILES(summary, advice.UPLOAD_NEWER())
-    if _of(kinds.ALERTS_LOST, steps):
+    if lost := _of(kinds.ALERTS_LOST, steps):
         summary = "the restored cluster sends no alerts, because vaults do not keep their receivers"
+        if not lost[0].is_restore:
+            summary = (
+                "state.sqlite was lost with its backup, so any receivers of alerts, heartbeats, mutes, expected backups"
+                " and open steps after an emergency are gone"
+            )
         yield kinds.ALERTS_LOST(summary, advice.ADD_ALERTS(), _skip(kinds.ALERTS_LOST))
 
 

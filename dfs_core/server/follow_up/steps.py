@@ -69,6 +69,11 @@ def save_after_recovery(
         add_while_stopped(state, TOPIC, _named(needed, step, generation))
 
 
+def save_after_lost_state(state: NodeState) -> None:
+    """Save the step after the loss of both state.sqlite and its backup. Does blocking I/O."""
+    add_while_stopped(state, TOPIC, _named([kinds.ALERTS_LOST], Step(""), "state"))
+
+
 def _named(needed: Iterable[Kind], step: Step, *emergency: object) -> dict[str, Step]:
     suffix = " ".join(map(str, emergency))
     return {f"{kind.name} {suffix}": msgspec.structs.replace(step, kind=kind.name) for kind in needed}
@@ -115,6 +120,7 @@ class Facts(NamedTuple):
 def is_done(step: Step, facts: Facts) -> bool:
     """Return whether the cluster shows that `step` was taken. Some steps end only with the owner's word."""
     is_rotated = facts.epoch > step.epoch
+    others_have_records = not step.is_restore and facts.full_nodes > 1
     shown = {
         kinds.THEFT_SECRET.name: is_rotated,
         SHEET_UNCONFIRMED.name: is_rotated and facts.is_sheet_confirmed,
@@ -122,6 +128,6 @@ def is_done(step: Step, facts: Facts) -> bool:
         kinds.THEFT_AUTHORITY.name: is_rotated and all(each > step.epoch for each in facts.authority_epochs),
         kinds.NODES_NOT_REPLACED.name: facts.full_nodes >= step.full_nodes,
         kinds.OPERATORS_UNAWARE.name: not facts.unseen_operators,
-        kinds.ALERTS_LOST.name: facts.has_alerts,
+        kinds.ALERTS_LOST.name: facts.has_alerts or others_have_records,
     }
     return shown.get(step.kind, False)

@@ -31,6 +31,7 @@ from dfs_core.server.config import (
 )
 from dfs_core.server.config_file import back_up_config
 from dfs_core.server.databases.db_upgrade import upgrade_databases
+from dfs_core.server.follow_up.steps import save_after_lost_state
 from dfs_core.server.maintenance.vault_hold import with_hold
 from dfs_core.server.members.abandoned_log import finish_rejoin
 from dfs_core.server.members.heartbeat import load_members
@@ -87,6 +88,8 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
     start_counter = await asyncio.to_thread(StartCounter, identity.node_id, state, data_dir.path)
     stack.push_async_callback(asyncio.to_thread, start_counter.close)
     boot = await asyncio.to_thread(start_counter.count)
+    if role == "full" and boot > 1 and state.is_blank:
+        await asyncio.to_thread(save_after_lost_state, state)
     await asyncio.to_thread(finish_rejoin, data_dir.path, state)
     invitations = TimedInvitations(state, environment.clock)
 

@@ -350,6 +350,27 @@ async def test_an_alert_of_the_health_names_no_folder(own_world, sent):
     assert "letters should have 4 copies" in (await own_world.run("health"))[1]
 
 
+@pytest.mark.parametrize("with_backup", [False, True])
+async def test_the_settings_of_a_single_node_outlast_its_state_file_or_a_problem_names_them(
+    own_world, internet, with_backup
+):
+    for kind, address in (("webhook", HOOK), ("heartbeat", HOOK), ("mail", "owner@example.org")):
+        await own_world.client.add_alert(kind, address)
+    await own_world.client.mute_alerts("sheet_unconfirmed", 3600)
+    before = await own_world.client.alerts()
+    async with own_world.stopped():
+        for file in own_world.node.data_dir.glob("state.*" if with_backup else "state.sqlite*"):
+            file.unlink()
+    if with_backup:
+        (problem,) = await advance_until(lambda: listed(own_world.node, "alerts_lost"))
+        assert "receivers of alerts, heartbeats, mutes" in problem.summary
+    else:
+        client = await own_world.client_of(own_world.node)
+        assert await client.alerts() == before
+        assert [each.error for each in await client.try_alerts()] == ["", "", ""]
+        assert not await listed(own_world.node, "alerts_lost")
+
+
 async def test_removing_the_last_vault_does_not_make_its_backup_up_to_date(own_world, sent, monkeypatch):
     monkeypatch.setattr(alert_conditions, "DAY_S", 2.0 * OUT_S)
     vault = await own_world.join("vault")
