@@ -312,6 +312,7 @@ class WorkerPool:
         self._state, self._clock, self._events = state, context.clock, context.events
         self._runners: dict[str, WorkerRunner] = {}
         self._published: dict[str, WorkerStatus] = {}
+        self._loaded: set[str] = set()
         self.if_paused_at_start: dict[str, Callable[[], Awaitable[object]]] = {}  # by worker: replaces its first step
         context.tasks.add_source(lambda: (runner.task for runner in self._runners.values()))
 
@@ -345,6 +346,7 @@ class WorkerPool:
         StoreError if the change cannot be saved; it then lasts only until the next restart.
         """
         runner = self._runner(name)
+        await self._load_once(name)
         match action:
             case "pause":
                 runner.pause()
@@ -369,11 +371,7 @@ class WorkerPool:
         propagates.
         """
         for name, runner in self._runners.items():
-            kept = await asyncio.to_thread(self._state.get, _document(name))
-            if kept is not None:
-                settings = msgspec.msgpack.decode(kept, type=WorkerSettings)
-                runner.paused, runner.pace = settings.paused, settings.pace
-                runner.hours = Hours.parse(settings.hours)
+            await self._load_once(name)
             if runner.paused and name in self.if_paused_at_start:
                 await self.if_paused_at_start[name]()
         watch = Watch(self._clock, REPORT_INTERVAL_S)
@@ -382,6 +380,17 @@ class WorkerPool:
                 runner.on_step = watch.check_soon
                 group.create_task(runner.run(), name=name)
             group.create_task(self._report_changes(watch), name="worker reports")
+
+    async def _load_once(self, name: str) -> None:
+        """Apply the saved settings of a worker. A command can arrive before `run` has done that."""
+        if name in self._loaded:
+            return
+        kept = await asyncio.to_thread(self._state.get, _document(name))
+        if kept is not None and name not in self._loaded:
+            settings, runner = msgspec.msgpack.decode(kept, type=WorkerSettings), self._runners[name]
+            runner.paused, runner.pace = settings.paused, settings.pace
+            runner.hours = Hours.parse(settings.hours)
+        self._loaded.add(name)
 
     def _runner(self, name: str) -> WorkerRunner:
         runner = self._runners.get(name)

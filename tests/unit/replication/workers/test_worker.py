@@ -228,6 +228,14 @@ async def test_a_pause_applies_even_if_it_cannot_be_saved(crew, monkeypatch):
     assert crew.crew.status("first").state == "paused"
 
 
+async def test_a_command_just_after_the_start_changes_the_saved_settings(crew):
+    await crew.crew.set("first", "pause")
+    restarted = WorkerPool(context(clock=crew.clock, events=crew.events), crew.state)
+    restarted.add(Diligent(crew.clock, "first"))
+    await restarted.set("first", "pace", 3.0)
+    assert restarted.problems(), "it is still paused"
+
+
 async def test_changes_are_published_once_and_bursts_together(crew):
     await pass_time(crew.clock, 1.0)
     crew.events.events.clear()
