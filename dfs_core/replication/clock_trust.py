@@ -73,27 +73,31 @@ class ClockTrust:
         return wall if self.is_trusted() else 0.0
 
     def is_trusted(self) -> bool:
-        readings = self.readings()
-        full = {self._node, *self._full_nodes()}.intersection([self._node, *self._connected()])
-        if len(full) == 1:
+        """Return whether this node may delete or end something because a date has passed."""
+        self.notice_jump()
+        others = set(self._full_nodes()).intersection(self._connected())
+        if not others:
             return self._clock.now() >= self._doubted_at + ALONE_S
-        compared = {node: readings[node] for node in full if node in readings}
-        agreeing = sum(map(readings[self._node].agrees_with, compared.values()))
-        if agreeing == len(compared) < len(full):  # no clock contradicts, so far
-            return 2 * agreeing > len(full)
-        is_trusted = agreeing == len(full) or self._prevails(compared, 2 * agreeing > len(full), len(full))
+        compared = {node: self.of_peers[node] for node in others if node in self.of_peers}
+        own = compared[self._node] = Reading(0.0, self.is_synchronized)
+        agreeing = sum(map(own.agrees_with, compared.values()))
+        has_majority = 2 * agreeing > len(others) + 1
+        if agreeing == len(compared):
+            if has_majority:
+                self._doubted_at = -math.inf
+            return has_majority
+        # If a synchronized clock contradicts a majority, either side may be wrong, and so neither is trusted.
+        is_undecided = len(compared) > len(others) and not _agreeing(compared, compared.values())
+        is_trusted = (has_majority or is_undecided) and self._node in right_clocks(compared)
         # A clock that was contradicted does not become right when its node loses the connections.
         self._doubted_at = -math.inf if is_trusted else self._clock.now()
         return is_trusted
 
-    def _prevails(self, compared: Mapping[NodeId, Reading], has_majority: bool, connected: int) -> bool:
-        """Return whether this node's clock is trusted although others differ from it.
-
-        If a synchronized clock contradicts a majority, either side may be wrong, and so neither is trusted.
-        """
-        if self._node not in right_clocks(compared):
-            return False
-        return has_majority or (len(compared) == connected and not _agreeing(compared, compared.values()))
+    def differing(self) -> list[NodeId]:
+        """Return the connected nodes whose clocks do not agree with this one."""
+        self.notice_jump()
+        differing = {node for node, each in self.of_peers.items() if not each.agrees_with(Reading(0.0))}
+        return sorted(differing.intersection(self._connected())) if differing else []
 
     def is_wrong(self) -> bool:
         """Return whether the other nodes have shown that this clock is the wrong one."""

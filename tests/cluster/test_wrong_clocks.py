@@ -15,6 +15,7 @@ from dfs_core.encoding.peer_messages import ReadClock
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.gateway.key_mapping import UPLOADS
 from dfs_core.model import incidents
+from dfs_core.problems.kinds import KINDS
 from dfs_core.problems.node_kinds import GATEWAY_CERTIFICATE
 from dfs_core.replication import clock_trust
 from dfs_core.server.alerts import delivery, service
@@ -22,9 +23,9 @@ from dfs_core.server.members.clock_comparison import REPEAT_S
 from dfs_core.server.problems import gateway_watch
 from dfs_core.transport.mesh import Mesh
 from tests.cluster.problems.cluster_setup import join_voters, start_again, vault_with_restore_point
+from tests.cluster.problems.machine_setup import succeed
 from tests.cluster.problems.table import listed_on, until_listed
 from tests.support.virtual_time import advance, advance_until
-from tests.world import CHUNK
 
 DAY_S = 86_400
 YEAR_S = 365 * DAY_S
@@ -113,11 +114,7 @@ async def synced_folder(world):
 async def vault_that_lacks_a_recent_change(world):
     await world.client.store("later", b"x")
 
-    async def is_recent():
-        problems = (await world.node.full.alerts._problems.health(for_alerts=True)).problems
-        return "vaults_outdated" not in [each.kind for each in problems]
-
-    return is_recent
+    return lists(world, "vaults_outdated", is_listed=False)
 
 
 @row(by_date=True)
@@ -138,7 +135,7 @@ async def allowance_of_a_quota(world):
 
     async def has_same_ceiling():
         clock = world.node.context.clock
-        await world.client.store("large/b", os.urandom(1))
+        await world.client.store("large/b", b"x")
         await world.client.remove("large/b")
         ahead_s, clock.ahead_s = clock.ahead_s, 0  # only what the node has kept counts
         ceiling = full.quota_ceilings.of("large", full.applier.quotas["large"])
@@ -187,11 +184,10 @@ async def invitation(world):
 
 
 @row(by_date=False)
-async def restore_point_and_held_chunks(world):
+async def restore_point(world):
     (vault,) = (node for node in world.nodes.values() if not node.has_catalog)
-    await world.client.store("purged", os.urandom(2 * CHUNK), min_copies=len(world.nodes))
     chunks = set(world.chunks[vault.node_id].chunks)
-    await world.client.remove("purged", purge=True)
+    await world.client.remove("file", purge=True)
 
     async def has_all():
         is_restorable = (await world.node.status()).vaults.restorable
@@ -236,6 +232,7 @@ def sent(monkeypatch):
 async def test_only_a_year_on_most_clocks_ends_anything(own_world, sent, monkeypatch, others, years):
     world = own_world
     monkeypatch.setattr(gateway_watch, "RESTART_S", 1.0)
+    monkeypatch.setitem(KINDS, "vaults_outdated", KINDS["vaults_outdated"]._replace(shown_after_s=0.0))
     await join_voters(world, *["full"] * others)
     vault = await vault_with_restore_point(world)
     world.resume("expire", "collect")
@@ -259,6 +256,20 @@ async def test_a_wrong_clock_does_not_end_the_grace_period_of_surplus_copies(own
     own_world.node.context.clock.ahead_s = years * YEAR_S
     await advance(2)
     assert own_world.node.full.returns.current(dict).returned == {laptop.node_id}
+
+
+@pytest.mark.parametrize("years", [1, -1])
+async def test_an_absence_is_overdue_only_by_a_trusted_clock(own_world, sent, years):
+    other, laptop = await join_voters(own_world, "full", "full")
+    await own_world.client.change_setting("out_ms", 2000)
+    await succeed(own_world, "layout", "set", laptop.node_id, "--away", "3d", "--yes")
+    await own_world.end(laptop)
+    await advance(25)
+    own_world.node.context.clock.ahead_s = years * YEAR_S
+    await advance(12)
+    assert not await listed_on(other, "away_too_long")
+    own_world.node.context.clock.ahead_s = other.context.clock.ahead_s = 4 * DAY_S
+    await until_listed(lambda: listed_on(other, "away_too_long"))
 
 
 @pytest.mark.parametrize(
@@ -335,9 +346,12 @@ async def test_the_others_alert_about_the_leaders_clock_and_go_on_by_their_dates
     assert sum("resolved" in text and "the clock is wrong" in text for text in sent) == 1
 
 
-async def test_clocks_that_agree_are_compared_only_when_nodes_connect(own_world, monkeypatch):
+async def test_clocks_that_agree_are_compared_again_only_after_a_jump(own_world, monkeypatch):
     await join_voters(own_world, "full")
     requests, call = [], Mesh.call
     monkeypatch.setattr(Mesh, "call", lambda *all_, **named: requests.append(all_[2]) or call(*all_, **named))
     await advance(REPEAT_S + 5)
     assert not any(isinstance(each, ReadClock) for each in requests)
+    own_world.node.context.clock.ahead_s = 60
+    await advance(REPEAT_S + 5)
+    assert sum(isinstance(each, ReadClock) for each in requests) == 2

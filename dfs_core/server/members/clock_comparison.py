@@ -62,11 +62,11 @@ class ClockComparison:
                 self._uninformed = set(linked)
             if clock.now() >= repeat_at:
                 repeat_at = math.inf
-                self._due.update(self._differing())
+                self._due.update(trust.differing())
             due, self._due = (self._due | self._uninformed) & linked, set()
             await asyncio.gather(*map(self._compare, sorted(due)))
             await self._check_synchronization()
-            if self._differing():
+            if trust.differing():
                 repeat_at = min(repeat_at, clock.now() + REPEAT_S)
 
     async def _compare(self, node: NodeId) -> None:
@@ -99,13 +99,10 @@ class ClockComparison:
     async def _check_synchronization(self) -> None:
         """Find out whether a time server keeps this clock right. That matters only while clocks differ."""
         trust = self._trust
-        is_synchronized = bool(self._differing()) and await asyncio.to_thread(self._is_synchronized)
+        is_synchronized = bool(trust.differing()) and await asyncio.to_thread(self._is_synchronized)
         if is_synchronized != trust.is_synchronized:
             trust.is_synchronized = is_synchronized
             trust.needs_comparison.set()
-
-    def _differing(self) -> list[NodeId]:
-        return sorted(node for node, each in self._trust.readings().items() if not each.agrees_with(Reading(0.0)))
 
     @answers(ReadClock)
     async def _answer(self, exchange: Exchange, request: ReadClock) -> None:
@@ -117,7 +114,7 @@ class ClockComparison:
     def problems(self) -> Iterator[Problem]:
         """Yield a problem if this node's clock is or may be wrong, and one for each older node whose clock is wrong."""
         self._announce_trust()
-        differing = self._differing()
+        differing = self._trust.differing()
         if not differing:
             return
         here, readings = self._context.node, self._trust.readings()

@@ -33,7 +33,7 @@ _log = logging.getLogger(__name__)
 class ReturnGrace:
     """Record when nodes returned after being marked out, and decide which nodes keep their surplus copies.
 
-    Times come from this node's wall clock. While the node distrusts that, no grace period ends by its date.
+    Times come from this node's wall clock. While the node distrusts that, only its running time ends a grace period.
     """
 
     def __init__(self, context: NodeContext, state: NodeState, *, kept_s: float) -> None:
@@ -44,6 +44,7 @@ class ReturnGrace:
         self._state, self._clock, self._kept_s = state, context.clock, kept_s
         self._clock_trust = context.clock_trust
         self._over: set[float] = set()  # the times of the returns whose grace period a trusted clock has ended
+        self._last_return_at = context.clock.now()  # or a later time
         self._members, ended = context.members, state.get(ENDED_DOCUMENT)
         self._ended_at = msgspec.msgpack.decode(ended, type=float) if ended else 0.0
         document = state.get(DOCUMENT)
@@ -58,6 +59,7 @@ class ReturnGrace:
         self._out = {each.node for each in known.members if each.state == "out"}
         if not back:
             return
+        self._last_return_at = self._clock.now()
         for node in back:
             times = self._times.setdefault(node.hex(), [])
             self._times[node.hex()] = [*times, self._clock.wall()][-RETURNS_MAX:]
@@ -102,6 +104,8 @@ class ReturnGrace:
         newest = {NodeId.parse(node): times[-1] for node, times in self._times.items() if times[-1] > self._ended_at}
         if now := self._clock_trust.trusted_wall():
             self._over = {at for at in newest.values() if not 0 <= now - at < self._kept_s}
+        elif self._clock.now() >= self._last_return_at + self._kept_s:
+            return {}
         return {node: at for node, at in newest.items() if at not in self._over}
 
 

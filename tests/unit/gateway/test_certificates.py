@@ -99,6 +99,18 @@ async def test_the_certificate_is_renewed_under_the_same_authority(tmp_path):
     assert connect(GeneratedCertificates(tmp_path, ALL_ADDRESSES).context_at, "dev", installed) != renewed
 
 
+@pytest.mark.parametrize("years", [1, -1])
+async def test_devices_accept_the_gateway_again_once_its_wrong_clock_is_corrected(tmp_path, years):
+    now = [time.time()]
+    generated = GeneratedCertificates(tmp_path, ALL_ADDRESSES, wall=lambda: now[0])
+    installed = generated.authority_for(None).pem
+    async with kept_current(generated):
+        for wrong_s in (years * 370 * DAY_S, 0):
+            now[0] = time.time() + wrong_s
+            await advance(ADDRESS_POLL_S)
+    connect(generated.context_at, "192.168.1.10", installed)
+
+
 async def test_only_devices_that_use_a_lost_address_need_another_authority(tmp_path, addresses):
     generated = GeneratedCertificates(tmp_path, ALL_ADDRESSES)
     installed = generated.authority_for(None).pem

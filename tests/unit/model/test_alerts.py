@@ -33,9 +33,9 @@ class Watch:
         self.timer = IncidentTimer()
         self.now_ms += after_s * 1000
 
-    def see(self, for_s, unknown=(), has_majority=True, **present):
+    def see(self, for_s, unknown=(), has_majority=True, trusts_clock=True, **present):
         """Return the lines of each message that arrives while these conditions last."""
-        seen = Observation(present, set(unknown), has_majority=has_majority)
+        seen = Observation(present, set(unknown), has_majority=has_majority, trusts_clock=trusts_clock)
         sent = []
         for _ in range(int(for_s / 10)):
             self.now_ms += 10_000
@@ -94,6 +94,14 @@ def test_neither_a_night_nor_a_clock_step_makes_a_brief_problem_due(watch):
     assert watch.see(100, health=RISK, disk=SLOW, worker=PAUSED) == []
     watch.restart(after_s=14 * DAY_S)
     assert watch.see(100, health=RISK, disk=SLOW, worker=PAUSED) + watch.see(600) == []
+
+
+@pytest.mark.parametrize("years", [1, -1])
+def test_a_distrusted_clock_neither_shortens_nor_stops_the_delay_of_a_day(watch, years):
+    assert watch.see(3600, folder=SLOW) == []
+    watch.now_ms += years * 365 * DAY_S * 1000
+    assert watch.see(DAY_S - 3600, trusts_clock=False, folder=SLOW) == []
+    assert watch.see(20, trusts_clock=False, folder=SLOW) == [[SLOW.text]]
 
 
 def test_silence_ends_no_problem_and_allows_no_all_clear(watch):
