@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
 _INSTALLS = (
-    "This starts keepalived, which gives the address to this machine whenever no other has it. It needs the packages"
-    " keepalived and curl, and leaves your own configuration of keepalived alone.",
+    "This starts keepalived, which gives the address to this machine whenever no other has it. It needs the package"
+    " keepalived, and leaves your own configuration of keepalived alone.",
     "Do this on each machine with a drive or an S3 gateway.",
 )
 _UNINSTALLS = ("This removes the service dfs-address. If this machine has the address, another one takes it.",)
