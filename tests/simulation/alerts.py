@@ -213,7 +213,8 @@ class AlertSimulation:
             self._cluster.check_failures()
             assert not self._oracle.faults, self._oracle.faults[0]
             is_due = self._makes_backups and self._wall() - self._backup_wall > PAUSES_S[0]
-            if is_due and (home := self._home(steady_s=8)):
+            is_dated_right = all(each.kind != CLOCK for each in self._things.failed)  # otherwise it might not count
+            if is_due and is_dated_right and (home := self._home(steady_s=8)):
                 with suppress(DfsError):  # the nodes are still connecting
                     await self._back_up(self._node(min(home & self._oracle.truth.full)))
                     self._note("back up")
@@ -385,6 +386,7 @@ class AlertSimulation:
         node = self._node(like.node) if like else self._choose_node()
         possible = list(self._things.possible(node)) if node else []
         kinds = sorted({each.kind for each in possible})
+        kinds += [DISK] * 3 * (DISK in kinds)  # only some nodes have several
         if kinds:
             kind = like.kind if like and like.kind in kinds else self._random.choice(kinds)
             await self._cause(self._random.choice([each for each in possible if each.kind == kind]))
