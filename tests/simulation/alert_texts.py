@@ -77,7 +77,7 @@ def read(text: str, numbers: Mapping[str, int], resolve: Resolve) -> Reading:
             continue
         is_end = bool(_ENDED.match(line)) and not line.startswith(_STILL_WRONG)
         troubles = reading.named[line] = {
-            trouble for alike in _troubles_in(line, numbers) for trouble in resolve(alike, is_end)
+            trouble for alike in _troubles_in(line, numbers, is_end) for trouble in resolve(alike, is_end)
         }
         if is_end:
             reading.ends.append(line)
@@ -92,7 +92,7 @@ def read(text: str, numbers: Mapping[str, int], resolve: Resolve) -> Reading:
     return reading
 
 
-def _troubles_in(line: str, numbers: Mapping[str, int]) -> Iterator[set[Trouble]]:
+def _troubles_in(line: str, numbers: Mapping[str, int], is_end: bool) -> Iterator[set[Trouble]]:
     """Yield, for each trouble that `line` names, the troubles that it could be."""
     absent = re.findall(r"[0-9a-f]{12}", " ".join(before + after for before, after in _ABSENT.findall(line)))
     for node in absent:
@@ -102,7 +102,8 @@ def _troubles_in(line: str, numbers: Mapping[str, int]) -> Iterator[set[Trouble]
     if re.search(r"the backup \S+ is overdue", line):
         yield {Trouble(BACKUP)}
     for nodes in _TWO_CLOCKS.findall(line):
-        yield {Trouble(CLOCK, numbers[node]) for node in nodes}
+        # A third node can end the doubt about the first clock, although the second stays wrong.
+        yield {Trouble(CLOCK, numbers[node]) for node in (nodes[:1] if is_end else nodes)}
     for kind, pattern in _OF_THINGS.items():
         for found in pattern.finditer(line):
             things = FOLDERS if kind in FOLDER_KINDS else [found.groupdict().get("thing", "").lower()]

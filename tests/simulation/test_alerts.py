@@ -1,6 +1,6 @@
 """Run a few seeds of the simulation of alerts, with and without each of their rules. `make alerts` runs many more.
 
-Two races that few seeds reach have a script.
+Three cases that few seeds reach have a script.
 """
 
 import asyncio
@@ -72,6 +72,21 @@ def test_a_node_that_returns_from_a_partition_does_not_report_it_before_it_knows
     texts = texts_of(script)
     assert "is paused" in texts[-1]
     assert "no leader" not in str(texts)
+
+
+def test_a_wrong_clock_is_not_called_right_because_its_node_is_cut_off():
+    async def script(cluster):
+        node = cluster.nodes[0]
+        await cluster.command(node, lambda client: client.add_alert("webhook", ADDRESSES["webhook"]))
+        node.clock.skew_s = DAY_S
+        await asyncio.sleep(DUE_S)
+        cluster.cut_off.add(node.number)
+        cluster.rewire()
+        await asyncio.sleep(DUE_S)
+
+    texts = texts_of(script)
+    assert "the clock is" in texts[0]
+    assert "resolved" not in str(texts)
 
 
 def test_a_request_that_has_waited_through_a_sleep_is_not_delivered():

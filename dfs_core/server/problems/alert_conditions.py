@@ -290,6 +290,9 @@ class Observer:
             return True
         if kind in KINDS and KINDS[kind].by_date and not self._trusted_wall:
             return False
+        is_cut_off = bool(self._silences) and not self._context.peers.alive()
+        if kind == node_kinds.CLOCK_WRONG.name and is_cut_off:  # there is no clock to compare with
+            return False
         if self._is_excused(name) and incident.is_due and kind != _STATE:  # an older node would send it again
             return False
         if name == _BACKUP.name and self._are_vaults_away:
