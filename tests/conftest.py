@@ -44,7 +44,15 @@ GROUP_SIZE = (
 )
 # The tests of these directories start real processes, and wait for them two thirds of the time.
 WITH_PROCESSES = ("process", "released", "browser", "moving", "emergencies", "packages", "systemd")
-LONG = ("test_survival", "test_readme", "test_guides", "test_terminal_dashboard", "test_space", "test_moving")
+LONG = (
+    "test_address_faults",
+    "test_survival",
+    "test_readme",
+    "test_guides",
+    "test_terminal_dashboard",
+    "test_space",
+    "test_moving",
+)
 GC_THRESHOLDS = (150_000, 10, 10)  # most of a test's objects are freed before the first scan
 NOTICEABLE_SECONDS = 0.01
 ABLATIONS = {line for line in ablations.BY_HAND.splitlines() if line.startswith("tests/")}
