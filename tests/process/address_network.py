@@ -212,11 +212,12 @@ class Home:
     def holders(self) -> list[Machine]:
         return [machine for machine in self.machines if machine.has_address()]
 
-    def serves_device(self) -> bool:
-        """Return whether the device can save a file at the shared address, and read it again."""
-        curl = f"curl -sfk --noproxy '*' --max-time 3 --user anna:{self._key.secret_access_key}"
+    def device_error(self) -> str:
+        """Save a file at the shared address, and read it again. Returns "" if that works."""
+        curl = f"curl -sSk --noproxy '*' --max-time 20 --user anna:{self._key.secret_access_key}"
         url, text = f"https://{ADDRESS}:7443/family/note", os.urandom(8).hex()
-        return self.device.shell(f"{curl} -X PUT --data {text} {url} && {curl} {url} || true") == text
+        output = self.device.shell(f"exec 2>&1; {curl} -X PUT --data {text} {url} && {curl} {url} || true")
+        return "" if output == text else f"the device gets {output!r}"
 
 
 @contextmanager

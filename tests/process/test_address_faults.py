@@ -76,7 +76,7 @@ def untruths(home: Home, faults: dict[Machine, str]) -> list[str]:
     }
     if wrong := [claim for claim, holds in claims.items() if not holds]:
         return wrong
-    return ["the device cannot save and read"] if well and not home.serves_device() else []
+    return [error] if well and (error := home.device_error()) else []
 
 
 def use_disks(home: Home) -> None:
@@ -121,4 +121,4 @@ def test_install_refuses_a_device_beside_the_holder_and_mends_a_renamed_interfac
             code, output = installing.result()
         assert code == 0 and "warning" not in output, output
         with FAULTS["interface_down"](holder), FAULTS["interface_down"](third):
-            eventually_sync(lambda: spare.has_address() and home.serves_device())
+            eventually_sync(lambda: spare.has_address() and not home.device_error())
