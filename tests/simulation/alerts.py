@@ -428,6 +428,7 @@ class AlertSimulation:
             return
         if self._random.random() < 0.6:
             await self._fail_thing(like=trouble)
+            await self._settle()  # any other message would name it too
         elif await self._mend(f"end {trouble}"):
             await self._settle()
             await self._cause(trouble)
