@@ -123,9 +123,9 @@ class NodeState:
         self.file = StateFile(path)
         self._backup_lock, self._backup_path = threading.Lock(), path.with_name(COPY_NAME)
         with self.file.reading() as connection:
-            is_new = not connection.execute("SELECT boot FROM life").get
+            (starts,) = connection.execute("SELECT boot FROM life").fetchone()
         self._backup = self._restore_from_backup()
-        self.is_blank = is_new and not self._backup.has_settings  # any settings of earlier starts are gone
+        self.is_blank = not starts and not self._backup.has_settings  # any settings of earlier starts are gone
 
     def close(self) -> None:
         """Close the file. Idempotent."""
