@@ -59,6 +59,18 @@ PERMISSION_NEEDED = dict.fromkeys(
     ),
     "manage",
 )
+# The actions that are offered only while the cluster can agree on a change, or while any node answers.
+NEEDS_MAJORITY = frozenset(PERMISSION_NEEDED) - {"disconnect", "ban", "stolen", "remove_node"}
+NEEDS_MAJORITY |= {"cut", "undo", "redo", "synchronise", "shared_address", "replace_authority"}
+NEEDS_NODE = frozenset(("retrieve", "look", "history", "trash", "moment", "verify", "repair_now", "s3", "recovery"))
+# The actions that stop, drain or remove something. Menus and the help list them last, so that none is preselected.
+DISRUPTIVE = frozenset(
+    (
+        *("stop", "restart", "kill", "drain", "remove_node", "disconnect", "ban", "remove", "revoke", "hold", "cancel"),
+        *("clear", "pause_worker", "pause_every", "pause_folder", "remove_folder", "free_space", "free_selected"),
+        *("uninstall_address", "replace_authority", "again", "undo", "redo"),
+    )
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,8 +78,7 @@ class Action:
     """A dashboard action and its key bindings.
 
     `bound` lists its keys, separated by spaces. `views` lists the views and modes in which it works; empty means all.
-    `hint` is its position in the footer, lowest first, or 0 to leave it out. `group` is its heading in the help.
-    `reads` is true if it changes nothing, so that --read-only allows it.
+    `group` is its heading in the list of --keys. `reads` is true if it changes nothing, so that --read-only allows it.
     """
 
     id: str
@@ -75,7 +86,6 @@ class Action:
     label: str
     text: str
     views: tuple[str, ...] = ()
-    hint: int = 0
     group: str = ""
     reads: bool = False
 
@@ -116,7 +126,6 @@ def describe_scope(action: Action, joint: str = ", ") -> str:
     return f"in {views[0]}" if views else "everywhere"
 
 
-_REMOTE_NODE_ACTIONS = ("add", "drain", "actions")  # node actions with a hint that also work on remote nodes
 _NODES = ("cluster", "nodes")
 _KEYS, _PEERS, _TRANSFERS, _LOGS, _REPAIR = ("keys",), ("peers",), ("transfers",), ("logs",), ("repair",)
 _FOLDERS, _SPACE, _GATEWAYS, _MACHINE = ("folders",), ("space",), ("gateways",), (MACHINE,)
@@ -129,56 +138,56 @@ _PLAIN_MENU = ("peers", "space", "transfers", "logs", "folders", "gateways", MAC
 ACTIONS: tuple[Action, ...] = (
     *_group(
         "Files",
-        Action("store", "s", "Store", "store files or a folder; or drop them on the window", hint=10),
-        ReadAction("retrieve", "r", "Retrieve", "download the marked files, or the selected one", hint=12),
-        ReadAction("open_key", "l", "Open", "open the folder, or the file in its default app", _KEYS, 36),
+        Action("store", "s", "Store", "store files or a folder; or drop them on the window"),
+        ReadAction("retrieve", "r", "Retrieve", "download the marked files, or the selected one"),
+        ReadAction("open_key", "l", "Open", "open the folder, or the file in its default app", _KEYS),
         ReadAction("leave", "h backspace", "Leave", "go to the parent folder", _KEYS),
-        ReadAction("look", "i", "Preview", "show the file: text, an image, an archive's contents", _KEYS, 11),
-        Action("new_name", "f2", "Rename", "give the selected file or folder a new name", _KEYS, 19),
-        Action("new_folder", "f7", "New folder", "create a folder in the open folder", _KEYS, 22),
-        Action("cut", "X ctrl+x", "Cut", "choose files to move; p then pastes them", _KEYS, 20),
-        Action("paste", "p ctrl+v", "Paste", "move the cut files into the open folder", _KEYS, 21),
-        Action("remove", "delete", "Delete", "remove the marked files, or the selected one", _KEYS, 40),
-        ReadAction("file_actions", "a", "Actions", "list all actions for the selected files", _KEYS, 23),
+        ReadAction("look", "i", "Preview", "show the file: text, an image, an archive's contents", _KEYS),
+        Action("new_name", "f2", "Rename", "give the selected file or folder a new name", _KEYS),
+        Action("new_folder", "f7", "New folder", "create a folder in the open folder", _KEYS),
+        Action("cut", "X ctrl+x", "Cut", "choose files to move; p then pastes them", _KEYS),
+        Action("paste", "p ctrl+v", "Paste", "move the cut files into the open folder", _KEYS),
+        Action("remove", "delete", "Delete", "remove the marked files, or the selected one", _KEYS),
+        ReadAction("file_actions", "a", "Actions", "list all actions for the selected files", _KEYS),
         Action("rename", "", "Move", "rename or move the marked files, or the selected one", _KEYS),
         Action("duplicate", "", "Duplicate", "copy the selected files to a new name", _KEYS),
-        ReadAction("history", "H", "History", "list versions to compare, restore or retrieve", _KEYS, 16),
-        ReadAction("trash", "d", "Deleted", "show or hide the files deleted in the last 30 days", _KEYS, 34),
+        ReadAction("history", "H", "History", "list versions to compare, restore or retrieve", _KEYS),
+        ReadAction("trash", "d", "Deleted", "show or hide the files deleted in the last 30 days", _KEYS),
         ReadAction("moment", "", "As of", "show the files as they were earlier; esc returns", _KEYS),
-        Action("restore", "U", "Restore", "restore the marked files and folders, or the selected one", (PAST,), 5),
-        Action("share", "L", "Share", "make a link to this file or folder, as text and QR code", _KEYS, 17),
+        Action("restore", "U", "Restore", "restore the marked files and folders, or the selected one", (PAST,)),
+        Action("share", "L", "Share", "make a link to this file or folder, as text and QR code", _KEYS),
         Action("copies", "", "Copies", "set the number of copies of a folder or file", _KEYS),
         ReadAction("quota", "", "Quota", "limit the size of the folder", _KEYS),
         Action("verify", "", "Verify", "check every copy and replace damaged ones", _KEYS),
-        ReadAction("folders", "e", "All folders", "switch between one folder and the files of all folders", _KEYS, 32),
+        ReadAction("folders", "e", "All folders", "switch between one folder and the files of all folders", _KEYS),
         ReadAction("reveal", "J", "Go to folder", "jump from a search result to its folder", _KEYS),
-        Action("undo", "z", "Undo", "undo the last deletion, move, copy or dropped file", hint=60),
+        Action("undo", "z", "Undo", "undo the last deletion, move, copy or dropped file"),
         Action("redo", "Z", "Redo", "redo what was undone"),
     ),
     *_group(
         "This machine",
-        ReadAction("machine", "m", "Local files", "show or hide the pane of local files", (*_KEYS, MACHINE), 18),
+        ReadAction("machine", "m", "Local files", "show or hide the pane of local files", (*_KEYS, MACHINE)),
         # With --read-only, it only downloads.
-        ReadAction("across", "c f5", "Copy", "copy the marked or selected files to the other pane", _BOTH_PANES, 5),
-        ReadAction("compare", "equals_sign", "Compare", "show which files are equal, newer or missing", _BOTH_PANES, 6),
-        Action("synchronise", "ctrl+s", "Sync", "sync the two folders, after a preview of the changes", _BOTH_PANES, 7),
-        Action("store_these", "s", "Store", "upload local files, choosing their names and exclusions", _MACHINE, 10),
-        ReadAction("look_here", "i", "Preview", "preview the file", _MACHINE, 11),
-        ReadAction("open_here", "l", "Open", "open the directory, or the file in its default app", _MACHINE, 36),
+        ReadAction("across", "c f5", "Copy", "copy the marked or selected files to the other pane", _BOTH_PANES),
+        ReadAction("compare", "equals_sign", "Compare", "show which files are equal, newer or missing", _BOTH_PANES),
+        Action("synchronise", "ctrl+s", "Sync", "sync the two folders, after a preview of the changes", _BOTH_PANES),
+        Action("store_these", "s", "Store", "upload local files, choosing their names and exclusions", _MACHINE),
+        ReadAction("look_here", "i", "Preview", "preview the file", _MACHINE),
+        ReadAction("open_here", "l", "Open", "open the directory, or the file in its default app", _MACHINE),
         ReadAction("leave_here", "h backspace", "Leave", "go to the parent directory", _MACHINE),
     ),
     *_group(
         "Nodes",
-        Action("start", "S", "Start", "start the selected nodes here, or the only stopped one", hint=85),
+        Action("start", "S", "Start", "start the selected nodes here, or the only stopped one"),
         Action("stop", "", "Stop", "stop the marked local nodes cleanly, or the selected one", ("nodes",)),
-        Action("kill", "ctrl+k", "Kill", "kill the node's process, as in a crash", _NODES, 26),
-        Action("drain", "D", "Drain", "move all data off the node, or stop draining it", _NODES, 27),
-        ReadAction("add", "A", "Add machine", "invite a machine, or add a node to the local cluster", _NODES, 20),
+        Action("kill", "ctrl+k", "Kill", "kill the node's process, as in a crash", _NODES),
+        Action("drain", "D", "Drain", "move all data off the node, or stop draining it", _NODES),
+        ReadAction("add", "A", "Add machine", "invite a machine, or add a node to the local cluster", _NODES),
         Action("restart", "", "Restart", "restart the marked local nodes one by one", _NODES),
         Action("unlock", "K", "Unlock", "unlock this machine, or let the keepers unlock the selected node"),
         Action("remove_node", "", "Remove", "remove the node from the cluster permanently", _NODES),
-        ReadAction("node_log", "l", "Open log", "show the end of the node's own log", _NODES, 28),
-        Action("actions", "a", "Actions", "list all actions for the selected nodes", _NODES, 34),
+        ReadAction("node_log", "l", "Open log", "show the end of the node's own log", _NODES),
+        Action("actions", "a", "Actions", "list all actions for the selected nodes", _NODES),
         ReadAction("create_cluster", "", "Create a cluster on this machine", "set up the first real node"),
         ReadAction("join_cluster", "", "Join with an invitation", "make this machine part of a cluster"),
         ReadAction("restore_cluster", "", "Restore from a vault", "bring a lost cluster back, with its sheet"),
@@ -195,26 +204,26 @@ ACTIONS: tuple[Action, ...] = (
         Action("repair_now", "", "Repair", "repair now, skipping retry delays", ("keys", "repair")),
         Action("limit_less", "", "Slower", "halve the repair limit; :repair 80M sets it", (BOARD,)),
         Action("limit_more", "", "Faster", "double the repair limit; :repair 80M sets it", (BOARD,)),
-        Action("pause_worker", "P", "Pause", "pause or resume the marked workers, or the selected one", _REPAIR, 20),
+        Action("pause_worker", "P", "Pause", "pause or resume the marked workers, or the selected one", _REPAIR),
         Action("pace_worker", "", "Throttle", "set how long a worker pauses between steps", _REPAIR),
-        Action("worker_actions", "a", "Actions", "list all worker actions, for one node or all", _REPAIR, 34),
+        Action("worker_actions", "a", "Actions", "list all worker actions, for one node or all", _REPAIR),
         Action("free_space", "", "Free up", "free up space now, after showing what you lose", _SPACE),
         Action("free_selected", "", "Free this", "free the space of the selected row", _SPACE),
     ),
     *_group(
         "Transfers",
-        ReadAction("hold", "P", "Pause", "pause or resume the marked transfers, or the selected one", _MOVING, 35),
-        ReadAction("cancel", "x", "Cancel", "cancel the marked transfers, or the selected one", _TRANSFERS, 36),
-        ReadAction("open", "enter", "Open", "open the retrieved file in its default app", _TRANSFERS, 34),
-        ReadAction("transfer_detail", "l", "Open details", "show the details of the selected transfer", _TRANSFERS, 38),
-        ReadAction("retry", "R", "Retry", "retry transfers that failed or were cancelled", _TRANSFERS, 37),
+        ReadAction("hold", "P", "Pause", "pause or resume the marked transfers, or the selected one", _MOVING),
+        ReadAction("cancel", "x", "Cancel", "cancel the marked transfers, or the selected one", _TRANSFERS),
+        ReadAction("open", "enter", "Open", "open the retrieved file in its default app", _TRANSFERS),
+        ReadAction("transfer_detail", "l", "Open details", "show the details of the selected transfer", _TRANSFERS),
+        ReadAction("retry", "R", "Retry", "retry transfers that failed or were cancelled", _TRANSFERS),
         ReadAction("clear", "", "Clear", "clear the list of finished transfers", _TRANSFERS),
     ),
     *_group(
         "Synced folders",
-        Action("add_folder", "A", "Add folder", "start syncing another local folder", _FOLDERS, 10),
-        Action("pause_folder", "P", "Pause", "pause or resume the selected folder", _FOLDERS, 11),
-        Action("run_folder", "ctrl+s", "Sync now", "compare and sync the whole selected folder now", _FOLDERS, 12),
+        Action("add_folder", "A", "Add folder", "start syncing another local folder", _FOLDERS),
+        Action("pause_folder", "P", "Pause", "pause or resume the selected folder", _FOLDERS),
+        Action("run_folder", "ctrl+s", "Sync now", "compare and sync the whole selected folder now", _FOLDERS),
         Action("take_along", "", "Take along", "sync it with this cluster from now on", _FOLDERS),
         Action("remove_folder", "", "Remove", "stop syncing the selected folder", _FOLDERS),
         Action("exclude_from_folder", "", "Exclude", "leave files out of the selected synced folder", _FOLDERS),
@@ -223,11 +232,11 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         "Sharing",
-        Action("share_folders", "L", "Share folders", "let a phone or a browser use folders", _GATEWAYS, 9),
-        Action("add_access", "A", "Add key", "create a new access key for an S3 client", _GATEWAYS, 10),
-        Action("revoke", "delete", "Delete", "end the link, revoke the key, or stop the gateway", _GATEWAYS, 11),
+        Action("share_folders", "L", "Share folders", "let a phone or a browser use folders", _GATEWAYS),
+        Action("add_access", "A", "Add key", "create a new access key for an S3 client", _GATEWAYS),
+        Action("revoke", "delete", "Delete", "end the link, revoke the key, or stop the gateway", _GATEWAYS),
         Action("resume_link", "", "Resume", "let a paused link show what has its name now", _GATEWAYS),
-        Action("s3", "B", "S3 on/off", "turn the S3 gateway on or off, to serve buckets", _GATEWAYS, 12),
+        Action("s3", "B", "S3 on/off", "turn the S3 gateway on or off, to serve buckets", _GATEWAYS),
         Action("shared_address", "", "Shared address", "give the drive and S3 one address on all machines", _GATEWAYS),
         Action("install_address", "", "Set up failover", "let this machine take the shared address", _GATEWAYS),
         Action("uninstall_address", "", "Undo failover", "keep the shared address off this machine", _GATEWAYS),
@@ -237,9 +246,9 @@ ACTIONS: tuple[Action, ...] = (
         "Log",
         ReadAction("record", "l", "Open", "show the whole line (or press enter)", _LOGS),
         ReadAction("kind_before", "left_square_bracket", "Previous tab", "show another kind of lines", _LOGS),
-        ReadAction("kind_after", "right_square_bracket", "Next tab", "show all lines, incidents or actions", _LOGS, 28),
-        ReadAction("level", "exclamation_mark", "Level", "show all lines, warnings and up, or only errors", _LOGS, 30),
-        ReadAction("node_lines", "n", "Node", "show one node's lines, then the next node's", _LOGS, 31),
+        ReadAction("kind_after", "right_square_bracket", "Next tab", "show all lines, incidents or actions", _LOGS),
+        ReadAction("level", "exclamation_mark", "Level", "show all lines, warnings and up, or only errors", _LOGS),
+        ReadAction("node_lines", "n", "Node", "show one node's lines, then the next node's", _LOGS),
         ReadAction("window", "", "Window", "show only the last minutes or hours", _LOGS),
         ReadAction("follow", "", "Follow", "start or stop following the end of the log", _LOGS),
         ReadAction("wrap", "", "Wrap", "wrap long lines", _LOGS),
@@ -250,16 +259,16 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         LIST_ACTIONS,
-        ReadAction("menu", "a", "Actions", "list all actions of this view", _PLAIN_MENU, 34),
-        ReadAction("filter", "slash", "Filter", "show only what matches, as you type", hint=14),
-        ReadAction("mark", "space insert", "Mark", "mark or unmark this row", _MARKED, 24),
-        ReadAction("range", "v", "Mark from", "start marking a range of rows, or end it here", _MARKED, 44),
+        ReadAction("menu", "a", "Actions", "list all actions of this view", _PLAIN_MENU),
+        ReadAction("filter", "slash", "Filter", "show only what matches, as you type"),
+        ReadAction("mark", "space insert", "Mark", "mark or unmark this row", _MARKED),
+        ReadAction("range", "v", "Mark from", "start marking a range of rows, or end it here", _MARKED),
         ReadAction("mark_to", "ctrl+@", "Mark to", "mark from the last marked row to here", _MARKED),
         ReadAction("mark_all", "ctrl+a", "Mark all", "mark all rows", _MARKED),
         ReadAction("invert", "asterisk", "Invert", "invert the marks", _MARKED),
-        ReadAction("sort", "o", "Sort", "choose the column to sort by; or click a heading", _SORTED, 30),
+        ReadAction("sort", "o", "Sort", "choose the column to sort by; or click a heading", _SORTED),
         ReadAction("reverse", "O", "Reverse", "reverse the order", _SORTED),
-        ReadAction("copy", "y", "Clipboard", "copy this row's name, hash or command to the clipboard", hint=50),
+        ReadAction("copy", "y", "Clipboard", "copy this row's name, hash or command to the clipboard"),
         ReadAction("text", "", "Copied text", "show what you copied from a list as plain text, to select it"),
     ),
     *_group(
@@ -288,11 +297,11 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         "General",
-        ReadAction("command", "colon", "Command", "open the command line, with completion and history", hint=61),
-        ReadAction("palette", "ctrl+p", "Palette", "search for an action, such as upload or rename", hint=62),
-        ReadAction("try_now", "R", "Retry now", "reconnect now, even if retries were stopped", _LOST, 1),
-        ReadAction("edit_place", "ctrl+l", "Edit address", "connect to the cluster at another address", _LOST, 2),
-        ReadAction("stop_trying", "x", "Cancel retries", "stop reconnecting until you press R", (RECONNECTING,), 3),
+        ReadAction("command", "colon", "Command", "open the command line, with completion and history"),
+        ReadAction("palette", "ctrl+p", "Palette", "search for an action, such as upload or rename"),
+        ReadAction("try_now", "R", "Retry now", "reconnect now, even if retries were stopped", _LOST),
+        ReadAction("edit_place", "ctrl+l", "Edit address", "connect to the cluster at another address", _LOST),
+        ReadAction("stop_trying", "x", "Cancel retries", "stop reconnecting until you press R", (RECONNECTING,)),
         ReadAction("to_do", "C", "To do", "list all problems and suggestions, with their remedies"),
         ReadAction("settings", "", "Settings", "the cluster's settings, such as copies and history"),
         ReadAction("alerts", "", "Alerts", "who is told about problems: add, test, remove"),
@@ -303,9 +312,9 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("drill", "", "Drill", "test a restore from the vaults"),
         ReadAction("doctor", "", "Doctor", "check the cluster and this machine"),
         ReadAction("suspend", "ctrl+z", "Suspend", "suspend to the shell; fg resumes"),
-        ReadAction("help", "question_mark f1", "Help", "list the key bindings", hint=90),
+        ReadAction("help", "question_mark f1", "Help", "list the key bindings"),
         ReadAction("back", "escape", "Back", "go back: close a field, clear marks or filter, leave a view"),
-        ReadAction("quit", "q ctrl+q ctrl+c", "Quit", "quit; asks first if nodes or transfers are running", hint=80),
+        ReadAction("quit", "q ctrl+q ctrl+c", "Quit", "quit; asks first if nodes or transfers are running"),
     ),
 )
 
@@ -327,26 +336,29 @@ MOVES: tuple[tuple[str, str], ...] = (
     ("tab", "Next box"),
 )
 
-# The first footer hints of each view; little more fits into 80 columns. The others follow in the order of `hint`.
-FIRST_HINTS: dict[str, tuple[str, ...]] = {
-    "cluster": ("store", "retrieve", "add", "actions", "command", "palette", "filter", "kill", "start", "node_log"),
-    BOARD: ("start", "add", "actions", "node_log", "filter", "kill"),
-    "nodes": ("actions", "filter", "start", "kill", "drain", "add", "node_log", "mark", "sort"),
-    "peers": ("menu", "filter", "mark", "sort", "copy", "command", "start"),
+# The footer of each view or mode, in its order. It shows those that work now and fit, and then `LAST_HINTS`.
+FOOTERS: dict[str, tuple[str, ...]] = {
+    "cluster": ("unlock", "start", "store", "retrieve", "add", "actions", "kill", "node_log"),
+    "nodes": ("unlock", "start", "add", "actions", "kill", "drain", "node_log", "filter", "mark", "sort"),
+    "peers": ("menu", "filter", "mark", "sort", "copy"),
     "repair": ("worker_actions", "pause_worker", "filter", "mark", "sort"),
-    "space": ("menu", "command"),
-    PAST: ("restore", "retrieve", "look", "filter", "file_actions", "mark", "trash", "folders", "sort", "copy"),
-    TWO_PANES: ("across", "compare", "synchronise", "mark", "retrieve", "look", "filter", "machine", "remove"),
-    MACHINE: ("across", "compare", "synchronise", "mark", "store_these", "look_here", "filter", "machine", "sort"),
+    "space": ("menu",),
+    "folders": ("add_folder", "pause_folder", "run_folder", "menu", "filter", "sort"),
     "keys": (
-        *("retrieve", "look", "filter", "share", "remove", "file_actions", "new_name", "mark", "cut", "paste"),
-        *("new_folder", "undo", "history", "machine", "folders", "sort", "copy"),
+        *("retrieve", "look", "filter", "share", "remove", "file_actions", "store", "paste", "undo", "trash"),
+        *("new_name", "mark", "cut", "new_folder", "history", "machine"),
     ),
-    "transfers": ("hold", "cancel", "retry", "filter", "menu", "mark", "open", "transfer_detail"),
-    **dict.fromkeys(("logs", "timeline", "activity"), ("filter", "kind_after", "level", "node_lines", "menu", "copy")),
-    "folders": ("add_folder", "pause_folder", "run_folder", "menu", "filter", "sort", "command"),
-    "gateways": ("share_folders", "add_access", "s3", "revoke", "copy", "filter", "sort", "command"),
+    PAST: ("restore", "retrieve", "look", "filter", "file_actions", "mark", "trash", "folders", "sort"),
+    TWO_PANES: ("across", "compare", "synchronise", "mark", "machine", "retrieve", "look", "filter", "remove"),
+    MACHINE: ("across", "compare", "synchronise", "mark", "machine", "store_these", "look_here", "filter", "sort"),
+    "transfers": ("store", "hold", "cancel", "retry", "menu", "open", "transfer_detail", "filter", "mark"),
+    "logs": ("filter", "kind_after", "level", "node_lines", "menu", "copy"),
+    "gateways": ("share_folders", "add_access", "s3", "revoke", "menu", "copy", "filter", "sort"),
+    RECONNECTING: ("try_now", "edit_place", "stop_trying"),
+    UNCONNECTED: ("try_now", "edit_place"),
 }
+LAST_HINTS = ("help", "quit")
+_USER_HINTS_AT = 3  # the user's commands follow the most important hints
 _NAMES = {"slash": "/", "question_mark": "?", "escape": "esc", "asterisk": "*", "plus": "+", "underscore": "_"}
 _NAMES |= {"colon": ":", "at": "@", "minus": "-", "left_square_bracket": "[", "right_square_bracket": "]"}
 _NAMES |= {
@@ -443,56 +455,31 @@ class KeyTable:
         views = tuple(name for each in alike if not in_view(each, view) for name in each.views)
         return describe_scope(replace(action, views=views), " and ")
 
-    def _hints_for(self, view: str, *, runs_nodes: bool = True) -> tuple[Action, ...]:
-        """Return the actions for the footer of `view`, most useful first.
+    def working_keys(self, action: Action, view: str) -> list[str]:
+        """Return the keys that run `action` in `view`."""
+        return [key for key in action.keys if in_view(action, view) and self.action_for(key, view) is action]
 
-        If `runs_nodes` is false, actions that need local node processes are left out.
-        """
-        shown = [
-            action
-            for action in self.actions
-            if action.hint
-            and in_view(action, view)
-            and (runs_nodes or action.group != "Nodes" or action.id in _REMOTE_NODE_ACTIONS)
-        ]
-        shown = [action for action in shown if action.keys and self.action_for(action.keys[0], view) is action]
-        if (mode := _layers(view)[0]) in _LOST:  # while disconnected, no other action has an effect
-            shown = [action for action in shown if mode in action.views or action.id in ("help", "quit")]
-        first = {name: position - len(FIRST_HINTS[view]) for position, name in enumerate(FIRST_HINTS.get(view, ()))}
-        user_position = 2.5 - len(first)  # user commands go after the three most important hints
-        return tuple(
-            sorted(
-                shown, key=lambda each: user_position if each.group == USER_COMMANDS else first.get(each.id, each.hint)
-            )
-        )
+    def _hints_for(self, view: str) -> tuple[Action, ...]:
+        """Return the actions that the footer of `view` may show, in its order."""
+        layer = next(layer for layer in _layers(view) if layer in FOOTERS)
+        shown = [self.by_id[name] for name in FOOTERS[layer]]
+        if layer not in _LOST:
+            shown[_USER_HINTS_AT:_USER_HINTS_AT] = [each for each in self.actions if each.group == USER_COMMANDS]
+        shown += [self.by_id[name] for name in LAST_HINTS]
+        return tuple(each for each in shown if each.keys and each.keys[0] in self.working_keys(each, view))
 
 
-def with_prompts_joined(actions: Sequence[Action]) -> list[Action]:
-    """Return the footer hints with one hint for both the command line and the palette, which saves room."""
-    prompts = [action for action in actions if action.id in ("command", "palette")]
-    keys = "/".join(key_name(action.keys[0]) for action in prompts)
-    return [replace(each, bound=keys) if each in prompts else each for each in actions if each not in prompts[1:]]
+def fit_hints(actions: Sequence[Action], width: int) -> list[Action]:
+    """Return the footer hints that fit into `width` cells. Help and Quit are always included."""
+    kept = [action for action in actions if action.id not in LAST_HINTS]
+    last = [action for action in actions if action.id in LAST_HINTS]
+    while kept and _hints_width([*kept, *last]) > width:
+        kept.pop()
+    return [*kept, *last]
 
 
-def fit_hints(actions: Sequence[Action], width: int, ellipsis: str) -> tuple[list[Action], bool]:
-    """Return the footer hints that fit into `width` cells, and whether any were left out.
-
-    The last hint (help) is always included.
-    """
-    *others, last = actions
-    available = width - 2 - _hint_width(last)
-    kept: list[Action] = []
-    for index, action in enumerate(others):
-        rest = len(ellipsis) + 2 if index < len(others) - 1 else 0
-        if _hint_width(action) + 2 + rest > available:
-            return [*kept, last], True
-        available -= _hint_width(action) + 2
-        kept.append(action)
-    return [*kept, last], False
-
-
-def _hint_width(action: Action) -> int:
-    return len(key_name(action.keys[0])) + 1 + len(action.label)
+def _hints_width(actions: Sequence[Action]) -> int:
+    return len("  ".join(f"{key_name(action.keys[0])} {action.label}" for action in actions))
 
 
 DEFAULT_KEY_TABLE = KeyTable()

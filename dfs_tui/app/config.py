@@ -301,7 +301,7 @@ def _key_table(reader: _Reader, given: object, commands: Mapping[str, UserComman
     A key that the user binds is removed from the action that has it by default.
     """
     user_actions = [
-        Action(name, "", each.name, " ".join(each.run), each.views or ("keys",) * each.needs("key"), 15, USER_COMMANDS)
+        Action(name, "", each.name, " ".join(each.run), each.views or ("keys",) * each.needs("key"), USER_COMMANDS)
         for name, each in commands.items()
     ]
     built_in = (*ACTIONS, *RETIRED_ACTIONS)

@@ -10,7 +10,7 @@ import os
 import time
 from collections.abc import Callable
 from dataclasses import replace
-from typing import ClassVar, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 from textual import events
 from textual.app import ComposeResult
@@ -65,6 +65,8 @@ from dfs_tui.keymap import (
     CLUSTERS,
     DEFAULT_KEY_TABLE,
     MACHINE,
+    NEEDS_MAJORITY,
+    NEEDS_NODE,
     NEWEST,
     PAST,
     PERMISSION_NEEDED,
@@ -212,6 +214,7 @@ class DfsApp(BaseApp):
         self.preferences = Preferences(self)
         self.settings = Settings()
         self.controllers = [part for part in vars(self).values() if isinstance(part, Controller)]
+        self._owners: dict[str, Controller | None] = {}  # by the name of a method; each frame needs dozens
         for theme in THEMES:
             self.register_theme(theme)
         self.theme = "ansi-dark" if self.no_color else THEMES[0].name  # Textual's own filter would still send greys
@@ -424,10 +427,11 @@ class DfsApp(BaseApp):
         if not self.status.draw_headline(view_model):
             self.draw_soon()
             return
-        self.status.draw_hints()
         self._draw_view(view_model)
         if self.status.draw_message():
             self._draw_view(view_model)
+        with self.containing_errors():
+            self.status.draw_hints()  # last, because they depend on the selected row
 
     def _draw_view(self, view_model: ViewModel) -> None:
         with self.containing_errors():  # actions draw too, and quitting must work in a broken view
@@ -504,7 +508,7 @@ class DfsApp(BaseApp):
         elif not in_view(known, context or self.key_context):
             where = self.settings.table.describe_other_views(known, self.key_context)
             pressed = f"{key_name(key)} does nothing here; " if key else ""
-            self.status.show_message(f"{pressed}{known.label} works only {where}.", Level.WARNING)
+            self.status.show_message(f"{pressed}{self.label_of(action)} works only {where}.", Level.WARNING)
         else:
             self.do(action)
 
@@ -515,21 +519,31 @@ class DfsApp(BaseApp):
 
             UserCommands(self).begin(user_command)
         else:
-            next(method for part in self.controllers if (method := getattr(part, f"do_{action}", None)) is not None)()
+            self._call(f"do_{action}", None)
+
+    def _call(self, method: str, default: Any) -> Any:
+        """Call `method` of the controller that has it. Returns `default` if none has it."""
+        if method not in self._owners:
+            self._owners[method] = next((part for part in self.controllers if hasattr(part, method)), None)
+        owner = self._owners[method]
+        return default if owner is None else getattr(owner, method)()
 
     def is_available(self, action: str) -> bool:
         """Return whether this dashboard can run the action at all, in any view. --read-only disables many actions."""
         return not self.refusal(action)
 
     def can_do(self, action: str) -> bool:
-        """Return whether the action is available, and applies to the current selection."""
-        conditions = (getattr(part, f"can_{action}", None) for part in self.controllers)
-        return self.is_available(action) and all(applies() for applies in conditions if applies is not None)
+        """Return whether the action would do something now. Footer, menus and help offer it only then."""
+        view = self.bridge.view
+        if action in NEEDS_MAJORITY and not view.can_store:
+            return False
+        if action in NEEDS_NODE and view.connection is not Connection.LIVE:
+            return False
+        return self.is_available(action) and bool(self._call(f"can_{action}", True))
 
     def label_of(self, action: str) -> str:
         """Return the label of the action. A controller's `label_NAME` may give another for the current selection."""
-        labels = (getattr(part, f"label_{action}", str)() for part in self.controllers)
-        return next(filter(None, labels), self.settings.table.by_id[action].label)
+        return str(self._call(f"label_{action}", "")) or self.settings.table.by_id[action].label
 
     def refusal(self, action: str) -> str:
         """Return a message that explains why the action is unavailable, or "" if it is available."""
@@ -631,11 +645,19 @@ class DfsApp(BaseApp):
         self.perform(message.action)
 
     def on_cursor_moved(self, message: CursorMoved) -> None:
-        """Update the detail box after the cursor of a table has moved."""
+        """Update the detail box and the footer after the cursor of a table has moved."""
         if message.table == "keys":
             self.inspector.inspect_soon()
         else:
             self.draw_soon()
+        self._update_hints()
+
+    def on_descendant_focus(self) -> None:
+        self._update_hints()
+
+    def _update_hints(self) -> None:
+        if self.is_drawn and len(self.screen_stack) == 1:
+            self.status.draw_hints()
 
     def on_descendant_blur(self, event: events.DescendantBlur) -> None:
         """Close the filter field when another widget takes the focus, but not when the whole terminal loses it."""

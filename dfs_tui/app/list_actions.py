@@ -11,7 +11,7 @@ from dfs_core.client import KeyDetail, KeyEntry
 from dfs_tui.app.clipboard import Copyable, items_of
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.files.folder_listing import FOLDER_SORTS
+from dfs_tui.files.folder_listing import FOLDER_SORTS, PARENT
 from dfs_tui.files.state import COLUMNS, Order
 from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.keymap import MACHINE, NEWEST
@@ -100,6 +100,12 @@ class ListActions(Controller):
             return False
         return bool(table.cursor_id)
 
+    def can_mark(self) -> bool:
+        table, focused = self.app.pane.main_table(), self.app.main_screen.focused
+        return table.cursor_id not in ("", PARENT) and (focused is table or not isinstance(focused, VirtualTable))
+
+    can_range = can_mark_to = can_mark_all = can_invert = can_mark
+
     def do_mark(self) -> None:
         table = self.app.pane.main_table()
         if self._markable():
@@ -126,6 +132,10 @@ class ListActions(Controller):
             self.app.draw()
 
     # -- filters
+
+    def can_filter(self) -> bool:
+        table = self._target_table()
+        return bool(table.ids or self._filter_of(table))
 
     def do_filter(self) -> None:
         table = self._target_table()
@@ -208,6 +218,11 @@ class ListActions(Controller):
         if table in ("keys", MACHINE) and column in self._key_columns:
             self._after_sort(column)
         self.app.draw()
+
+    def can_sort(self) -> bool:
+        return bool(self.app.pane.main_table().ids)
+
+    can_reverse = can_sort
 
     def do_sort(self) -> None:
         if self.app.view_name == "keys":
@@ -308,6 +323,11 @@ class ListActions(Controller):
 
     # -- copying to the clipboard
 
+    def can_copy(self) -> bool:
+        if self.app.list_name == MACHINE:
+            return bool(self.app.local_pane.selected_paths())
+        return self.app.keys.has_selection() if self.app.view_name == "keys" else self._copyable() is not None
+
     def do_copy(self) -> None:
         if self.app.list_name == MACHINE:
             self.copy_text("\n".join(self.app.local_pane.selected_paths()))
@@ -357,6 +377,9 @@ class ListActions(Controller):
             self._copied = text
             shown = fmt.clip(fmt.printable(text.replace("\n", " ")), 60, self.glyphs.ellipsis)
             self.show_message(f"Copied {shown} (if you cannot paste it, type :text)")
+
+    def can_text(self) -> bool:
+        return bool(self._copied)
 
     def do_text(self) -> None:
         if self._copied:

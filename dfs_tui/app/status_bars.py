@@ -25,7 +25,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import node_names
-from dfs_tui.keymap import with_prompts_joined
+from dfs_tui.keymap import LAST_HINTS
 from dfs_tui.transfers.render import ROWS, dock_lines, summary_line
 from dfs_tui.transfers.state import summarise
 from dfs_tui.widgets.cells import Cell, cell
@@ -59,18 +59,11 @@ class Status(Controller):
         return bool(width)
 
     def draw_hints(self) -> None:
-        """Draw the hints for the key bindings that are active."""
-        view = self.bridge.view
-        runs_nodes = view.can_run_nodes or not view.opened
-        offered = [
-            replace(each, label=self.app.label_of(each.id))
-            for each in self.app.settings.table.hints(self.app.key_context, runs_nodes=runs_nodes)
-            if self.app.is_available(each.id)
-        ]
+        """Draw the hints for the keys that work now."""
+        hints = self.app.settings.table.hints(self.app.key_context)
         if self.app.machine_page.is_shown:
-            offered = [each for each in offered if each.id in ("quit", "help")]
-        elif self.app.key_context == HOME_VIEW:
-            offered = with_prompts_joined(offered)
+            hints = tuple(each for each in hints if each.id in LAST_HINTS)
+        offered = [replace(each, label=self.app.label_of(each.id)) for each in hints if self.app.can_do(each.id)]
         self.app.main_widget(Hints, "#hints").set_actions(offered, tag="READ-ONLY" if self.app.read_only else "")
 
     def draw_message(self) -> bool:

@@ -9,6 +9,7 @@ from textual.widgets import ContentSwitcher
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.keymap import LIST_ACTIONS, PARTS, VIEW_TITLES, in_view
+from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.row_marks import ViewHistory
 from dfs_tui.widgets.text_lines import Tabs
 
@@ -82,6 +83,15 @@ class ViewSwitcher(Controller):
         else:
             self.show_message(otherwise, Level.WARNING)
 
+    def can_go_back(self) -> bool:
+        return self.visits.can_move(-1)
+
+    def can_go_forward(self) -> bool:
+        return self.visits.can_move(1)
+
+    def can_last(self) -> bool:
+        return bool(self.visits.last)
+
     def do_go_back(self) -> None:
         self._visit(self.visits.move(-1), "There is no earlier view.")
 
@@ -105,19 +115,27 @@ class ViewSwitcher(Controller):
             self.app.pump()
             self.show_message("Resumed.")
 
+    def can_suspend(self) -> bool:
+        return not self.app.is_web
+
     def do_suspend(self) -> None:
         if self.app.is_web:
             self.show_message("The dashboard cannot be suspended in a browser.", Level.WARNING)
         else:
             self.app.action_suspend_process()
 
-    def do_menu(self) -> None:
-        """Offer the actions of the current list, those without a key first."""
+    def _menu(self) -> list[MenuItem]:
+        """Return the actions of the current list, those without a key first."""
         context = self.app.key_context
         own = [each for each in self.app.settings.table.actions if each.views and in_view(each, context)]
         names = [each.id for each in sorted(own, key=lambda each: not each.in_menu) if each.group != LIST_ACTIONS]
-        items = self.menu_items(*names)
-        self.ask_action(VIEW_TITLES[self.app.pane.part], items, self.app.perform)
+        return self.menu_items(*names)
+
+    def can_menu(self) -> bool:
+        return bool(self._menu())
+
+    def do_menu(self) -> None:
+        self.ask_action(VIEW_TITLES[self.app.pane.part], self._menu(), self.app.perform)
 
     def do_help(self) -> None:
         from dfs_tui.app.help import HelpDialog  # dialogs are imported when one is opened

@@ -18,7 +18,7 @@ from textual.worker import Worker
 
 from dfs_core.client.texts.permission_text import permission_refusal
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.keymap import in_view, key_name
+from dfs_tui.keymap import DISRUPTIVE, key_name
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, Glyphs, MenuItem
 from dfs_tui.widgets.confirm_dialogs import Choice, ConfirmDialog, MenuDialog
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 REACTION_S = 0.3  # a key pressed sooner than this after a dialog opens was not meant as its answer
+_CLOSE = MenuItem("close", "Close", "change nothing")
 
 
 class TaskOrigin(NamedTuple):
@@ -57,7 +58,7 @@ def user_environment() -> dict[str, str]:
 class Controller:
     """A component of the app with its own state. Its `do_NAME` methods implement the actions defined in `keymap`.
 
-    If an action does not always apply, a method `can_NAME` returns whether it does now. Menus omit it otherwise.
+    If an action does not always apply, a method `can_NAME` returns whether it does now. It is not offered otherwise.
     """
 
     def __init__(self, app: DfsApp) -> None:
@@ -114,12 +115,18 @@ class Controller:
         return [MenuItem(name, self.app.label_of(name), known[name].text) for name in actions if self.app.can_do(name)]
 
     def ask_action(self, title: str, items: Sequence[MenuItem], then: Callable[[str], object]) -> None:
-        """Open a menu of actions. An item has a key only if that key also runs it outside the menu."""
+        """Open a menu of actions. An item has a key only if that key also runs it outside the menu.
+
+        The selected item is never a disruptive one.
+        """
         if not items:
             self.show_message("No action can be used here now.", Level.WARNING)
             return
-        with_keys = [replace(item, key=self._working_key(item.id)) for item in items]
-        self.ask(MenuDialog(title, with_keys, self.glyphs), then)
+        ordered = sorted(items, key=lambda item: item.id in DISRUPTIVE)
+        shown = [replace(item, key=self._working_key(item.id)) for item in ordered]
+        if shown[0].id in DISRUPTIVE:
+            shown.insert(0, _CLOSE)
+        self.ask(MenuDialog(title, shown, self.glyphs), lambda name: name == _CLOSE.id or then(name))
 
     def choose_from(self, title: str, choices: Sequence[Choice]) -> None:
         """Open a menu, and run the choice that the user takes."""
@@ -129,12 +136,8 @@ class Controller:
     def _working_key(self, name: str) -> str:
         """Return a key that runs the action `name` in the view on screen, or "". Enter belongs to the menu."""
         table = self.app.settings.table
-        context = self.app.key_context
-        action = table.by_id.get(name)
-        if action is None or not in_view(action, context):
-            return ""
-        working = (key for key in action.keys if key != "enter" and table.action_for(key, context) is action)
-        return key_name(next(working, ""))
+        keys = table.working_keys(table.by_id[name], self.app.key_context) if name in table.by_id else []
+        return next((key_name(key) for key in keys if key != "enter"), "")
 
     def confirm(
         self, title: str, text: Sequence[str | Cell], *answers: Answer, danger: bool = False, missed: str = ""

@@ -89,6 +89,30 @@ class KeyActions(Controller):
         """Return whether a selected folder is still being listed. If so, tell the user."""
         return self.refuse_incomplete(self._selected_rows())
 
+    def has_selection(self) -> bool:
+        """Return whether a file or folder is marked, or under the cursor."""
+        return bool(self.bridge.marks) or self.pane.table.cursor_id not in ("", PARENT)
+
+    can_verify = can_restore = has_selection
+
+    def can_remove(self) -> bool:
+        return self.bridge.past is None and self.has_selection()
+
+    can_cut = can_rename = can_duplicate = can_remove
+
+    def can_copies(self) -> bool:
+        return self.bridge.past is None and self.pane.table.cursor_id not in ("", PARENT)
+
+    can_share = can_copies
+
+    def can_new_name(self) -> bool:
+        return self.can_remove() and len(self.bridge.marks) <= 1
+
+    def can_look(self) -> bool:
+        return self.pane.table.cursor_id in self.bridge.listed.entries
+
+    can_history = can_look
+
     def do_remove(self) -> None:
         if self.refuse_past() or self.refuse_incomplete_selection():
             return
@@ -163,7 +187,9 @@ class KeyActions(Controller):
     # -- opening
 
     def can_open_key(self) -> bool:
-        return not self.app.transfers.why_not_open()
+        if self.can_look():
+            return not self.app.transfers.why_not_open()
+        return bool(self.pane.table.cursor_id)
 
     def do_open_key(self) -> None:
         row = self.pane.table.cursor_id
@@ -323,6 +349,9 @@ class KeyActions(Controller):
         name = f"{stem}.{version.version}.{suffix}" if dot and stem else f"{suffix}.{version.version}"
         self.app.transfers.ask_destination([version], self.app.transfers.download_dir, name=name)
 
+    def can_undo(self) -> bool:
+        return self.app.drops.is_storing_instantly or bool(self.bridge.steps.next_undo())
+
     def do_undo(self) -> None:
         if self.app.drops.undo_instant_upload():
             return
@@ -371,6 +400,9 @@ class KeyActions(Controller):
         if len(revertible.changes) < len(step.changes):
             text.append("What has changed in the cluster since then stays as it is.")
         self.confirm_change("Undo this change?", text, Answer("Undo", undo), danger=bool(deleted))
+
+    def can_redo(self) -> bool:
+        return self.bridge.steps.next_redo() is not None
 
     def do_redo(self) -> None:
         step = self.bridge.steps.next_redo()

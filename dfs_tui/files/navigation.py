@@ -114,6 +114,9 @@ class FolderNavigation(Controller):
         self.show_message("The list shows the current files again.")
         return True
 
+    def can_reveal(self) -> bool:
+        return not self.bridge.folders.is_shown(self.bridge.listed) and bool(self.app.keys.pane.table.cursor_id)
+
     def do_reveal(self) -> None:
         """Leave a search or the flat list for the folder of the file under the cursor."""
         row = self.app.keys.pane.table.cursor_id
@@ -127,6 +130,9 @@ class FolderNavigation(Controller):
             self.app.local_pane.follow_cluster(self.bridge.folders.path, parent_of(row))
             self.bridge.folders.flat = False
             self.show(row)
+
+    def can_leave(self) -> bool:
+        return bool(self.bridge.folders.path) if self.bridge.folders.is_shown(self.bridge.listed) else self.can_reveal()
 
     def do_leave(self) -> None:
         if not self.bridge.folders.is_shown(self.bridge.listed):

@@ -63,6 +63,9 @@ class OrganizeActions(Controller):
 
             self.ask(dialog, rename)
 
+    def can_new_folder(self) -> bool:
+        return self.bridge.past is None and self.bridge.folders.is_shown(self.bridge.keys)
+
     def do_new_folder(self) -> None:
         if (folder := self._open_folder()) is None:
             return
@@ -90,6 +93,9 @@ class OrganizeActions(Controller):
             self.bridge.cut = frozenset(rows)
             self.show_message(f"Cut {describe_rows(rows)}: open another folder, then press p to paste.")
         self.app.lists.unmark()
+
+    def can_paste(self) -> bool:
+        return self.can_new_folder() and any(parent_of(row) != self.bridge.folders.path for row in self.bridge.cut)
 
     def do_paste(self) -> None:
         if (folder := self._open_folder()) is None:

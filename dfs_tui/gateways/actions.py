@@ -118,8 +118,8 @@ class AccessActions(Controller):
 
     def can_revoke(self) -> bool:
         row = self.app.main_widget(GatewaysPane, "#gateways").selected()
-        if isinstance(row, Gateway):
-            return row.drive is None or row.drive.by_node
+        if isinstance(row, Gateway):  # only a request tells whether a node can stop an S3 gateway; B does that
+            return row.own or (row.drive is not None and row.drive.by_node)
         return row is not None
 
     def do_revoke(self) -> None:

@@ -58,6 +58,9 @@ class LocalPaneActions(Controller):
 
     # -- showing and hiding
 
+    def can_machine(self) -> bool:
+        return not self.app.is_web
+
     def do_machine(self) -> None:
         if self.shown:
             self._hide()
@@ -189,9 +192,13 @@ class LocalPaneActions(Controller):
     def do_open_here(self) -> None:
         self.choose(self.table.cursor_id if self.table is not None else "")
 
+    def can_look_here(self) -> bool:
+        row = self.table.cursor_id if self.table is not None else ""
+        return row not in ("", PARENT) and not row.endswith("/")
+
     def do_look_here(self) -> None:
         row = self.table.cursor_id if self.table is not None else ""
-        if row == PARENT or row.endswith("/") or not row:
+        if not self.can_look_here():
             self.show_message("There is no file to preview.", Level.WARNING)
             return
         from dfs_tui.files.preview_dialog import PreviewDialog
@@ -266,17 +273,28 @@ class LocalPaneActions(Controller):
     # -- comparing
 
     def _pair(self) -> FolderPair | None:
+        """Return the folders to compare or sync. Returns None, after showing a warning, if there are none."""
+        pair = self._find_pair()
+        if isinstance(pair, str):
+            self.show_message(pair, Level.WARNING)
+            return None
+        return pair
+
+    def can_compare(self) -> bool:
+        return not isinstance(self._find_pair(), str)
+
+    can_synchronise = can_compare
+
+    def _find_pair(self) -> FolderPair | str:
         """Return the local directory and the cluster folder to compare or sync, normally the two that are open.
 
         If the cluster pane is at the top level, pair a top-level folder with the local directory of the same name.
-        Returns None, after showing a warning, if there is no suitable pair.
+        If there is no suitable pair, return the reason.
         """
-        why_not = self.why_no_folder()
         if not self.folder.path:
-            why_not = "The local directory is still being read."
-        if why_not:
-            self.show_message(why_not, Level.WARNING)
-            return None
+            return "The local directory is still being read."
+        if why_not := self.why_no_folder():
+            return why_not
         key, path = self.bridge.folders.path, self.folder.path
         if not key:
             row, own = self.app.pane.main_table().cursor_id, f"{key_part(Path(path).name)}/"
@@ -284,10 +302,7 @@ class LocalPaneActions(Controller):
             if not on_both and self.bridge.keys.entries.below(own) and (self.app.list_name == MACHINE or row == own):
                 return tasks.FolderPair(path, own)
             if not row.endswith("/"):
-                self.show_message(
-                    "To compare or sync, open a cluster folder or select one that both panes list.", Level.WARNING
-                )
-                return None
+                return "To compare or sync, open a cluster folder or select one that both panes list."
             key, path = row, self.folder.path_of(row)
         return tasks.FolderPair(path, key)
 

@@ -19,6 +19,7 @@ from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import KeyIndex, parent_of
 from dfs_tui.keymap import MACHINE
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
@@ -51,6 +52,12 @@ class PaneCopy(Controller):
             self.app.transfers.open_store(paths, self.bridge.folders.path)
         else:
             self.app.transfers.open_store()
+
+    def can_across(self) -> bool:
+        if self.app.list_name != MACHINE:
+            return self.app.can_do("retrieve")
+        has_rows = bool(self.bridge.row_marks[MACHINE]) or self.app.pane.main_table().cursor_id not in ("", PARENT)
+        return has_rows and not self.app.local_pane.why_no_folder() and self.app.can_do("store")
 
     def do_across(self) -> None:
         if self.app.list_name == MACHINE:

@@ -52,6 +52,9 @@ class LogActions(Controller):
         log.show(log.filter.text, LEVELS[(LEVELS.index(log.level) + 1) % len(LEVELS)])
         self.app.draw()
 
+    def can_node_lines(self) -> bool:
+        return bool(self.bridge.log.nodes)
+
     def do_node_lines(self) -> None:
         log, names = self.bridge.log, self.bridge.log.nodes
         rows = [row_id(self.bridge.view, name) for name in names]
@@ -98,6 +101,10 @@ class LogActions(Controller):
         self.bridge.log.mark(self.bridge.wall())
         self.app.draw()
 
+    def can_record(self) -> bool:
+        line = self.bridge.log.lines.get(self.pane.line)
+        return line is not None and not line.mark
+
     def do_record(self) -> None:
         """Show the whole line. In the list of incidents, show what else happened at that time instead."""
         line = self.bridge.log.lines.get(self.pane.line)
@@ -114,6 +121,9 @@ class LogActions(Controller):
             self.app.draw()
         else:
             self.show_dialog(TextDialog("Record", record_lines(line, self.app.size.width - 12), self.glyphs))
+
+    def can_save_log(self) -> bool:
+        return bool(self.bridge.log.visible)
 
     def do_save_log(self) -> None:
         log = self.bridge.log

@@ -15,6 +15,7 @@ from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
 from dfs_tui.cluster.events import OperatorsListed
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, Level, NewNode, NodeProposal
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.cluster.state import Connection
 from dfs_tui.keymap import BOARD
 from dfs_tui.nodes.new_node_form import AddRequested
 from dfs_tui.nodes.render import (
@@ -23,9 +24,8 @@ from dfs_tui.nodes.render import (
     it_or_them,
     log_line,
     names_of,
-    node_items,
 )
-from dfs_tui.nodes.state import NodeRow, node_rows
+from dfs_tui.nodes.state import NodeRow, NodeState, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import ask_name
@@ -49,13 +49,23 @@ class NodeActions(Controller):
     a list that is reordered in the meantime cannot cause an action to hit the wrong node.
     """
 
-    def selected(self) -> list[NodeRow]:
-        """Return the selected nodes, visible rows first. Shows a warning if there are none."""
+    def chosen(self) -> list[NodeRow]:
+        """Return the selected nodes, visible rows first."""
+        if self.app.list_name not in NODE_VIEWS:
+            return []
         rows = {row.id: row for row in node_rows(self.bridge.view)}
-        found = [rows[row] for row in self.app.lists.selected_rows() if row in rows]
+        return [rows[row] for row in self.app.lists.selected_rows() if row in rows]
+
+    def selected(self) -> list[NodeRow]:
+        """Return the selected nodes, and show a warning if there are none."""
+        found = self.chosen()
         if not found:
             self.show_message("No node is selected.", Level.WARNING)
         return found
+
+    def _local(self, rows: Sequence[NodeRow]) -> list[NodeRow]:
+        """Return those of `rows` whose processes this dashboard controls."""
+        return [row for row in rows if row.local and row.wish is None and self.bridge.view.can_run_nodes]
 
     def _selected_local(
         self, verb: str, *, gone: bool | None = None, among: Sequence[NodeRow] | None = None
@@ -66,7 +76,7 @@ class NodeActions(Controller):
         (False). If `among` is given, those nodes are used instead of the selection.
         """
         found = self.selected() if among is None else among
-        local = [row for row in found if row.local and row.wish is None and self.bridge.view.can_run_nodes]
+        local = self._local(found)
         matching = [row for row in local if gone is None or row.has_ended is gone]
         one = len(found) == 1
         if found and all(row.wish is not None for row in found):
@@ -133,38 +143,49 @@ class NodeActions(Controller):
             work = bring_up(self.bridge, wanted, starts, wanted - running - len(starts))
             self.run(work, "up", "nodes")
 
+    def can_start(self) -> bool:
+        if self.app.own_node.is_selected:
+            return self.bridge.view.connection is not Connection.LIVE and not self.app.machine_page.prevents_start
+        return any(row.has_ended for row in self._local(self._to_start()))
+
     def do_start(self) -> None:
         if self.app.own_node.is_selected:
             self.app.own_node.ask_start()
             return
-        listed = self.app.pane.part in NODE_VIEWS
-        found = self._selected_local("start", gone=True, among=self._to_start(listed=listed))
-        for row in found:
-            self._run_node("start", row.id)
-        if found and listed:
-            self.app.lists.unmark()
+        wanted, gone = self._to_start(), self._stopped()
+        if not wanted:
+            self.show_message("No node is selected.", Level.WARNING)
+        elif gone and self._is_one_running(wanted):
+            text = f"{names_of(wanted)} is already running; select one of {names_of(gone)} to start."
+            self.show_message(text, Level.WARNING)
+        elif found := self._selected_local("start", gone=True, among=wanted):
+            for row in found:
+                self._run_node("start", row.id)
+            if self.app.pane.part in NODE_VIEWS:
+                self.app.lists.unmark()
 
-    def _to_start(self, *, listed: bool) -> Sequence[NodeRow]:
-        """Return the nodes that the start action applies to, normally the selected ones.
+    def _to_start(self) -> Sequence[NodeRow]:
+        """Return the selected nodes. If that is one that runs, and only one other is stopped, return that instead."""
+        found = self.chosen()
+        if self.app.pane.part not in NODE_VIEWS:
+            found = [row for row in node_rows(self.bridge.view) if row.id == self.app.views.node]
+        gone = self._stopped()
+        return gone if len(gone) == 1 and self._is_one_running(found) else found
 
-        If the one selected node is already running and exactly one other local node is stopped, return that node
-        instead.
-        """
-        rows = node_rows(self.bridge.view)
-        found = self.selected() if listed else [row for row in rows if row.id == self.app.views.node]
-        gone = [row for row in rows if row.local and row.wish is None and row.has_ended]
-        if len(found) != 1 or not found[0].local or found[0].wish is not None or found[0] in gone or not gone:
-            return found
-        if len(gone) == 1:
-            return gone
-        self.show_message(
-            f"{names_of(found)} is already running; select one of {names_of(gone)} to start.", Level.WARNING
-        )
-        return []
+    def _stopped(self) -> list[NodeRow]:
+        return [row for row in self._local(node_rows(self.bridge.view)) if row.has_ended]
+
+    def _is_one_running(self, rows: Sequence[NodeRow]) -> bool:
+        return len(rows) == 1 and any(not row.has_ended for row in self._local(rows))
 
     def _consequences(self, rows: Sequence[NodeRow]) -> Consequences:
         moving = sum(not transfer.ended for transfer in self.bridge.transfers.values())
         return consequences(self.bridge.view, *rows, moving=moving)
+
+    def can_stop(self) -> bool:
+        return any(not row.has_ended for row in self._local(self.chosen()))
+
+    can_kill = can_restart = can_stop
 
     def do_stop(self) -> None:
         found = self._selected_local("stop", gone=False)
@@ -218,6 +239,10 @@ class NodeActions(Controller):
 
         self.confirm(f"Restart {names_of(found)}?", text, Answer(f"Restart {it_or_them(found)}", restart))
 
+    def can_node_log(self) -> bool:
+        rows = [row for row in node_rows(self.bridge.view) if row.id == self.app.pane.selected_node()]
+        return self.app.own_node.is_selected or bool(self._local(rows))
+
     def do_node_log(self) -> None:
         """Show the log of the node under the cursor."""
         if self.app.own_node.is_selected:
@@ -242,6 +267,9 @@ class NodeActions(Controller):
             TASK_ORIGIN.set(origin._replace(last_key_at=self.app.last_key_at))
         self.ask(dialog, lambda _: self.run(self._show_log(name), "log"))
 
+    def can_actions(self) -> bool:
+        return self.app.can_do("hold") if self.app.pane.selected_transfer() else bool(self.chosen())
+
     def do_actions(self) -> None:
         if self.app.pane.selected_transfer():
             self.ask_action("Transfer", self.menu_items("hold", "cancel"), self.app.do)
@@ -249,9 +277,10 @@ class NodeActions(Controller):
         found = self.selected()
         if not found:
             return
-        items = node_items(found, can_run_nodes=self.bridge.view.can_run_nodes)
-        if self.app.own_node.is_selected:
-            items += self.menu_items("node_log")
+        items = self.menu_items("unlock") if any(row.state is NodeState.LOCKED for row in found) else []
+        if any(row.has_ended for row in found):
+            items += self.menu_items("start")
+        items += self.menu_items("node_log", "add", "stop", "restart", "kill", "drain", "remove_node")
         if len(found) == 1 and found[0].node:
             items += self.menu_items("disks", "autolock", "rename_node")
         if self.app.key_context == BOARD:

@@ -35,7 +35,16 @@ class MachineActions(Controller):
         if not self.app.nodes.edit_failed_node(self.app.pane.selected_node()):
             self.add("node")
 
+    def can_add(self) -> bool:
+        view = self.bridge.view
+        if view.can_run_nodes and not view.live:  # the first node needs no majority
+            return not self.app.read_only
+        return view.can_store and (self.app.read_only or self.bridge.source.permission == "manage")
+
     def label_add(self) -> str:
+        failed = self.bridge.view.local.get(self.app.pane.selected_node())
+        if failed is not None and failed.wish is not None:
+            return "Try again"
         return "Add node" if self.bridge.view.can_run_nodes else ""
 
     def replace(self, old: NodeRow) -> None:

@@ -53,6 +53,13 @@ class RemovalActions(Controller):
 
     # -- draining
 
+    def can_drain(self) -> bool:
+        """A drain can always be cancelled, but needs another node to take the data."""
+        chosen = {row.id: row for row in self.app.nodes.chosen() if row.node}
+        others = [row for row in node_rows(self.bridge.view) if row.node and row.id not in chosen]
+        has_target = any(row.role == "full" and not row.is_draining for row in others)
+        return bool(chosen) and (has_target or all(row.is_draining for row in chosen.values()))
+
     def do_drain(self) -> None:
         self.ask_drain(self.app.nodes.selected())
 
@@ -102,6 +109,14 @@ class RemovalActions(Controller):
             )
 
     # -- permanent removal
+
+    def can_remove_node(self) -> bool:
+        """Without a majority, it leads to the ways to get one back."""
+        return any(row.wish is not None or row.node for row in self.app.nodes.chosen())
+
+    def label_remove_node(self) -> str:
+        rows = self.app.nodes.chosen()
+        return "Discard" if rows and all(row.wish is not None for row in rows) else ""
 
     def do_remove_node(self) -> None:
         chosen = self.app.nodes.selected()

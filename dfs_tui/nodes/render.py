@@ -16,7 +16,7 @@ from dfs_tui.nodes.metrics_history import NodeRates
 from dfs_tui.nodes.state import GONE, NodeRow, NodeState
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, Tone, cell, widen_column
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell, widen_column
 
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
@@ -306,33 +306,6 @@ def _effect(name: str, value: str, tone: Tone = "") -> Cell:
 
 
 _LOG_TONES: dict[str, Tone] = {"ERROR": "bad", "WARN": "warn", "INFO": "", "DEBUG": "dim"}
-
-
-def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[MenuItem]:
-    """Return the action menu for `rows`. It omits the actions that apply to none of them."""
-    if all(row.wish is not None for row in rows):
-        return [
-            MenuItem("add", "Try again", "edit its settings, then retry"),
-            MenuItem("remove_node", "Discard", "it was never created"),
-        ]
-    local = [row for row in rows if row.local and row.wish is None and can_run_nodes]
-    has_ended = any(row.has_ended for row in local)
-    is_member = any(row.node for row in rows)
-    has_running = any(not row.has_ended for row in local)
-    is_locked = any(row.state is NodeState.LOCKED for row in rows)
-    items = (
-        (is_locked, MenuItem("unlock", "Unlock", "only if its machine is in your hands")),
-        (has_ended, MenuItem("start", "Start", "its process; its copies are available again")),
-        (has_running, MenuItem("stop", "Stop", "cleanly; it keeps its data")),
-        (has_running, MenuItem("restart", "Restart", "stop and start")),
-        (has_running, MenuItem("kill", "Kill", "abruptly, as a crash would (SIGKILL)")),
-        (is_member, MenuItem("drain", "Drain", "move all data off it, or cancel the drain")),
-        (local, MenuItem("node_log", "Open log", "show the end of its log file")),
-        (is_member, MenuItem("remove_node", "Remove", "permanently; deletes a local node's data")),
-        (can_run_nodes, MenuItem("add", "Add node", "one more on this machine")),
-        (not can_run_nodes, MenuItem("add", "Add machine", "a full node, vault, witness or operator")),
-    )
-    return [item for applies, item in items if applies]
 
 
 def log_line(text: str) -> Cell:

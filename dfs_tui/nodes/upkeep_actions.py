@@ -29,10 +29,19 @@ _NEW_DISK = "A new or empty directory on the disk, which must be mounted."
 class UpkeepActions(Controller):
     """The controller for the upkeep of one node. It acts on the selected node, or in other views on this machine's."""
 
-    def _with_node(self, action: Callable[[NodeRow], None]) -> None:
+    def _nodes(self) -> list[NodeRow]:
+        """Return the selected node, or else those of this machine."""
         rows = [row for row in node_rows(self.bridge.view) if row.node]
         selected = [row for row in rows if row.id == self.app.pane.selected_node()]
-        if found := selected or list(filter(self.app.terminal.is_here, rows)):
+        return selected or list(filter(self.app.terminal.is_here, rows))
+
+    def can_disks(self) -> bool:
+        return bool(self._nodes())
+
+    can_autolock = can_disks
+
+    def _with_node(self, action: Callable[[NodeRow], None]) -> None:
+        if found := self._nodes():
             action(found[0])
         else:
             self.show_message("Select a node first, in Home or Nodes.", Level.WARNING)
@@ -65,10 +74,10 @@ class UpkeepActions(Controller):
     # -- the name
 
     def can_rename_node(self) -> bool:
-        return not self.bridge.view.local
+        return not self.bridge.view.local and bool(self._nodes())
 
     def do_rename_node(self) -> None:
-        if self.can_rename_node():
+        if not self.bridge.view.local:
             self._with_node(self._ask_name)
         else:
             self.show_message("The nodes of a local cluster keep the names that they were added with.", Level.WARNING)

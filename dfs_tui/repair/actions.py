@@ -60,6 +60,16 @@ class RepairActions(Controller):
         every = [_worker_at(row, entry) for row, entry in worker_rows(self.bridge.view).items()]
         return [at for at in every if worker in (ALL_WORKERS, at.worker) and node in ("", at.node)]
 
+    def can_pause_worker(self) -> bool:
+        return self.app.pane.main_table().cursor_id in worker_rows(self.bridge.view)
+
+    can_pace_worker = can_worker_actions = can_pause_worker
+
+    def label_pause_worker(self) -> str:
+        rows = worker_rows(self.bridge.view) if self.app.list_name == "repair" else {}
+        found = [rows[row][1] for row in self.app.lists.selected_rows() if row in rows] if rows else []
+        return "Resume" if found and all(worker.paused for worker in found) else ""
+
     def do_pause_worker(self) -> None:
         found = self._workers()
         running = [at for at, worker in found.items() if not worker.paused]
@@ -99,7 +109,8 @@ class RepairActions(Controller):
             self.show_message("No worker is selected.", Level.WARNING)
             return
         at = _worker_at(row, rows[row])
-        items = worker_items(at, paused=rows[row][1].paused, nodes=len(worker_nodes(self.bridge.view)))
+        items = self.menu_items("pause_worker", "pace_worker")
+        items += worker_items(at, nodes=len(worker_nodes(self.bridge.view)))
         items += self.menu_items(*_REPAIR_ACTIONS)
         title = f"What to do with {at.worker} on {at.node}"
         self.ask_action(title, items, lambda chosen: self._after_worker_actions(chosen, at))

@@ -112,9 +112,12 @@ class SheetActions(Controller):
             "Save the recovery sheet", text, self._with_secrets("recovery", "export", path), confirm
         )
 
-    def do_drill(self) -> None:
+    def can_drill(self) -> bool:
         report = self.bridge.view.reference
-        if report is not None and all(peer.role != "vault" or peer.member_state == "removed" for peer in report.peers):
+        return report is None or any(peer.role == "vault" and peer.member_state != "removed" for peer in report.peers)
+
+    def do_drill(self) -> None:
+        if not self.can_drill():
             self.show_message("A drill restores from the vaults, and there is none: A in Home adds one.", Level.WARNING)
             return
         text = [

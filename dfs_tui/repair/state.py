@@ -169,18 +169,16 @@ def result_message(request: WorkerRequest, chosen: Sequence[WorkerAt]) -> str:
     return f"{text}; repair needs {'them' if len(needed_for_repair) > 1 else 'it'}" if needed_for_repair else text
 
 
-def worker_items(at: WorkerAt, *, paused: bool, nodes: int) -> list[MenuItem]:
-    """Return the action menu for the worker `at`, with actions for its own node and for all `nodes` nodes."""
+def worker_items(at: WorkerAt, *, nodes: int) -> list[MenuItem]:
+    """Return the menu items for the worker `at` that are no actions of the keymap. There are `nodes` nodes."""
     items = [
-        MenuItem("pause_worker", "Resume" if paused else "Pause", f"{at.worker} on {at.node}"),
-        MenuItem("pace_worker", "Throttle", f"{at.worker} on {at.node}"),
         MenuItem("pause_every", "Pause on all", f"{at.worker}, on {nodes} nodes"),
         MenuItem("resume_every", "Resume on all", f"{at.worker}, on {nodes} nodes"),
         MenuItem("pace_every", "Throttle on all", f"{at.worker}, on {nodes} nodes"),
         MenuItem("scrub", "Scrub now", f"read and verify all chunks on {at.node}"),
         MenuItem("scrub_every", "Scrub on all", f"read and verify all chunks on {nodes} nodes"),
         MenuItem("collect", "Collect now", "garbage-collect unreferenced chunks"),
-        MenuItem("free", "Free space", "see what can be deleted, and what you would lose"),
+        MenuItem("free", "Free up", "see what can be deleted, and what you would lose"),
     ]
     return [item for item in items if nodes > 1 or not item.id.endswith("_every")]
 

@@ -237,11 +237,14 @@ class SyncedFolders(Controller):
             prompt += f" Excluded already: {shell_line(folder.excludes)}"
         self.ask(ask_text(f"Exclude from {tilde(folder.path)}", prompt, self.glyphs), exclude)
 
+    def can_add_folder(self) -> bool:
+        return self.app.clusters.location != DEMO
+
     def do_add_folder(self) -> None:
         from dfs_tui.sync.add_dialog import AddFolderDialog
 
         clusters = self.app.clusters
-        if clusters.location == DEMO:
+        if not self.can_add_folder():
             self.show_message("Cannot sync with the demo cluster: it is deleted when you quit.", Level.WARNING)
             return
         target = partial(tasks.node_target, clusters.location, clusters.operator_folder)

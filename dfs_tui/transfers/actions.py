@@ -183,6 +183,15 @@ class TransferActions(Controller):
         elif entries:
             self.ask_destination(entries, place or self.download_dir, if_exists)
 
+    def can_retrieve(self) -> bool:
+        if self.app.view_name == "cluster":
+            return bool(self.app.lists.selected_newest())
+        if self.app.view_name != "keys":
+            return bool(self.bridge.keys.entries)
+        past, row = self.bridge.past, self.app.keys.pane.table.cursor_id
+        is_deleted_folder = past is not None and past.deleted and row.endswith("/") and not self.bridge.marks
+        return self.app.keys.has_selection() and not is_deleted_folder
+
     def do_retrieve(self) -> None:
         if self.app.view_name == "cluster":
             self._retrieve_newest()

@@ -219,6 +219,11 @@ class DropHandler(Controller):
             self._just_stored.discard(key)
             self._pending_undo.discard(key)
 
+    @property
+    def is_storing_instantly(self) -> bool:
+        """Whether an upload is running that a dropped file started without a dialog."""
+        return self._instant_upload is not None and self._instant_upload.is_running
+
     def undo_instant_upload(self) -> bool:
         """Undo a running upload that a dropped file started without a dialog. Returns False if there is none."""
         if self._instant_upload is None or not self._instant_upload.is_running:

@@ -49,7 +49,7 @@ class UnfinishedJobs(Controller):
         lines += [f"and {fmt.count(len(found) - LISTED_MAX)} more"] * (len(found) > LISTED_MAX)
         rows = [each.row for each in found]
         if all(each.work is None for each in found):
-            forget = Answer("Forget", lambda: own.forget(rows), harmless=True)
+            forget = Answer("Forget", lambda: own.forget(rows))
             self.confirm(what, lines, forget, missed=lines[0])
             return
         may_be_unwanted = any(each.state.state == "cancelled" for each in found)  # see `JobRecord.read`

@@ -124,9 +124,12 @@ class ViewHistory:
         self._visited = [*self._visited[: self._at + 1], view][-VISITS_MAX:]
         self._at = len(self._visited) - 1
 
+    def can_move(self, step: int) -> bool:
+        return 0 <= self._at + step < len(self._visited)
+
     def move(self, step: int) -> str:
         """Go back (-1) or forward (1) and return that view. Returns an empty string at either end of the history."""
-        if not 0 <= self._at + step < len(self._visited):
+        if not self.can_move(step):
             return ""
         self._at += step
         return self.current

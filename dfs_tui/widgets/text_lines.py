@@ -174,7 +174,7 @@ class Clickable(Lines):
 class Hints(Clickable):
     """The footer line with hints for key bindings.
 
-    Pass the actions to `set_actions` with the most useful first and the help last. Hints that do not fit are left out.
+    Pass the actions to `set_actions` in their order, Help and Quit last. Hints that do not fit are left out.
     """
 
     def __init__(self) -> None:
@@ -194,20 +194,17 @@ class Hints(Clickable):
         if not self._actions or self.size.width < 4:
             return
         before = len(self._tag) + 2 if self._tag else 0
-        shown, cut = fit_hints(list(self._actions), self.size.width - 2 - before, self.glyphs.ellipsis)
+        shown = fit_hints(self._actions, self.size.width - 1 - before)
         spans: list[Span] = [(" ", "")]
         spans += [(self._tag, "warn"), ("  ", "")] if self._tag else []
         self._click_regions = []
         at = 1 + before
-        for index, action in enumerate(shown):
-            if cut and index == len(shown) - 1:
-                spans.append((f"{self.glyphs.ellipsis}  ", "dim"))
-                at += len(self.glyphs.ellipsis) + 2
+        for action in shown:
             key = key_name(action.keys[0])
             spans += [(key, "accent"), (f" {action.label}", "dim"), ("  ", "")]
             self._click_regions.append((at, at + len(key) + 1 + len(action.label), action.id))
             at += len(key) + 3 + len(action.label)
-        self.set_lines([tuple(spans)])
+        self.set_lines([tuple(spans[:-1])])
 
 
 class Tabs(Clickable):

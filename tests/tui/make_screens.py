@@ -268,7 +268,7 @@ async def _dialogs(drive, tree, keep):
         ("ctrl+k", "kill"),
         ("D", "drain"),
         ("A", "add"),
-        ("a j j j j j enter", "remove-node"),
+        ("a G enter", "remove-node"),
     ):
         await drive.press(*key.split())
         await _settle(drive, lambda: len(drive.app.screen_stack) > 1)

@@ -1,8 +1,7 @@
 """The keymap, from which the bindings, the footer hints, the help and the docs derive."""
 
 from collections import defaultdict
-
-import pytest
+from itertools import product
 
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.keymap import (
@@ -15,7 +14,6 @@ from dfs_tui.keymap import (
     RECONNECTING,
     UNCONNECTED,
     VIEW_NAMES,
-    VIEWS,
     fit_hints,
     in_view,
     overlay,
@@ -85,7 +83,7 @@ async def test_the_menu_of_each_view_has_its_actions_without_a_key_and_no_keys_o
 
 def test_while_reconnecting_the_footer_offers_only_what_works():
     hints = DEFAULT_KEY_TABLE.hints(overlay(RECONNECTING, "keys"))
-    assert [action.id for action in hints] == ["try_now", "edit_place", "stop_trying", "quit", "help"]
+    assert [action.id for action in hints] == ["try_now", "edit_place", "stop_trying", "help", "quit"]
     assert DEFAULT_KEY_TABLE.action_for("R", overlay(UNCONNECTED, "transfers")).id == "try_now"
 
 
@@ -112,22 +110,8 @@ def test_actions_that_change_the_cluster_need_upper_case_ctrl_or_an_answer():
             assert all(key.isupper() or key.startswith("ctrl+") for key in action.keys), action.id
 
 
-@pytest.mark.parametrize("view", [name for name, _, _ in VIEWS])
-def test_hints_fit_and_end_with_help(view):
-    for width in range(8, 130, 3):
-        shown, cut = fit_hints(DEFAULT_KEY_TABLE.hints(view), width, "…")
-        said = [f"{shown_keys(action).split()[0]} {action.label}" for action in shown]
-        length = sum(len(text) for text in said) + 2 * (len(said) - 1) + (3 if cut else 0)
-        assert length <= max(width, len(said[-1]) + 3 * cut)
-        assert shown[-1].id == "help"
-        assert cut == (len(shown) < len(DEFAULT_KEY_TABLE.hints(view)))
-
-
-def test_hints_offer_only_what_works_in_the_view():
-    assert "kill" not in {action.id for action in DEFAULT_KEY_TABLE.hints("keys")}
-    assert "remove" in {action.id for action in DEFAULT_KEY_TABLE.hints("keys")}
-    assert {"kill", "start", "add"} <= {action.id for action in DEFAULT_KEY_TABLE.hints("cluster")}
-    assert not {"kill", "start", "stop"} & {
-        action.id for action in DEFAULT_KEY_TABLE.hints("cluster", runs_nodes=False)
-    }
-    assert in_view(DEFAULT_KEY_TABLE.by_id["store"], "logs")
+def test_hints_fit_and_end_with_help_and_quit():
+    for view, width in product(CONTEXTS, range(14, 130, 7)):
+        shown = fit_hints(DEFAULT_KEY_TABLE.hints(view), width)
+        assert len("  ".join(f"{shown_keys(action).split()[0]} {action.label}" for action in shown)) <= width
+        assert [action.id for action in shown[-2:]] == ["help", "quit"]

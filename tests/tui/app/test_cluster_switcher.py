@@ -225,7 +225,7 @@ async def test_after_giving_up_r_or_the_same_address_tries_to_connect_again(keys
         await lost(drive)
         await drive.press("x")
         await drive.sees("NOT CONNECTED")
-        assert hints(drive) == "R Retry now  ctrl+l Edit address  q Quit  ? Help"
+        assert hints(drive) == "R Retry now  ctrl+l Edit address  ? Help  q Quit"
         await drive.press("5", "escape")
         assert "[1 Home]" in drive.text, "escape backs out again"
         (tmp_path / "s").symlink_to(world.control)
@@ -259,7 +259,7 @@ async def test_a_cluster_never_reached_can_be_tried_again(tmp_path, world):
     async with dashboard(source=LazySource(nothing), clock=clock) as drive:
         drive.app.clusters.known = {"node": lambda: attached(clock, data_dir=str(tmp_path))}
         await drive.sees("There is no cluster to show.")
-        assert hints(drive) == "R Retry now  ctrl+l Edit address  q Quit  ? Help"
+        assert hints(drive) == "R Retry now  ctrl+l Edit address  ? Help  q Quit"
         (tmp_path / "control.sock").symlink_to(world.control)
         await drive.press("R")
         await drive.sees("HEALTHY")

@@ -387,8 +387,8 @@ async def test_the_shown_log_lines_can_be_exported(tmp_path, drive):
     assert written.name.startswith("dfs-log-")
     assert written.read_text(encoding="utf-8").endswith("INFO    n2 pears\n")
     await drive.filter("nothing")
-    await drive.act("Save")
-    assert "no lines to save" in drive.message
+    await drive.press("a")
+    assert "Save" not in {item.label for item in drive.menu_items}
 
 
 async def test_enter_on_the_timeline_opens_the_log_at_that_time(drive):

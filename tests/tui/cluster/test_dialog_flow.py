@@ -82,7 +82,7 @@ FIELD, COMMAND = ("slash", "d", "o"), ("j",)
     ("typed", "view", "key", "said"),
     [
         (FIELD, "2", "D", '"Drain n1?" did not open, because you'),
-        (COMMAND, "2", "a j j j j j enter", "Remove n1?"),
+        (COMMAND, "2", "a G enter", "Remove n1?"),
         (FIELD, "4", "H", "History of"),
         (COMMAND, "4", "l", "':open' to confirm"),
     ],

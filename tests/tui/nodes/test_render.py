@@ -6,7 +6,7 @@ from dfs_core.client import DiskReport, LayoutPreviewed, Load, NodeBytes
 from dfs_core.util.rate_estimator import Rate
 from dfs_core.util.traffic_meter import ClientTraffic
 from dfs_tui.cluster import events
-from dfs_tui.cluster.shared_value_types import DrainReport, LocalNode, NewNode, ProcessState
+from dfs_tui.cluster.shared_value_types import DrainReport, LocalNode, ProcessState
 from dfs_tui.cluster.state import SAFE, ClusterView, drains_after, reduce
 from dfs_tui.nodes.metrics_history import ROUND_TRIPS_MAX, NodeRates, Traffic
 from dfs_tui.nodes.render import (
@@ -18,10 +18,9 @@ from dfs_tui.nodes.render import (
     log_line,
     node_cells,
     node_detail,
-    node_items,
     preview_lines,
 )
-from dfs_tui.nodes.state import NodeRow, NodeState, node_rows, row_id
+from dfs_tui.nodes.state import NodeRow, node_rows, row_id
 from dfs_tui.widgets.cells import ASCII, Cell, fit, text_of
 from dfs_tui.widgets.filter import parse_rows
 from dfs_tui.widgets.table import GUTTER
@@ -206,28 +205,6 @@ def test_the_progress_of_draining_is_computed_from_successive_reports():
     assert (drains[N1].text, drains[N1].safe) == (SAFE, True)
     assert (drains[N2].text, drains[N2].safe) == ("counting what is left", False)
     assert drains_after(drains, [], 21.0) == {}
-
-
-def offered(*rows: NodeRow, can_run_nodes: bool = True) -> set[str]:
-    return {item.id for item in node_items(rows, can_run_nodes=can_run_nodes)}
-
-
-UP, ENDED = (NodeRow("n1", "n1", state, "1" * 64, local=True) for state in (NodeState.UP, NodeState.STOPPED))
-
-
-def test_an_action_is_offered_if_it_is_possible_for_one_of_the_marked_nodes():
-    assert offered(UP, ENDED) - offered(UP) == {"start"}
-    assert offered(UP, ENDED) - offered(ENDED) == {"stop", "restart", "kill"}
-
-
-def test_a_node_on_another_machine_cannot_be_started_or_killed():
-    assert offered(NodeRow("x", "x", NodeState.UP, "x")) == {"drain", "remove_node", "add"}
-    assert offered(UP, can_run_nodes=False) == {"drain", "remove_node", "add"}
-
-
-def test_a_node_that_could_not_be_created_is_retried_or_discarded():
-    unmade = NodeRow("x", "x", NodeState.UNMADE, local=True, wish=NewNode("x"))
-    assert [item.id for item in node_items([unmade], can_run_nodes=True)] == ["add", "remove_node"]
 
 
 def test_a_log_line_is_coloured_by_its_level_without_control_characters():

@@ -57,7 +57,7 @@ ROUTES = {
     "InvitationDialog": "2 A enter",
     "MenuDialog": "a",
     "AddFolderDialog": "3 A",
-    "PathDialog": "3 g a j j enter",
+    "PathDialog": "3 g a j enter",
     "PreviewDialog": "4 G i",
     "PromptDialog": "ctrl+p",
     "RetrieveDialog": "4 G r",

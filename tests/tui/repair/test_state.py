@@ -17,7 +17,7 @@ from dfs_tui.repair.state import (
     worker_rows,
     worker_state,
 )
-from dfs_tui.widgets.cells import ASCII, MenuItem, text_of
+from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import replace, worker_of
 from tests.tui.worlds import healthy
 
@@ -95,11 +95,9 @@ def test_the_result_names_workers_and_nodes_and_warns_if_repair_is_paused():
     assert "now idles 4 times as long as it works" in result_message(WorkerRequest("pace", "scrub", "", 4.0), [SCRUB])
 
 
-def test_the_menu_offers_pause_or_resume_and_all_nodes_if_there_are_several():
-    alone = {item.id: item for item in worker_items(SCRUB, paused=True, nodes=1)}
-    assert alone["pause_worker"] == MenuItem("pause_worker", "Resume", f"{SCRUB.worker} on {SCRUB.node}")
-    assert "pause_every" not in alone
-    many = worker_items(SCRUB, paused=False, nodes=3)
+def test_the_menu_offers_all_nodes_if_there_are_several():
+    assert "pause_every" not in {item.id for item in worker_items(SCRUB, nodes=1)}
+    many = worker_items(SCRUB, nodes=3)
     assert "pause_every" in {item.id for item in many}
     for items in (many, pace_items()):
         assert len({item.id for item in items}) == len(items)
