@@ -152,7 +152,7 @@ ACTIONS: tuple[Action, ...] = (
         Action("rename", "", "Move", "rename or move the marked files, or the selected one", _KEYS),
         Action("duplicate", "", "Duplicate", "copy the selected files to a new name", _KEYS),
         ReadAction("history", "H", "History", "list versions to compare, restore or retrieve", _KEYS),
-        ReadAction("trash", "d", "Deleted", "show or hide the files deleted in the last 30 days", _KEYS),
+        ReadAction("trash", "d", "Deleted", "show or hide the deleted files that can be restored", _KEYS),
         ReadAction("moment", "", "As of", "show the files as they were earlier; esc returns", _KEYS),
         Action("restore", "U", "Restore", "restore the marked files and folders, or the selected one", (PAST,)),
         Action("share", "L", "Share", "make a link to this file or folder, as text and QR code", _KEYS),

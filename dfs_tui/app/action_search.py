@@ -92,7 +92,7 @@ SYNONYMS: Mapping[str, str] = {
     "replace_authority": "certificate ca stolen",
     "view_space": "du df usage capacity disk full",
     "view_cluster": "cluster overview status health dashboard",
-    "view_nodes": "machines servers cpu memory load disks release upgrade",
+    "view_nodes": "machines servers cpu memory load disks release upgrade update",
     "view_peers": "network connections links",
     "view_logs": "logs events",
     "view_timeline": "timeline",

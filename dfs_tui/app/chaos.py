@@ -108,11 +108,11 @@ def describe_plan(chaos_plan: Plan) -> list[str]:
     """Return the paragraphs that describe a chaos plan in the confirmation dialog."""
     cuts, frozen = chaos_plan.describe_steps("cut"), chaos_plan.describe_steps("freeze")
     return [
-        f"For {chaos_plan.seconds:.0f} s, nodes of this machine are killed, as in a crash (SIGKILL), and started "
+        f"For {chaos_plan.seconds:.0f} s, nodes of this machine are killed, as in a crash, and started "
         "again some seconds later:",
         f"{chaos_plan.describe_steps('kill', 8)}.",
         *((f"Connections are cut for some seconds (a ban): {cuts}.",) if cuts else ()),
-        *((f"A node is frozen for some seconds (SIGSTOP): {frozen}.",) if frozen else ()),
+        *((f"A node is frozen for some seconds: {frozen}.",) if frozen else ()),
         "",
         "Most nodes always stay up, and no node is killed if files would become unreadable. At the end "
         "all nodes run again.",

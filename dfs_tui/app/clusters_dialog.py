@@ -11,7 +11,7 @@ from dfs_core.problems.problem import SUGGESTION
 from dfs_tui.cluster.known_clusters import title_of
 from dfs_tui.cluster.state import KnownCluster
 from dfs_tui.home.health import HEALTH_TONES
-from dfs_tui.home.storage import space_of
+from dfs_tui.home.storage import used_share
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
@@ -24,7 +24,7 @@ CLUSTER_COLUMNS = (
     Column("health", "HEALTH", 12),
     Column("nodes", "NODES", 6, align="right"),
     Column("keys", "FILES", 8, align="right", priority=3),
-    Column("space", "SPACE USED", 26, priority=1),
+    Column("space", "ROOM FOR FILES", 17, priority=1),
     Column("alarms", "PROBLEMS", 8, align="right"),
     Column("said", "FIRST PROBLEM", 20, flex=4, priority=2),
 )
@@ -45,15 +45,14 @@ def cluster_cells(cluster: KnownCluster, glyphs: Glyphs) -> Row:
     members = [peer for peer in status.peers if peer.member_state != "removed"]
     up = sum(peer.liveness in ("self", "up") for peer in members)
     problems = [each for each in problems_of(status) if each.severity != SUGGESTION]
-    used, capacity = space_of(status)
-    share = used / capacity if capacity else 0.0
+    share, room_bytes = used_share(status), status.room.free_bytes
     bar = charts.bar(share, _BAR, glyphs, "bad" if share > 0.95 else "warn" if share > 0.85 else "accent")
     return {
         "name": name,
         "health": cell(f"{glyphs.up if tone == 'good' else glyphs.attention} {status.health or 'UNKNOWN'}", tone),
         "nodes": cell(f"{up}/{len(members)}", "" if up == len(members) else "warn"),
         "keys": cell(fmt.count(-1 if status.role == "vault" else status.keys)),
-        "space": (*bar, (f" {fmt.size(used)} / {fmt.size(capacity)}", "")),
+        "space": (*bar, (f" {fmt.size(room_bytes)}", "")) if room_bytes >= 0 else (),
         "alarms": cell(str(len(problems)), "warn" if problems else "dim"),
         "said": cell(fmt.printable(problems[0].summary) if problems else "", "warn"),
     }

@@ -61,7 +61,7 @@ COMMANDS: tuple[CommandSpec, ...] = (  # descriptions have at most 40 characters
     CommandSpec("up", "up [N]", "run N nodes on this machine", "words"),
     CommandSpec("node", "node ACTION [NODE ...]", "add, start, stop, kill, drain, rm, ...", "action", 1),
     CommandSpec("at", "at TIME", "show past files (TIME: '2d ago', a date)", "words", 1),
-    CommandSpec("trash", "trash", "show files deleted in the last 30 days"),
+    CommandSpec("trash", "trash", "show the deleted files that can be restored"),
     CommandSpec("sort", "sort COLUMN", "sort the files", "sort", 1),
     CommandSpec("theme", "theme NAME", "change the colour theme", "theme", 1),
     CommandSpec("cluster", "cluster [LABEL]", "show the overview, or switch clusters", "cluster"),

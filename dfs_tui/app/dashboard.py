@@ -238,12 +238,12 @@ class DfsApp(BaseApp):
     def compose(self) -> ComposeResult:
         yield Lines("headline")
         yield Tabs([(name, self.settings.table.first_key(f"view_{name}"), title) for name, _, title in VIEWS])
+        yield Lines("guide")
         with ContentSwitcher(initial=HOME_VIEW, id="views"):
             for make in PANES:
                 yield make()
         yield Lines("machine-page", "panel")
         yield Lines("dock")
-        yield Lines("guide")
         with Container(id="message-row"):
             yield Lines("message")
             with Horizontal(id="filter-row"):

@@ -29,7 +29,7 @@ from dfs_tui.files.list_check import ListCheck
 from dfs_tui.files.tasks import FileOperations
 from dfs_tui.files.undo import UndoStack
 from dfs_tui.keymap import MACHINE, NEWEST
-from dfs_tui.nodes.state import node_counts
+from dfs_tui.nodes.state import RESPONDING, node_counts, node_rows
 from dfs_tui.transfers.cluster_traffic import connected_nodes
 from dfs_tui.transfers.render import failure_line
 from dfs_tui.transfers.state import (
@@ -119,6 +119,7 @@ class Bridge(ClusterData):
         self._notices: deque[events.Noted] = deque(maxlen=20)
         self.samples: deque[Sample] = deque(maxlen=SAMPLES)
         self._sampled_at = -1.0
+        self._started: set[str] = set()  # the ids of the nodes whose start is in the log
         self._frozen_at: tuple[float, float] | None = None
         self._scanned = 0  # while frozen: how many queued events were already scanned for messages
 
@@ -290,8 +291,9 @@ class Bridge(ClusterData):
             view = self.view
             self.traffic.observe(view, self.client_traffic.counters)
             self.timeline.observe(view, now, wall_s)
+            notes += self._new_starts(wall_s)
             for incident in self.timeline.take_ended():
-                notes.append(events.Noted(Level.INFO, f"{incident.title}: {incident.outcome}"))
+                notes.append(events.Noted(Level.INFO, fmt.sentence(incident.outcome)))
                 activity += self.activity.add_result(f":node kill {incident.title}", incident.outcome)
             self.changes.observe(node_counts(view), now)
             self.changes.observe(copy_counts(view), now)
@@ -305,6 +307,13 @@ class Bridge(ClusterData):
         changed |= self.client_traffic.is_moving
         self._sample(now)
         return changed
+
+    def _new_starts(self, wall_s: float) -> Iterator[events.Noted]:
+        """Yield a line about the start of each node that runs for the first time in this dashboard."""
+        for row in node_rows(self.view):
+            if row.state in RESPONDING and row.up_s > 0 and row.node not in self._started:
+                self._started.add(row.node)
+                yield events.Noted(Level.INFO, f"started ({row.address})", row.name, wall_s - row.up_s)
 
     def _forget_purged(self, keys: set[str], now: float) -> None:
         if rows := purged_rows(self.transfers, keys):

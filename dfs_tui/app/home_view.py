@@ -2,8 +2,8 @@
 
 The boxes form one grid, so that their frames line up. While the cluster recovers from the loss of a node, the timeline
 of the incident and the under-replicated files take the places of the events and the storage. A low window has one row
-below the map: the transfers and the traffic, or the events while there is no transfer and no incident. In a large
-window, the files have a column of their own.
+below the map: the transfers, and beside them the traffic, or the events while there is no transfer and no incident. In
+a large window, the files have a column of their own.
 """
 
 from __future__ import annotations
@@ -22,15 +22,14 @@ from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import Connection
 from dfs_tui.home.health import health_lines, health_tone
-from dfs_tui.home.layouts import CARDS_MAX, HEIGHT_MAX, HEIGHT_MIN, height_for
+from dfs_tui.home.layouts import CARDS_MAX, HEIGHT_MAX, HEIGHT_MIN, has_cards, height_for
 from dfs_tui.home.newest_files import NewestFiles
 from dfs_tui.home.node_map import NodeMap
 from dfs_tui.home.storage import storage_lines
 from dfs_tui.home.to_do_line import ToDoLine, count_problems, to_do_text
-from dfs_tui.logs.render import HOME_LOG_COLUMNS, home_log_cells, log_empty
+from dfs_tui.logs.render import HOME_LOG_COLUMNS, home_log_cells
 from dfs_tui.logs.state import LogLine
-from dfs_tui.logs.timeline import TIMELINE_COLUMNS, Incident, incident_step_cells
-from dfs_tui.nodes.load_graphs import overload_summary
+from dfs_tui.logs.timeline import TIMELINE_COLUMNS, WHOLE_CLUSTER, Incident, incident_step_cells
 from dfs_tui.nodes.render import leader_legend
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.repair.render import UNDER_REPLICATED_COLUMNS, UnderReplicatedKeys
@@ -39,7 +38,7 @@ from dfs_tui.transfers.render import TRANSFER_COLUMNS, counts, nothing_running, 
 from dfs_tui.transfers.state import in_order, summarise
 from dfs_tui.transfers.view import ACTIVITY_ROW, list_transfers, show_traffic
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import wrap_cell
+from dfs_tui.widgets.cells import cell, wrap_cell
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import BoxTitles, Lines
 
@@ -52,11 +51,11 @@ _TO_DO_LINES_MAX = 3
 _ROW_MIN = 4  # a frame, a heading and one row
 
 
-def row_heights(height: int, nodes: int, *, three: bool) -> list[int]:
+def row_heights(height: int, nodes: int, *, three: bool, as_table: bool) -> list[int]:
     """Share `height` lines between two or three rows of boxes. The first row, which has the map, gets the most."""
     below = 2 if three else 1
     wanted = height * 11 // 20 if three else height - 6
-    if nodes > CARDS_MAX:
+    if as_table:
         wanted = min(max(nodes + 3, height * 2 // 5), height - 6 * below)
     elif nodes:
         wanted = max(wanted, height_for(nodes, HEIGHT_MIN + 1) + 2)
@@ -174,10 +173,12 @@ class ClusterPane(Pane):
         elif view_model.transfers or view_model.incident is not None:
             boxes += [self.transfers, self.traffic]
         else:
-            boxes.append(self.events)
+            boxes += [self.transfers, self.events]
         large, nodes = width >= LARGE_MIN[0] and height >= LARGE_MIN[1], len(node_rows(view_model.view))
         grid_height = height - health_height - to_do_height
-        rows = row_heights(grid_height, nodes, three=len(boxes) > 4)
+        map_width = (width if stacked else width * 4 // 7) - 2  # as in the style sheet, without the frame
+        as_table = nodes > 0 and not has_cards(nodes, map_width)
+        rows = row_heights(grid_height, nodes, three=len(boxes) > 4, as_table=as_table)
         if large:
             boxes = [
                 self.table,
@@ -197,7 +198,6 @@ class ClusterPane(Pane):
             box.display = box in boxes
         self._grid.set_class(stacked, "-stacked")
         self._grid.set_class(large, "-large")
-        self.events.set_class(not three, "-wide-row")
         self.files.set_class(large and not weak, "-whole")
         self._grid.styles.grid_rows = " ".join(map(str, rows))
         self.health.styles.height = health_height
@@ -209,12 +209,10 @@ class ClusterPane(Pane):
         marked = self.show_marks(self.table, view_model, {row.id for row in rows})
         live = view_model.view.connection is Connection.LIVE
         connections = self.table.show(rows, view_model)
-        # A healthy cluster names the overload in its line of health.
-        full = overload_summary(rows) if live and health_tone(view_model) != "good" else ""
         legend = leader_legend(view_model.glyphs) * any(row.leader for row in rows)
-        parts = [*filter(None, (full, connections * live, legend))]
+        parts = [*filter(None, (connections * live, legend))]
         dot = f" {view_model.glyphs.dot} "
-        while len(parts) > bool(full) and cell_len(dot.join(parts)) > self.table.size.width - 4:
+        while parts and cell_len(dot.join(parts)) > self.table.size.width - 4:
             parts.pop()
         self.table.set_title("Cluster", marked or self.table.unseen_note() or dot.join(parts))
 
@@ -238,14 +236,15 @@ class ClusterPane(Pane):
         self.events.set_rows(
             list(by_id),
             lambda name: home_log_cells(by_id[name], view_model.glyphs),
-            empty=brief(view_model.view, "Lines") or log_empty(view_model),
+            empty=brief(view_model.view, "Lines") or [cell("No news. 6 shows the whole log.", "dim")],
         )
 
     def _show_incident(self, view_model: ViewModel, incident: Incident) -> None:
         moments = {moment.id: moment for moment in reversed(incident.steps)}
         duration = "" if incident.repaired_at else f"for {fmt.duration(view_model.now - incident.begun_at)}, "
         self.events.set_columns(TIMELINE_COLUMNS)
-        self.events.set_title(f"Recovery: {fmt.printable(incident.title)}", f"{duration}t shows more")
+        title = "Missing copies" if incident.title == WHOLE_CLUSTER else f"Outage of {fmt.printable(incident.title)}"
+        self.events.set_title(title, f"{duration}t shows more")
         self.events.set_rows(
             list(moments), lambda name: incident_step_cells(incident, moments[name], view_model.glyphs)
         )

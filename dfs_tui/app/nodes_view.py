@@ -269,7 +269,7 @@ class NodesPane(Pane):
             load = "" if is_graphed or not running([chosen]) else load_summary(chosen.load, view_model.glyphs)
             lines = node_detail(chosen, view_model, load)
         if has_graphs:
-            self.graphs.set_title("Load", overload_summary([chosen]) if chosen is not None else "")
+            self.graphs.set_title("Load")
             (width, height), history = self.graphs.size, view_model.traffic.load
             graphs = chosen and node_load_lines(chosen, history, view_model.now, width, height, view_model.glyphs)
             self.graphs.set_lines(graphs or ())

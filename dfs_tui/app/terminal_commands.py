@@ -175,7 +175,8 @@ class TerminalCommands(Controller):
                 action.outcome = "Interrupted" if is_interrupted else f"Failed with exit code {outcome.code}"
                 action.failed = True
                 action.level = Level.WARNING
-            action.message = f"{action.outcome}: {line}"
+            plain = tuple(word for word in command.arguments if word != "--json")  # Log has the exact command
+            action.message = f"{action.outcome}: {self.line_of(command._replace(arguments=plain))}"
             terminal.discard_input()
             if pause or not is_done:
                 terminal.write(f"\n{action.outcome}. Press enter to return to the dashboard. ")

@@ -142,8 +142,8 @@ def render_preview(
     """Render a preview of the file called `name` for a window of `width` × `height` cells. May block for a while.
 
     `text_bytes` is how much of a text to show: from its start or, if negative, from its end. If it is below TEXT_BYTES,
-    a photograph may be shown as its blurry thumbnail to save reading, a file of a known type has no hex dump, and only
-    the lines that can be seen without scrolling are highlighted or dumped.
+    a photograph may be shown as its blurry thumbnail to save reading, a binary file has no hex dump, and only the
+    lines that can be seen without scrolling are highlighted.
 
     Raises PieceMissing if a piece of the file must be loaded first.
     """
@@ -153,7 +153,7 @@ def render_preview(
     is_full = abs(text_bytes) >= TEXT_BYTES
     visible = None if is_full else 2 * height  # the enlarged detail box gives an image half its height, and a text more
     if document := document_type(name, start):
-        return _render_binary(document, file, start, width, None if is_full else 0)
+        return _render_binary(document, file, start, width, with_dump=is_full)
     found = (
         _render_image(file, start, width, height, sharp=is_full)
         or _render_archive(file, start)
@@ -162,15 +162,14 @@ def render_preview(
     )
     if found is not None:
         return found
-    known = binary_type(name, start)
-    return _render_binary(known or "Binary data", file, start, width, visible if is_full or not known else 0)
+    return _render_binary(binary_type(name, start) or "Binary data", file, start, width, with_dump=is_full)
 
 
-def _render_binary(file_type: str, file: PartialFile, start: bytes, width: int, dumped: int | None) -> FilePreview:
-    """Render the type and size of a file, and `dumped` lines of its hex dump, or all if that is None."""
+def _render_binary(file_type: str, file: PartialFile, start: bytes, width: int, *, with_dump: bool) -> FilePreview:
+    """Render the type and size of a file, and on request the hex dump of its start."""
     lines = [cell(file_type, "strong"), cell(fmt.size(file.size))]
-    if dumped != 0:
-        lines += [(), *islice(_hex_dump(start[:_HEX_BYTES], width), dumped)]
+    if with_dump:
+        lines += [(), *_hex_dump(start[:_HEX_BYTES], width)]
     return FilePreview(file_type, lines)
 
 

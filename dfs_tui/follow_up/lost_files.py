@@ -50,7 +50,7 @@ class LostFiles(Controller):
     def from_vaults(self) -> None:
         vaults = [row for row in node_rows(self.bridge.view) if row.role == "vault" and row.capacity_bytes]
         if running := [row.address for row in vaults if row.state in RESPONDING]:
-            text = "Vaults keep purged and replaced files for 30 days. This only lists their snapshots."
+            text = "Vaults keep purged and replaced files for a while. This only lists their snapshots."
             command = CoreCommand(_arguments(running), selects_node=False)
             if self.app.terminal.can_hand_over:
                 self._begin(text, Answer("List them", lambda: self.run(self._list(command), "command"), harmless=True))

@@ -106,11 +106,11 @@ class SharedLink(msgspec.Struct, frozen=True):
 class Permission(StrEnum):
     """The permissions of a new access key. The values are the labels in the dialog."""
 
-    OBJECTS = "objects only (read, write, delete; no settings, history stays)"
+    OBJECTS = "objects only (read, write, delete; no settings or history)"
     ADD = "read, add (for backups: nothing can be deleted)"
     READ = "read"
     WRITE_ONLY = "write only (uploads, but reads and lists nothing)"
-    WRITE = "everything (also bucket settings, public access and history)"
+    WRITE = "everything (also bucket settings, public access, history)"
 
 
 class CreatedKey(msgspec.Struct, frozen=True):

@@ -85,6 +85,8 @@ def _operator_cells(operator: OperatorStatus) -> Row:
 
 def _key_cells(key: AccessEntry) -> Row:
     rights, scope = describe_access(key)
+    if is_issuer(key) and not key.ended:
+        rights = "sign links"
     return {
         "name": cell(fmt.printable(key.name), "strong"),
         "kind": cell("public" if key.public else "built-in" if is_issuer(key) else "access key"),
@@ -153,9 +155,13 @@ class GatewaysPane(Pane):
         self._awaited = access_key_id
         self.screen.set_focus(self.keys, scroll_visible=False)
 
+    def _is_on_access(self) -> bool:
+        """Return whether the keys act on the second list: while it has the focus, or the first one is empty."""
+        return self.screen.focused is self.keys or not self._gateways
+
     def selected(self) -> Gateway | Grant | None:
-        """Return the row under the cursor of the list that has the focus. Without gateways, that is the second list."""
-        if self.screen.focused is self.keys or not self._gateways:
+        """Return the row under the one cursor that the view shows."""
+        if self._is_on_access():
             return self._access.get(self.keys.cursor_id)
         return self._gateways.get(self.table.cursor_id)
 
@@ -167,6 +173,8 @@ class GatewaysPane(Pane):
     def show(self, view_model: ViewModel) -> None:
         absent = why_empty(view_model, "Gateways")
         found = self._gateways = {gateway.id: gateway for gateway in self._listed(view_model)}
+        self.keys.shows_cursor = self._is_on_access()
+        self.table.shows_cursor = not self.keys.shows_cursor
         self.nodes_by_row = {row: (gateway.node,) for row, gateway in found.items() if gateway.node}
         shared, report = shared_address(view_model.view), view_model.view.reference
         holder = fmt.printable(holder_text(shared, report.peers)) if report and shared.address else ""

@@ -24,7 +24,6 @@ from dfs_tui.home.health_layout import Entry, Statement, fitted
 from dfs_tui.home.outage import files_sentence, nodes_sentence, subject
 from dfs_tui.home.problem_list import all_problems, short_advice
 from dfs_tui.home.storage import fill_texts, room_text
-from dfs_tui.nodes.load_graphs import overload_summary
 from dfs_tui.nodes.state import (
     NodeState,
     count_writable,
@@ -205,9 +204,6 @@ def _summary(view_model: ViewModel, report: NodeStatus, width: int, *, with_room
         subject = "All files have" if report.keys > 1 else "The only file has"
         line = ((f"{glyphs.up} ", "good"), (f"{subject} {copies.replace('their', 'its', report.keys == 1)}", "strong"))
     remarks: list[Cell] = []
-    if full := overload_summary(node_rows(view_model.view)):
-        spare = width - len(text_of(line)) - 3
-        remarks.append(cell(fmt.clip(f"{glyphs.attention} {full}", spare, glyphs.ellipsis), "warn"))
     if with_room:
         remarks += [cell(each, "dim") for each in fill_texts(report)]
     if with_room and (room := room_text(report)):

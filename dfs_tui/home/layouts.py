@@ -1,6 +1,7 @@
 """Where the cards of up to five nodes go, and along which path each pair of them is connected.
 
 Up to four nodes, no two paths cross. Five fully connected nodes need one crossing, which lies below the cards.
+Their ten lines cannot be told apart between narrow cards, so a narrow map shows five nodes as a table.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from typing import NamedTuple
 CARDS_MAX = 5
 WIDTH_MIN, WIDTH_MAX = 12, 30
 HEIGHT_MIN, HEIGHT_MAX = 3, 6
+_CROWDED_WIDTH_MIN = 56  # of a map with `CARDS_MAX` cards
 _GAP_MIN = 3  # cells between two cards of a row
 Point = tuple[int, int]
 
@@ -70,15 +72,20 @@ def _lines_around(count: int) -> int:
     return {4: 1, 5: 3}.get(count, 0)
 
 
+def has_cards(count: int, width: int) -> bool:
+    """Return whether a map of this width shows `count` nodes as cards, if it is high enough."""
+    if count == CARDS_MAX:
+        return width >= _CROWDED_WIDTH_MIN
+    return 0 < count < CARDS_MAX and _card_width(count, width) >= WIDTH_MIN
+
+
 @lru_cache(maxsize=8)
 def lay_out(count: int, width: int, height: int) -> Layout | None:
     """Return the layout with the largest cards that fit, centred in the area. Returns None if none fits."""
     fitting = [each for each in range(HEIGHT_MIN, HEIGHT_MAX + 1) if height_for(count, each) <= height]
-    if not 0 < count <= CARDS_MAX or not fitting:
+    if not has_cards(count, width) or not fitting:
         return None
     wide = _card_width(count, width)
-    if wide < WIDTH_MIN:
-        return None
     tall = min(fitting[-1], 4 if wide < 16 else 5 if wide < 20 else HEIGHT_MAX)  # narrow cards have fewer figures
     used = min(height, height_for(count, tall) + (3 if count > 2 else 0))
     top = (height - used) // 2 + (count > 3)

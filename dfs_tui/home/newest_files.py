@@ -61,17 +61,15 @@ class NewestFiles(VirtualTable):
         self.set_rows(keys, cells, empty=_placeholder(view_model))
 
 
-def _shorten(name: Cell, width: int, ellipsis: str) -> Cell:
-    """Fit a path into `width` cells. Its folder, the first span, gives way before the file's name does."""
-    (folder, tone), *leaf = name
-    spare = width - sum(cell_len(text) for text, _ in leaf)
-    if cell_len(folder) <= spare:
-        return name
-    parts = folder.split("/")
-    for dropped in range(1, len(parts)):
-        if cell_len(shorter := "/".join([ellipsis, *parts[dropped:]])) <= spare:
-            return (shorter, tone), *leaf
-    return tuple((fmt.clip_middle(text, width, ellipsis), tone) for text, tone in leaf)
+def _shorten(path: Cell, width: int, ellipsis: str) -> Cell:
+    """Fit a folder and a file's name into `width` cells, by cutting off the start."""
+    (folder, folder_tone), (leaf, leaf_tone) = path
+    if cell_len(folder + leaf) <= width:
+        return path
+    kept = (folder + leaf)[-width:]
+    while kept and cell_len(ellipsis + kept) > width:
+        kept = kept[1:]
+    return (ellipsis + kept[: -len(leaf)], folder_tone), (kept[-len(leaf) :], leaf_tone)
 
 
 def _placeholder(view_model: ViewModel) -> list[Cell]:

@@ -1,4 +1,4 @@
-"""Render the Storage box of the Home view: the used space, the room that is left, and what the vaults could restore."""
+"""Render the Storage box of Home: the room for more files, the used space, and what the vaults could restore."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dfs_core.problems.released_texts import decode_vault_summary
 from dfs_core.problems.suggestion_kinds import NO_VAULT
 from dfs_core.problems.wordings import fill_progress
 from dfs_core.util.format import short_id
-from dfs_tui.cluster.state import ClusterView, Connection
+from dfs_tui.cluster.state import Connection
 from dfs_tui.nodes.state import GONE, node_rows
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
@@ -31,14 +31,14 @@ def storage_lines(view_model: ViewModel, width: int, height: int) -> list[Cell]:
     def figure(name: str, value: str, tone: Tone = "") -> Cell:
         return (name, "dim"), (value.rjust(width - len(name)), quiet or tone)
 
-    used, capacity = space_of(report, view)
     lines: list[Cell] = []
-    if capacity > 0:
-        name = "data, running nodes" if any(row.state in GONE for row in node_rows(view)) else "data, all copies"
-        lines.append(figure(name, f"{fmt.size(used)} of {fmt.size(capacity)}", "strong"))
-        lines.append(charts.fill(used / capacity, width, glyphs, quiet))
     if report.room.free_bytes >= 0:
-        lines.append(figure("room for more files", fmt.size(report.room.free_bytes)))
+        lines.append(figure("room for more files", fmt.size(report.room.free_bytes), "strong"))
+        lines.append(charts.fill(used_share(report), width, glyphs, quiet))
+    rows = node_rows(view)
+    running = [row for row in rows if row.state not in GONE]
+    used_bytes = sum(max(row.size_bytes, 0) for row in running)
+    lines.append(figure("data, all copies" if running == rows else "data, running nodes", fmt.size(used_bytes)))
     vaults = "" if view_model.guided else _vault_summary(report)  # advice on vaults waits until the guide is finished
     notes = fmt.wrap_to(vaults, width, spare, glyphs.ellipsis) if vaults and (spare := height - len(lines)) > 0 else []
     if report.data.saved_bytes > 0 and len(lines) + len(notes) < height:
@@ -81,19 +81,7 @@ def _vault_summary(report: NodeStatus) -> str:
     return f"Vaults alone cannot restore everything yet: {why}"
 
 
-def space_of(report: NodeStatus, view: ClusterView | None = None) -> tuple[int, int]:
-    """Return the cluster's used bytes and its capacity in bytes. A disk that nodes share counts once in the capacity.
-
-    With `view`, the used bytes are the sum of the cards of its running nodes, whose reports are newer than `report`.
-    A node that is draining or out offers no more than it holds.
-    """
-    peers = [peer for peer in report.peers if peer.capacity > 0 and peer.member_state != "removed"]
-    if not peers:
-        return report.bytes, report.capacity
-    used = {peer.node: peer.bytes for peer in peers}
-    if view is not None:
-        used |= {row.node: row.size_bytes * (row.state not in GONE) for row in node_rows(view) if row.node}
-    joined = [peer for peer in peers if peer.member_state == "joined"]
-    offered_bytes = report.room.offered_bytes or sum(peer.capacity for peer in joined)  # older nodes report none
-    leaving_bytes = sum(max(used[peer.node], 0) for peer in peers if peer not in joined)
-    return sum(max(size, 0) for size in used.values()), offered_bytes + leaving_bytes
+def used_share(report: NodeStatus) -> float:
+    """Return how full the cluster is, from 0 to 1. It is full when there is no room for more files."""
+    stored_bytes, room_bytes = max(report.data.physical_bytes, 0), report.room.free_bytes
+    return stored_bytes / (stored_bytes + room_bytes) if room_bytes > 0 else 1.0

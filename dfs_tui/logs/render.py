@@ -31,7 +31,7 @@ _COLUMNS = (
     Column("node", "NODE", 8, priority=1),
     Column("text", "WHAT HAPPENED", 20, flex=1),
 )
-HOME_LOG_COLUMNS = (Column("time", "TIME", 8), Column("text", "WHAT HAPPENED", 16, flex=1))
+HOME_LOG_COLUMNS = (Column("time", "TIME", 8, priority=1), Column("text", "WHAT HAPPENED", 28, flex=1))
 LEVEL_TONES: dict[Level, Tone] = {Level.INFO: "dim", Level.WARNING: "warn", Level.ERROR: "bad"}
 
 
@@ -172,10 +172,5 @@ def kind_empty(view_model: ViewModel) -> list[Cell]:
         return why_empty(view_model, "Incidents") or [cell("No node has gone offline."), (), steps]
     if view_model.log.lines:
         return [cell("No line matches.", ""), (), cell("esc clears the filter, ! changes the level", "dim")]
-    return log_empty(view_model)
-
-
-def log_empty(view_model: ViewModel) -> list[Cell]:
-    """Return the placeholder text for an unfiltered list without events."""
     absent = why_empty(view_model, "Lines")
     return absent or [cell("Nothing has happened yet: node and dashboard events appear here.", "dim")]

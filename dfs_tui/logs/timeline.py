@@ -22,7 +22,7 @@ from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, Connection, node_names
 from dfs_tui.logs.state import LogLine
-from dfs_tui.nodes.state import NodeRow, NodeState, count_writable, is_creating_nodes, node_rows
+from dfs_tui.nodes.state import HEALTH_LAG_S, NodeRow, NodeState, count_writable, is_creating_nodes, node_rows
 from dfs_tui.repair.render import is_unreadable, readability
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
@@ -36,7 +36,6 @@ class IncidentTotals:
     worst_bytes: int = 0  # the peak size of all missing copies, counting at least one per chunk
     worst_reading: str = ""  # for the summary, if some data had no copy that counts
     blind: bool = False  # whether there was a period in which no node reported
-    slowest: str = ""  # the last node that still had copies to fetch
     repair_seen: bool = False  # whether a report has listed copies to make
     _away: set[str] = field(default_factory=set)  # the ids of the nodes that were unreachable and have not come back
 
@@ -58,27 +57,19 @@ class IncidentTotals:
         self._away.discard(node)
         return was_away
 
-    def note_slowest(self, waiting: Sequence[tuple[int, str]]) -> None:
-        """Record the node with the longest repair queue as the slowest. `waiting` holds (queue length, node name)
-        pairs.
-        """
-        longest = max(waiting, default=(0, ""))
-        if longest[0] > 0:
-            self.slowest = longest[1]
-
     def summary(self, took_s: float) -> str:
-        """Return a one-line summary of the incident, which lasted `took_s` seconds."""
+        """Return a sentence about the end of the incident. Its subject is the cluster: a node may be gone for good."""
+        text = f"the cluster is healthy again after {fmt.duration(took_s)}"
         if not self.worst_under:  # or they were never counted, which takes a majority and a few seconds
-            return f"healthy again after {fmt.duration(took_s)}"
+            return text
         readable = "no unreadable file was seen" if self.blind else "all files stayed readable"
-        readable = self.worst_reading or readable
-        if not self.repair_seen and not self._away:  # the copies were only out of reach, and their nodes are back
-            return f"healthy again after {fmt.duration(took_s)}: {readable}; copies were only out of reach"
-        parts = [f"{fmt.size(self.worst_bytes)} affected" if self.worst_bytes else "copies were missing"]
-        parts += [f"slowest {self.slowest}"] if self.slowest else []
-        return f"repaired in {fmt.duration(took_s)}: {readable}; {', '.join(parts)}"
+        text += f": {self.worst_reading or readable}"
+        if self.worst_bytes and (self.repair_seen or self._away):  # otherwise the copies were only out of reach
+            text += f"; {fmt.size(self.worst_bytes)} affected"
+        return text
 
 
+WHOLE_CLUSTER = "the cluster"  # the title of an incident that did not begin with a node
 INCIDENTS_MAX = 20
 LEAD_S = 120.0  # include lost connections from up to this long before the cluster's health changed
 _SIGNS: dict[Level, tuple[str, Tone]] = {
@@ -86,11 +77,12 @@ _SIGNS: dict[Level, tuple[str, Tone]] = {
 }  # fmt: skip
 STEPS_MAX = 200
 _EXITED = frozenset((NodeState.KILLED, NodeState.FAILED, NodeState.STOPPED))
+_ARRIVING = frozenset((NodeState.JOINING, NodeState.STARTING))
 _AWAY = _EXITED | {NodeState.SUSPECT, NodeState.DOWN, NodeState.LOCKED}
 _FIRST_STEP_TEXTS: dict[NodeState, tuple[str, Tone]] = {
-    NodeState.KILLED: ("was killed (SIGKILL) by you", "bad"),
+    NodeState.KILLED: ("was killed by you", "bad"),
     NodeState.FAILED: ("exited unexpectedly", "bad"),
-    NodeState.STOPPED: ("was stopped by you", "warn"),
+    NodeState.STOPPED: ("was stopped", "warn"),
     NodeState.SUSPECT: ("is not responding", "warn"),
     NodeState.DOWN: ("is down", "bad"),
     NodeState.LOCKED: ("is locked", "warn"),
@@ -163,7 +155,7 @@ class Timeline:
         first_s = next(note.wall_s for note, matched in self._past if matched.state) - LEAD_S
         past = [*itertools.dropwhile(lambda each: each[1].is_back or each[0].wall_s < first_s, self._past)]
         begun_s, repaired_s = past[0][0].wall_s, past[-1][0].wall_s
-        title = next((matched.lost for _, matched in past if matched.lost), "the cluster")
+        title = next((matched.lost for _, matched in past if matched.lost), WHOLE_CLUSTER)
         incident = Incident(title, begun_s - opened_s, begun_s, repaired_at=repaired_s - opened_s, is_recalled=True)
         incident.steps = [
             IncidentStep(next(self._ids), note.wall_s - opened_s, note.wall_s, *_SIGNS[note.level], note.text)
@@ -212,12 +204,14 @@ class Timeline:
                 self._add_step(sign, tone, f"{row.name} {text}", once=once)
             elif row.state is NodeState.UP and self.current is not None:
                 back = self.current.totals.returned(row.node)
-                status = "is up again: its copies are available" if back else "is up and accepts copies"
-                self._add_step("up", "good", f"{row.name} {status}")
+                self._add_step("up", "good", f"{row.name} is up again" if back else f"{row.name} is up")
                 self.current.changed_at = self._now
         if self.current is not None:
+            is_settled = self._now - self.current.changed_at >= HEALTH_LAG_S
             for row in rows:
-                if row.state is not NodeState.JOINING:
+                # The others take a while to notice that a node is back.
+                is_arriving = row.state in _ARRIVING or (row.state is NodeState.UP and not is_settled)
+                if not is_arriving:
                     self._watch_peer_reports(view, rows, row)
 
     def _watch_peer_reports(self, view: ClusterView, rows: Sequence[NodeRow], row: NodeRow) -> None:
@@ -231,11 +225,12 @@ class Timeline:
         suspecting = sorted_naturally(
             names.get(node, fmt.short_id(node)) for node, liveness, _ in seen if liveness == "suspect"
         )
-        if suspecting:
+        is_news = row.state not in _EXITED  # an earlier step says how its process ended
+        if suspecting and is_news:
             text = f"{fmt.names_or_count(suspecting, 'nodes')} cannot reach {row.name}"
             self._add_step("suspect", "warn", text, once=f"suspect {row.node}")
         down = sum(liveness == "down" for _, liveness, _ in seen)
-        if down and 2 * down > len(seen):
+        if 2 * down > len(seen) and is_news:
             text = f"{row.name} is {'cut off from the others' if row.state is NodeState.UP else 'down'}"
             self._add_step("down", "bad", text, once=f"down {row.node}")
         if any(state == "out" for _, _, state in seen):
@@ -244,7 +239,8 @@ class Timeline:
             goes_on = (
                 "its copies are rebuilt elsewhere" if free else "no node can take its copies; start it or add a node"
             )
-            self._add_step("attention", "warn", f"{row.name} is out: {goes_on}", once=f"out {row.node}")
+            text = f"{row.name} is out: {goes_on}" if row.chunks else f"{row.name} is out: it held no copies"
+            self._add_step("attention", "warn", text, once=f"out {row.node}")
 
     def _reset_node(self, node: str) -> None:
         """Forget what the open incident has reported about `node`, which has just become unreachable.
@@ -267,7 +263,7 @@ class Timeline:
         if incident is None:
             if not (bad and report.under_chunks):
                 return
-            incident = self._begin("the cluster")
+            incident = self._begin(WHOLE_CLUSTER)
         counted_at = newest.at - max(report.health_age_s, 0.0)
         fresh = counted_at >= incident.changed_at
         incident.unhealthy_seen |= bad and fresh
@@ -279,11 +275,6 @@ class Timeline:
             self._add_step("down", "bad", readability(report), once=readability(report))
         if report.repair.left and report.repair.rate > 0:
             self._add_step("repair", "accent", "repair started", once="repair")
-        if report.repair.left:
-            names, others = node_names(view), [received.report for received in view.reports.values()]
-            totals.note_slowest(
-                [(each.resync_length, names.get(each.node, fmt.short_id(each.node))) for each in others]
-            )
         away = any(row.state in _AWAY or row.state is NodeState.STARTING for row in rows)
         noticed = incident.unhealthy_seen or any(tag.startswith("out ") for tag in incident.reported)
         over = not bad and fresh and (noticed or not away)

@@ -206,11 +206,10 @@ class NodeActions(Controller):
         if not found:
             return
         after = self._consequences(found)
-        whose = fmt.join_names([f"{row.name} (pid {row.pid})" for row in found])
         one = len(found) == 1
         keeps, counts = ("keeps its data", "its copies") if one else ("keep their data", "their copies")
         text = [
-            f"The process{'' if one else 'es'} of {whose} will end abruptly, as in a crash (SIGKILL).",
+            f"The process{'' if one else 'es'} of {names_of(found)} will end abruptly, as in a crash.",
             "",
             *after.lines,
             f"{names_of(found)} {keeps}: S restarts {it_or_them(found)}, and {counts} are available again immediately.",
@@ -343,7 +342,7 @@ async def run_node(bridge: Bridge, what: str, name: str) -> None:
 
 async def freeze_node(bridge: Bridge, name: str, pid: int, for_s: float) -> None:
     """Suspend a local node's process for `for_s` seconds. It resumes immediately if this task is cancelled."""
-    bridge.note(Level.WARNING, f"{name} is frozen for {for_s:.0f} s (SIGSTOP)")
+    bridge.note(Level.WARNING, f"{name} is frozen for {for_s:.0f} s")
     line = f"kill -STOP {pid}; sleep {for_s:.0f}; kill -CONT {pid}  # {name}"
     with bridge.track_action(line, f"{name} was not frozen") as action:
         await bridge.source.manage(lambda nodes: nodes.freeze(name, for_s))

@@ -146,18 +146,22 @@ MEASURES = (
 
 
 def overload_summary(rows: Sequence[NodeRow]) -> str:
-    """Return a summary of the overloaded machines, such as "n1: memory 95 %", or an empty string if there are none."""
+    """Return a summary of the overloaded machines, such as "n1: memory 95 %", or an empty string if there are none.
+
+    A busy CPU is normal whenever a machine works, so only the graphs show it.
+    """
     found = [
         f"{fmt.printable(name)}: {measure.name} {round(measure.value(load))} %"
         for machine in _by_load(machines(rows))
         for measure in MEASURES
+        if measure.name != "CPU"
         for name, load in _at_limit(measure, machine)
     ]
     return ", ".join(found[:3]) + (" and more" if len(found) > 3 else "")
 
 
 def _at_limit(measure: _Measure, machine: Machine) -> list[tuple[str, Load]]:
-    """Return what is overloaded on `measure` (such as CPU or disk), as (name, load) pairs.
+    """Return what is overloaded on `measure` (such as memory or disk), as (name, load) pairs.
 
     Normally this is the whole machine. If only some of its nodes use an overloaded disk, those nodes are listed
     instead.
@@ -267,7 +271,7 @@ def node_load_lines(
 ) -> list[Cell]:
     """Return the four load graphs for one node's machine, one below the other."""
     if not running([row]):
-        return [cell("The node is not running.", "dim")]
+        return [cell("The node is away, so its load is not known.", "dim")]
     if row.load.processor < 0:
         return [cell(_NOT_REPORTED.capitalize(), "dim")]
     [samples] = _samples([Machine(row.name, (row,), row.load)], history, now, width)

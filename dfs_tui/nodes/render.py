@@ -35,7 +35,7 @@ NODE_COLUMNS = (
     Column("peers", "PEERS", 6, align="right", priority=8),
     Column("role", "ROLE", 8, priority=5),
     Column("up", "UP FOR", 9, align="right", priority=7),
-    Column("pid", "PID", 7, align="right", priority=9),
+    Column("pid", "PID", 7, align="right", priority=9, optional=True),
 )
 # The full-width table adds load and rates. The release and autolock fit into 80 columns, also beside long names.
 NODE_COLUMNS_WIDE = (
@@ -57,7 +57,7 @@ NODE_COLUMNS_WIDE = (
     Column("role", "ROLE", 8, priority=13),
     Column("rtt", "RTT ms", 6, align="right", priority=14),
     Column("up", "UP FOR", 9, align="right", priority=15),
-    Column("pid", "PID", 7, align="right", priority=16),
+    Column("pid", "PID", 7, align="right", priority=16, optional=True),
 )
 _OWN = " (here)"  # follows the name of this machine's node
 STATES: dict[NodeState, tuple[str, Tone]] = {  # the name of the state's glyph, and its tone
@@ -228,7 +228,7 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
     lines += _detail_line("autolock", row.autolock)
     lines += _detail_line("node id", fmt.short_id(row.node))
     lines += _detail_line("gateway", ", ".join(row.gateways))
-    return lines + (_report_lines(report) if report is not None else [])
+    return lines + (_report_lines(report) if report is not None and row.state not in GONE else [])
 
 
 def _disk_lines(disk: DiskReport) -> list[Cell]:

@@ -13,7 +13,7 @@ from dfs_tui.widgets.table import Cells, VirtualTable
 class NodeTable(VirtualTable):
     """A table of nodes. The cursor stays on its node and on screen when the order changes.
 
-    Until the user has chosen a node, the cursor is on that of this machine, so that actions open for it.
+    Until the user has chosen a node, and when that is removed, the cursor is on the node of this machine.
     """
 
     def __init__(self, name: str, columns: Sequence[Column]) -> None:
@@ -25,6 +25,8 @@ class NodeTable(VirtualTable):
     def set_nodes(self, rows: Sequence[NodeRow], cells: Cells, empty: Sequence[Cell]) -> None:
         """Show `rows`. If other nodes than before need attention, scroll as far up as the cursor allows."""
         before = self._troubled
+        if all(row.id != self.cursor_id for row in rows):  # the user has not chosen the node that takes its place
+            self.is_chosen = False
         self._troubled = {row.id: row.name for row in rows if row.needs_attention}
         self.set_rows([row.id for row in rows], cells, empty=empty)
         own = next((row.id for row in rows if row.is_own), "")

@@ -64,7 +64,7 @@ class UnlockActions(Controller):
         if bridge.view.locked:
             text = [f"{bridge.view.locked[:1].upper()}{bridge.view.locked[1:]}.", "", *text]
         dialog = SecretDialog(
-            "This machine is locked",
+            "Unlock this machine",
             text,
             _UNLOCK,
             lambda secret: bridge.result_or_error(bridge.source.unlock(secret)),

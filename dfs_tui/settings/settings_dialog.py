@@ -11,7 +11,7 @@ from dfs_core.client.texts.setting_text import expected_input
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.settings.fetched_list_dialog import FetchedListDialog
 from dfs_tui.settings.tasks import change_setting
-from dfs_tui.settings.titles import TITLE_WIDTH, shown_value, title_of
+from dfs_tui.settings.titles import TITLE_WIDTH, explanation_of, shown_value, title_of, with_title
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, Column, Row, cell
 from dfs_tui.widgets.format import printable, sentence
@@ -25,7 +25,6 @@ _COLUMNS = (
     Column("setting", "SETTING", TITLE_WIDTH),
     Column("value", "VALUE", 12),
     Column("default", "DEFAULT", 12),
-    Column("name", "NAME IN COMMANDS", 17, priority=1),
 )
 _VALUE_CHARS_MAX = 40
 
@@ -55,7 +54,10 @@ class SettingsDialog(FetchedListDialog):
         return {each.name: _cells(each) for each in found.settings}
 
     def details(self, row: str) -> list[Cell]:
-        lines = [cell(printable(f"{row}: {self._settings[row].means}."))]
+        lines = [
+            cell(printable(sentence(explanation_of(self._settings[row])))),
+            cell(printable(f"By hand: its name in commands is {row}."), "dim"),
+        ]
         if self._is_stale:
             lines.append(cell("No majority has confirmed these values, so they may be out of date.", "warn"))
         return lines
@@ -66,7 +68,7 @@ class SettingsDialog(FetchedListDialog):
     def choose(self, row: str) -> None:
         setting = self._settings[row]
         text = [
-            sentence(setting.means),
+            sentence(explanation_of(setting)),
             "",
             f"It is {shown_value(row, setting.value)} now; the default is {shown_value(row, setting.default)}.",
             f"Type {expected_input(row)}. If data would move or be deleted, you get a preview first.",
@@ -91,19 +93,20 @@ class SettingsDialog(FetchedListDialog):
             return found
 
         found = await self.bridge.result_or_error(self.bridge.source.call(preview))
-        return found if isinstance(found, str) else _Change(typed, found)
+        return with_title(name, found) if isinstance(found, str) else _Change(typed, found)
 
     def _confirm(self, change: _Change) -> None:
         preview = change.preview
+        question = with_title(preview.name, preview.question)
         lines = [cell(sentence(effect.problem)) for effect in preview.effects]
         if preview.warning:
-            lines.append(cell(sentence(preview.warning), "warn"))
+            lines.append(cell(sentence(with_title(preview.name, preview.warning)), "warn"))
         if self._read_only:
             command = CoreCommand(("settings", preview.name, change.typed))
-            self._controller.app.terminal.offer(preview.question, lines, command)
+            self._controller.app.terminal.offer(question, lines, command)
         elif lines:
             answer = Answer("Change it", partial(self._apply, change), harmless=not preview.warning)
-            self._controller.confirm(preview.question, lines, answer, danger=bool(preview.warning))
+            self._controller.confirm(question, lines, answer, danger=bool(preview.warning))
         else:
             self._apply(change)
 
@@ -117,5 +120,4 @@ def _cells(setting: SettingEntry) -> Row:
         "setting": cell(printable(title_of(setting.name)), "strong"),
         "value": cell(shown_value(setting.name, setting.value), "" if setting.value == setting.default else "accent"),
         "default": cell(shown_value(setting.name, setting.default), "dim"),
-        "name": cell(printable(setting.name), "dim"),
     }

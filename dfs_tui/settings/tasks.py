@@ -13,7 +13,7 @@ from dfs_core.client.texts.timespec import parse_duration
 from dfs_core.util.format import shell_line, shell_word, short_id
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.settings.titles import shown_value
+from dfs_tui.settings.titles import shown_value, with_title
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, Receiver, RememberedFolder
@@ -28,11 +28,14 @@ class Report(NamedTuple):
 
 
 async def change_setting(bridge: Bridge, name: str, value: int, typed: str) -> Report:
+    setting = with_title(name, name)
+
     async def change(client: Client) -> str:
         await client.change_setting(name, value)
-        return f"{name} is now {shown_value(name, value)}"
+        return f"{setting} is now {shown_value(name, value)}"
 
-    return await _tracked(bridge, f"dfs-core settings {shell_line([name, typed])}", f"Changing {name} failed", change)
+    line = f"dfs-core settings {shell_line([name, typed])}"
+    return await _tracked(bridge, line, f"Changing {setting} failed", change)
 
 
 async def add_receiver(bridge: Bridge, kind: str, address: str) -> Report:

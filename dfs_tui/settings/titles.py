@@ -1,7 +1,8 @@
-"""The titles and units with which the dashboard shows the cluster's settings."""
+"""The titles, explanations and units with which the dashboard shows the cluster's settings."""
 
 from __future__ import annotations
 
+from dfs_core.client import SettingEntry
 from dfs_core.client.texts.setting_text import format_with_unit
 
 TITLE_WIDTH = 44  # what a window of 80 columns has beside the value and the default
@@ -21,11 +22,29 @@ TITLES = {
     "unlock_within": "Autolock: unlock a node that was away up to",
     "unlock_from": "Autolock: unlock a node that asks from",
 }
+# These replace the node's own explanations, which are written for the command line.
+_EXPLANATIONS = {
+    "grace_ms": "how long data stays on the disks after its last version is gone",
+    "history_versions": "how many of a file's newest versions are kept, however old they are",
+    "history_ms": "how long a replaced version can be restored, unless the file has very many versions",
+    "removed_ms": "how long a deleted file can be restored",
+    "snapshot_ms": "the longest time from a change to the next backup of the list of files",
+}
 
 
 def title_of(name: str) -> str:
     """Return the title of a setting, or its name if only a node of a later release knows it."""
     return TITLES.get(name, name)
+
+
+def explanation_of(setting: SettingEntry) -> str:
+    """Return what a setting means."""
+    return _EXPLANATIONS.get(setting.name, setting.means)
+
+
+def with_title(name: str, text: str) -> str:
+    """Return a text of the command line with the title of the setting in place of its name, unless that is a word."""
+    return text.replace(name, f'"{title_of(name)}"') if "_" in name else text
 
 
 def shown_value(name: str, value: int) -> str:

@@ -114,7 +114,7 @@ def purge_question(kinds: Sequence[Freeable]) -> str:
 
 
 def summary_lines(found: FreeableFound | None, status: NodeStatus | None, width: int, glyphs: Glyphs) -> list[Cell]:
-    """Return the totals of the cluster, and a bar that shows how full it is. `found` is None if not measured."""
+    """Return the totals of the cluster, and a bar for the space of its disks. `found` is None if not measured."""
     found = found or FreeableFound([], [])
     used = sum(each.used_bytes for each in found.accounts)
     bound = "" if all(each.complete for each in found.accounts) else ">"
@@ -133,7 +133,7 @@ def summary_lines(found: FreeableFound | None, status: NodeStatus | None, width:
     if not found.accounts:
         return [line, *saving] if line else saving
     free_bytes = _free_bytes(found.accounts, status)
-    full = f" {used / max(used + free_bytes, 1):4.0%} full"
+    full = f" {used / max(used + free_bytes, 1):4.0%} of the disks"
     return [line, (*usage_bar(found.accounts, free_bytes, width - len(full), glyphs), (full, "dim")), *saving]
 
 

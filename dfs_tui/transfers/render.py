@@ -262,7 +262,6 @@ def _outcome(transfer: Transfer, glyphs: Glyphs) -> Row:
         "progress": skipped if job.files_skipped else cell(f"{glyphs.done} {done_word(job)}", "good"),
         "size": cell(_total(transfer)),
         "rate": cell(fmt.rate(transfer.mean_per_s) if transfer.mean_per_s else ""),
-        "left": cell(f"took {_short_duration(took)}", "dim"),
         "place": place,
     }
 

@@ -141,6 +141,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         self.headings: Mapping[str, str] = {}  # by column, to show instead of its title
         self.follow = follow  # a cursor at this end of the list follows new rows
         self.stays_on_top = False  # whether the cursor stays on the first row until the user moves it
+        self.shows_cursor = True  # false while the keys act on another list
         self.marked: Container[str] | None = None  # the ids of the marked rows; None if rows cannot be marked
         self._unfiltered: TableContents = ((), lambda _: {}, ())  # the last arguments of `set_rows`, before filtering
         self.ids: Sequence[str] = ()  # the ids of the rows after filtering, in display order
@@ -425,7 +426,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         if (cells := self._known_cells.get(row_id := self.ids[row])) is None:
             cells = self._known_cells[row_id] = self._cells(row_id)
         marked = self.marked is not None and row_id in self.marked
-        sign = cell("cursor", "strong" if self.styled_focused else "") if row == self._row else EMPTY_CELL
+        sign = cell("cursor", "strong" if self.styled_focused else "") if self._has_cursor(row) else EMPTY_CELL
         mark = cell(self.glyphs.mark if marked else "", "good" if self.marked is not None else "")
         found: list[Cell] = [sign, mark]
         for placed in layout:
@@ -435,6 +436,9 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
                 break
             found.append(cells.get(placed.column.name, EMPTY_CELL))
         return tuple(found)
+
+    def _has_cursor(self, row: int) -> bool:
+        return self.shows_cursor and row == self._row
 
     def _placeholder_at(self, y: int) -> tuple[Cell, ...]:
         """Return the content of screen line `y` of an empty table. A large table has its text in the middle."""
@@ -465,7 +469,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         if y == 0:
             return self._header(width, base) if self.ids else Strip.blank(width, base)
         if row < len(self.ids):
-            return self._body(content, layout, row == self._row, width, base)
+            return self._body(content, layout, self._has_cursor(row), width, base)
         if content:
             return line(self, ((blanks(GUTTER), ""), *content[0]), width, base, self.glyphs.ellipsis)
         return Strip.blank(width, base)

@@ -86,7 +86,7 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
     terminal.press("S")
     terminal.sees("nodes 3/3")
     terminal.press("t")
-    terminal.sees("n2 was killed (SIGKILL) by you")
+    terminal.sees("n2 was killed by you")
     terminal.sees("n2 is up again")
 
     terminal.press("q")

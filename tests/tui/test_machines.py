@@ -83,7 +83,7 @@ async def test_a_dead_machine_is_replaced_and_the_invitation_is_kept_nowhere(own
         await drive.press("enter")
         await say_not_stolen(drive, "pi")
         await drive.sees("Remove pi?")
-        assert "Keep its disk until the cluster is HEALTHY" in dialog_text(drive)
+        assert "it is refused if it ever comes back. Keep its disk until the cluster is HEALTHY" in dialog_text(drive)
         assert "erase it before you give it away" in dialog_text(drive)
         await drive.enter("pi")
         await drive.sees("Removed pi permanently")

@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from dfs_core.encoding.autolock_switch_messages import AutolockPreview
 
 _AFTERWARDS = (
-    "the old files were overwritten, but the disk may keep remnants, and one of the secret would unlock the nodes",
+    "the old files were overwritten, but the disk may keep remnants of them. A thief who finds the cluster's secret"
+    " there could unlock the nodes",
     "once all full nodes have autolock, run 'dfs-core rotate' and 'dfs-core recovery show', and then"
     " 'sudo fstrim --all' on each. Only a new disk gives certainty",
 )

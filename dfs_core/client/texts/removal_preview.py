@@ -48,7 +48,9 @@ class RemovalPreview:
     def aftermath(self) -> str:
         """What becomes of the node, and how long its disk is still needed."""
         layout = self.layout
-        text = "its process exits automatically. Keep its disk until the cluster is HEALTHY"
+        is_running = self.peer.liveness in ("self", "up")
+        fate = "its process exits automatically" if is_running else "it is refused if it ever comes back"
+        text = f"{fate}. Keep its disk until the cluster is HEALTHY"
         if layout.lost_chunks or layout.at_risk_chunks or layout.lost_files or layout.lost_unknown:
             text += ": some of its chunks have too few copies on other nodes"
         if self.peer.drives or self.peer.gateways:

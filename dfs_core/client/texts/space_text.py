@@ -153,9 +153,8 @@ def notes(found: FreeableFound) -> list[str]:
 
 
 OUTDATED_SNAPSHOT = Explanation(
-    "the vaults' newest catalog snapshot may still list deleted files, which a restore would report as lost. The"
-    " cluster replaces it by itself",
-    "to do that now, run 'dfs-core recovery snapshot' on a full node",
+    "until the next automatic snapshot, a restore from the vaults may report the deleted files as lost",
+    "to take one now, run 'dfs-core recovery snapshot' on a full node",
     separator="; ",
 )
 

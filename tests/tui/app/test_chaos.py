@@ -15,7 +15,7 @@ def running(drive: Drive) -> int:
 async def test_nodes_are_killed_after_a_question_and_all_run_again_at_the_end_or_when_it_is_stopped(drive):
     drive.app.chaos.run_command(("10s", "7"))
     await drive.sees("Chaos?")
-    assert "SIGKILL" in drive.text
+    assert "as in a crash" in drive.text
     assert running(drive) == 5
     await drive.press("y")
     await drive.until(lambda: running(drive) < 5)
@@ -61,7 +61,7 @@ def frozen(drive: Drive) -> set[str]:
 
 async def test_a_suspended_node_becomes_suspect_and_continues(drive):
     drive.app.chaos.run_command(("30s", "1"))
-    await drive.sees("SIGSTOP")
+    await drive.sees("is frozen")
     await drive.press("y")
     await drive.until(lambda: frozen(drive) == {"n4"})
     assert drive.cluster.nodes["n4"].state is RUNNING, "its process is there"

@@ -308,7 +308,7 @@ async def test_the_log_can_be_limited_to_a_node_to_a_level_to_words_and_to_the_l
     await drive.press("6")
     await drive.filter("!apples")
     assert "pears" in drive.text
-    assert "n1    " not in drive.text
+    assert "n1        apples" not in drive.text
     await drive.press("escape", "n")
     assert "only n1" in drive.text
     assert "apples" in drive.text

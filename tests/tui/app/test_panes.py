@@ -30,19 +30,18 @@ async def test_a_transfer_of_the_home_screen_is_selected_only_with_the_focus():
         assert pane.selected_transfer() == "own/1"
 
 
-@pytest.mark.parametrize("pane_type", [ClusterPane, NodesPane])
 @pytest.mark.parametrize(("size", "kind"), [((80, 22), "-narrow"), ((120, 34), "-high"), ((200, 58), "-high -tall")])
-async def test_every_terminal_shows_what_is_at_its_limit(pane_type, size, kind):
-    loads = {"n1": Load(processor=5, memory=30, disk=0), "n2": Load(processor=5, memory=30, disk=100)}
+async def test_nodes_names_a_busy_disk_in_every_terminal_but_not_a_busy_cpu(size, kind):
+    loads = {"n1": Load(processor=5, memory=30, disk=0), "n2": Load(processor=100, memory=30, disk=100)}
     seen = [replace(peer, load=loads.get(name, loads["n1"])) for name, peer in zip(IDS, peers("n1"), strict=True)]
     view = reduce(healthy(), events.NodeReported("n1", replace(report("n1"), peers=seen)), 1.0)
-    pane = pane_type()
+    pane = NodesPane()
     async with hosted(pane, size) as host:
         host.app.screen.add_class(*kind.split())
         for _ in range(2):
             pane.show(picture_of(view))
             await host.pilot.pause()
-        assert "n2: disk busy 100 %" in host.text
+        assert "─ n2: disk busy 100 % ─" in host.text
 
 
 async def test_a_resize_redraws_the_whole_layout_without_waiting_for_a_frame():
@@ -77,7 +76,7 @@ async def test_nodes_shows_its_boxes_at_once_and_tab_selects_each(size):
 
 async def test_the_log_has_events_incidents_and_actions_and_its_filters_combine(drive):
     await drive.press("j", "ctrl+k", "y", "6")
-    event, incident, action = "demo: the nodes", "n2 was killed (SIGKILL)", ":node kill n2"
+    event, incident, action = "demo: the nodes", "n2 was killed", ":node kill n2"
     await drive.sees(incident)
     for keys, expected in (
         ((), [event, incident, action]),
@@ -130,10 +129,10 @@ async def test_a_large_window_shows_the_load_once(host, graphs):
 
 
 @pytest.mark.slow
-async def test_a_small_home_gives_the_room_of_idle_transfers_to_events_and_wraps_the_line_to_do(monkeypatch):
+async def test_a_small_home_gives_the_room_of_idle_traffic_to_events_and_wraps_the_line_to_do(monkeypatch):
     monkeypatch.setattr(home_view, "to_do_text", lambda *_, **__: cell("word " * 20 + "the end"))
     async with dashboard(size=(80, 24)) as drive:
         assert "the end" in drive.text
-        assert ("─ Events ─" in drive.text, "─ Transfers ─" in drive.text) == (True, False)
+        assert ("─ Events ─" in drive.text, "─ Traffic ─" in drive.text) == (True, False)
         drive.app.bridge.receive(events.TransferQueued("own/1", Direction.STORE, "a.raw", 10, 1))
         await drive.sees("─ Traffic ─")

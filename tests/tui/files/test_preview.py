@@ -266,10 +266,11 @@ BINARY_FILES = [
 
 
 @pytest.mark.parametrize(("name", "data", "file_type"), BINARY_FILES, ids=[each[0] for each in BINARY_FILES])
-def test_a_binary_file_shows_its_type_and_size_before_the_hex_dump(name, data, file_type):
+def test_a_binary_file_shows_its_type_and_size_and_only_on_request_a_hex_dump(name, data, file_type):
     lines = texts(seen(name, data)[0])
     assert lines[:2] == [file_type, f"{len(data)} B"]
     assert lines[3].startswith(f"000000  {data[:4].hex(' ')}")
+    assert texts(seen(name, data, text_bytes=16 << 10)[0]) == lines[:2], "beside the list"
 
 
 def test_a_text_that_resembles_a_binary_format_is_shown_as_text():

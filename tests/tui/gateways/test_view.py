@@ -6,6 +6,7 @@ from dfs_tui.cluster.state import reduce
 from dfs_tui.gateways.detail import client_section
 from dfs_tui.gateways.state import Gateway, gateways
 from dfs_tui.gateways.view import access_cells
+from tests.tui.app_driver import dashboard
 from tests.tui.values import replace
 from tests.tui.worlds import N2, report, view_of
 
@@ -26,6 +27,16 @@ def test_the_gateway_of_a_dead_node_is_not_listed():
         view = reduce(view, events.LinkOpened("node"), 0.0)
         view = reduce(view, events.NodeReported("node", replace(status, peers=peers)), 0.0)
         assert len(gateways(view)) == listed
+
+
+async def test_only_the_list_on_which_keys_act_has_a_cursor():
+    async with dashboard(size=(80, 24)) as drive:
+        await drive.press("7")
+        for selected in ("http://", "laptop: photos"):
+            await drive.sees("backups")
+            (line,) = (line for line in drive.text.splitlines() if line.startswith("│▸"))
+            assert selected in line
+            await drive.press("tab")
 
 
 def test_the_settings_for_a_client_never_show_a_wildcard_address():

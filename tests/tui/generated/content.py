@@ -12,7 +12,7 @@ from functools import partial
 from msgspec.structs import replace as changed
 
 from dfs_core.client import KeyEntry, Load, NodeStatus, PeerStatus, Repair, WorkerStatus
-from dfs_core.encoding.space_messages import DataSize
+from dfs_core.encoding.space_messages import DataSize, Room
 from dfs_tui.cluster.events import NodeReported
 from dfs_tui.cluster.shared_value_types import Direction, ProcessState, with_defaults
 
@@ -244,6 +244,7 @@ def node_reports(cluster, rng, repair, *, moving):
                 logical := sum(one.size for one in (*(key.entry for key in keys.values()), *cluster.announced))
             ),
             data=DataSize(logical, logical - logical // 4, logical // 4),
+            room=Room(free_bytes=(len(nodes) * CAPACITY_BYTES - sum(held.values())) // COPIES),
             chunks=chunks[node.name],
             bytes=held[node.name],
             capacity=CAPACITY_BYTES,

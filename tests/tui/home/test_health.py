@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from dfs_core.client import FreeableFound, SpaceAccount
+from dfs_core.client import FreeableFound, Load, SpaceAccount
 from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover, VaultFill
-from dfs_core.encoding.space_messages import Room
+from dfs_core.encoding.space_messages import DataSize, Room
 from dfs_core.model.health import Totals, cluster_health
 from dfs_core.model.health_finding import HealthFinding, as_finding
 from dfs_core.model.ids import NodeId
@@ -208,14 +208,20 @@ def test_files_are_not_called_readable_while_the_count_is_incomplete():
     assert health(view) == ["! Some files have too few copies", "! copies are being counted"]
 
 
-def test_the_used_space_is_the_sum_of_the_cards_also_while_a_node_drains():
+@pytest.mark.parametrize(("room", "size", "share"), [(300, "300 B", "25%"), (0, "0 B", "100%")])
+def test_the_only_free_space_is_the_room_for_more_files(room, size, share):
     peers = [replace(peer, bytes=1, capacity=2000) for peer in report("n1").peers]
-    peers[2] = replace(peers[2], member_state="draining")
+    figures = {"bytes": 100, "room": Room(room, offered_bytes=6000), "data": DataSize(100, 100, 0)}
     view = healthy()
     for name in IDS:
-        own = replace(report(name), peers=peers, bytes=100, room=Room(offered_bytes=600))
-        view = reduce(view, events.NodeReported(name, own), 1.0)
-    assert text_of(storage_lines(picture_of(view), 44, 6)[0]).endswith(" 300 B of 700 B")
+        view = reduce(view, events.NodeReported(name, replace(report(name), peers=peers, **figures)), 1.0)
+    first, bar, used = (" ".join(text_of(line).split()) for line in storage_lines(picture_of(view), 44, 3))
+    assert (first, bar.split()[-1], used) == (f"room for more files {size}", share, "data, all copies 300 B")
+
+
+def test_a_busy_machine_is_no_news_on_home():
+    peers = [replace(peer, load=Load(processor=100, memory=95, disk=99)) for peer in report("n1").peers]
+    assert health(reporting(peers=peers)) == ["* All files have 3 copies"]
 
 
 @pytest.mark.parametrize(("address", "warns"), [("127.0.0.1:3000", False), ("192.0.2.7:3000", True)])
@@ -254,13 +260,14 @@ def test_a_screen_without_the_storage_box_shows_the_fill_of_a_vault():
     assert "has 75% of its data, done in 2 d" in text_of(line)
 
 
-@pytest.mark.parametrize(("offered", "is_shared", "full"), [(3000, False, "10% full"), (1200, True, "25% full")])
+@pytest.mark.parametrize(("offered", "is_shared", "full"), [(3000, False, "10%"), (1200, True, "25%")])
 def test_a_shared_disk_is_named_and_counts_once_in_the_fill_level(offered, is_shared, full):
     peers = [replace(peer, bytes=100, free=900, capacity=2000) for peer in report("n1").peers]
     view = reporting(peers=peers, room=Room(offered_bytes=offered))
     assert bool(shared_disk_note(view)) == is_shared
     accounts = [SpaceAccount(peer.node, used={"current": 100}, free=900) for peer in peers]
-    assert text_of(summary_lines(FreeableFound([], [], accounts), view.reference, 76, ASCII)[1]).endswith(full)
+    _, bar = summary_lines(FreeableFound([], [], accounts), view.reference, 76, ASCII)
+    assert text_of(bar).endswith(f"{full} of the disks")
 
 
 def test_too_few_nodes_are_mentioned_once():

@@ -31,7 +31,7 @@ def cells_of(path):
 
 @pytest.mark.parametrize("count", range(1, CARDS_MAX + 1))
 def test_every_pair_has_a_line_of_its_own_at_every_size(count):
-    assert lay_out(count, 43, 10), "the map of an 80x24 terminal while a node is offline"
+    assert bool(lay_out(count, 43, 10)) == (count < CARDS_MAX), "the map of an 80x24 terminal while a node is offline"
     for width, height in product(range(30, 130, 1 if count == CARDS_MAX else 3), (7, 10, 12, 15, 19, 28)):
         if (layout := lay_out(count, width, height)) is None:
             continue
@@ -143,8 +143,22 @@ async def test_a_dead_node_comes_first_and_the_cursor_stays_on_its_node(view):
         await drive.sees("n19 needs attention")
 
 
-async def test_the_transfers_stay_in_a_small_window_while_a_node_is_dead():
+async def test_a_small_window_always_has_the_nodes_the_files_and_the_transfers():
     async with dashboard(size=(80, 24)) as drive:
+        boxes = ("─ Cluster ─", "─ Newest files ─", "─ Transfers ─")
+        assert all(box in drive.text for box in boxes)
+        assert "n1 started" in drive.text
         drive.cluster.kill("n2")
         await drive.sees("too few copies")
-        assert "─ Transfers ─" in drive.text and "No transfer is" in drive.text
+        assert all(box in drive.text for box in boxes)
+
+
+async def test_after_a_removal_the_cursor_returns_to_this_machine():
+    async with dashboard() as drive:
+        rows = [NodeRow(name, name, NodeState.UP, is_own=name == "own") for name in ("dead", "other", "own")]
+        await drive.press("2")
+        table = drive.app.pane.main_table()
+        table.set_nodes(rows, lambda _: {}, ())
+        table.select("dead")
+        table.set_nodes(rows[1:], lambda _: {}, ())
+        assert table.cursor_id == "own"

@@ -67,7 +67,7 @@ def test_a_kill_is_named_even_if_the_connection_ends_first():
     view = after(healthy(), 1.0, events.LinkLost("n3", "connection lost", 2.0))
     timeline.observe(view, 1.0, 1.0)
     timeline.observe(killed(view, 1.2), 1.2, 1.2)
-    assert (said(timeline)[0], said(timeline)[-1]) == ("n3 is not responding", "n3 was killed (SIGKILL) by you")
+    assert (said(timeline)[0], said(timeline)[-1]) == ("n3 is not responding", "n3 was killed by you")
 
 
 def test_an_incident_is_watched_while_a_new_node_joins():
@@ -85,8 +85,8 @@ def test_a_node_that_returns_before_copies_are_counted_ends_the_incident():
     back = events.LocalNodesListed(tuple(local(name) for name in IDS))
     timeline.observe(after(view, 3.0, back, events.LinkOpened("n3"), events.NodeReported("n3", report("n3"))), 3.0, 3.0)
     assert said(timeline)[-2:] == [
-        "n3 is up again: its copies are available",
-        "healthy again after 2.0 s",
+        "n3 is up again",
+        "the cluster is healthy again after 2.0 s",
     ]
     assert timeline.current is None
 
@@ -119,10 +119,8 @@ def test_a_finished_incident_is_summarised_in_one_line():
     totals = IncidentTotals()
     left = replace(report("n1"), under_chunks=718, repair=Repair(718, 718, 3 << 30))
     totals.observe(left, ("c",))
-    totals.note_slowest([(9, "n2"), (3, "n4")])
-    totals.note_slowest([(0, "n2"), (1, "n4")])
-    totals.note_slowest([(0, "n2"), (0, "n4")])
-    assert totals.summary(31.2) == "repaired in 31 s: all files stayed readable; 3.00 GiB affected, slowest n4"
+    summary = "the cluster is healthy again after 31 s: all files stayed readable; 3.00 GiB affected"
+    assert totals.summary(31.2) == summary
     totals.blind = True
     assert "no unreadable file was seen" in totals.summary(31.2)
     totals.observe(replace(left, absent_chunks=12), ())
@@ -170,6 +168,14 @@ def test_the_exit_of_a_removed_node_is_no_incident(is_listed):
 def test_a_stall_in_which_nothing_was_copied_is_not_called_a_repair():
     totals = IncidentTotals()
     totals.observe(replace(report("n1"), under_chunks=2912, under_bytes=395 << 20), ())
-    assert totals.summary(4.0) == (
-        "healthy again after 4.0 s: all files stayed readable; copies were only out of reach"
-    )
+    assert totals.summary(4.0) == "the cluster is healthy again after 4.0 s: all files stayed readable"
+
+
+@pytest.mark.parametrize("state", [ProcessState.KILLED, ProcessState.STARTING, ProcessState.RUNNING])
+def test_the_late_verdict_of_the_others_is_not_told_of_a_node_that_was_killed_or_has_just_started(state):
+    timeline, view = of_a_killed_node()
+    view = after(view, 2.0, events.LocalNodesListed((local("n1"), local("n2"), local("n3", state))))
+    if state is ProcessState.RUNNING:
+        view = after(view, 2.0, events.LinkOpened("n3"), events.NodeReported("n3", report("n3")))
+    timeline.observe(told(2.0, view, report("n1", n3="down", health="DEGRADED")), 2.0, 2.0)
+    assert set(said(timeline)) <= {"n3 was killed by you", "n3 is up again"}

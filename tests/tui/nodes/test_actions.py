@@ -21,7 +21,7 @@ from tests.tui.worlds import PinnedClock, notes
 async def test_a_node_is_killed_after_a_question_that_names_it_and_the_timeline_opens(drive):
     await drive.press("j", "j", "ctrl+k")
     assert "Kill n3?" in drive.text
-    assert "SIGKILL" in drive.text
+    assert "as in a crash" in drive.text
     await drive.press("enter")
     assert drive.cluster.nodes["n3"].state is ProcessState.RUNNING, "enter is no answer"
     await drive.press("y")

@@ -143,7 +143,7 @@ async def test_commands_change_workers_and_name_unknown_ones(drive):
 
 async def hurt(drive: Drive) -> None:
     drive.cluster.kill("n2")
-    await drive.sees("Recovery: n2")
+    await drive.sees("Outage of n2")
     await drive.sees("too few copies")
 
 
@@ -189,15 +189,16 @@ async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
     await drive.press("ctrl+k", "y", "1", "t")
     await drive.sees("copies are missing")
     await drive.press("2", "S", "1", "t")
-    await drive.sees("n2 is up again: its copies are available")
-    await drive.sees("repaired in")
+    await drive.sees("n2 is up again")
+    await drive.sees("the cluster is healthy again")
     await drive.until(lambda: drive.app.bridge.timeline.current is None)
     (incident,) = drive.app.bridge.timeline.incidents
     assert "all files stayed readable" in incident.outcome
     await drive.press("6")
-    assert drive.app.bridge.log.text.count(f"n2: {incident.outcome}") == 1
+    (ending,) = (line for line in drive.app.bridge.log.text.splitlines() if "- The cluster is healthy again" in line)
+    assert "n2" not in ending, "the node may be gone for good"
     await drive.press("at")
-    await drive.sees("Killed n2; repaired in")
+    await drive.sees("Killed n2; the cluster is healthy")
 
 
 async def test_the_recovery_sheet_is_confirmed_and_leaves_no_trace():

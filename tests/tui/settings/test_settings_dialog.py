@@ -19,15 +19,17 @@ async def test_every_setting_is_explained_and_a_refused_value_can_be_corrected(o
         await drive.sees("same-network")
         assert "…" not in "".join(line[2:-2] for line in drive.text.splitlines()[2:-2])
         assert "Speed limit of repairs, for each node 0 (no limit)" in " ".join(drive.text.split())
-        for name, setting in SETTINGS.items():
+        for name in SETTINGS:
             assert TITLES[name] in drive.text
-            assert f"{name}: {setting.means}" in dialog_text(drive)
+            explained, by_hand = dialog_text(drive).split("By hand: ")
+            assert by_hand.startswith(f"its name in commands is {name}.")
+            assert "_" not in explained and "log time" not in explained
             await drive.press("down")
         await drive.press("enter")
         await drive.enter("any")
-        await drive.sees("must be same-network or anywhere")
+        await drive.sees('asks from" must be same-network or')
         await drive.enter("where")
-        await drive.sees("unlock_from is now anywhere")
+        await drive.sees('asks from" is now anywhere')
         assert "asks from anywhere same-network" in " ".join(drive.text.split())
         assert await value_of(own_world, "unlock_from") == 1
 
@@ -41,8 +43,10 @@ def test_a_value_has_a_unit_and_can_be_typed_as_it_is_shown(name, value, shown):
     assert parse_value(name, shown) == value
 
 
-@pytest.mark.parametrize("name", ["copies", "history_versions"])
-async def test_a_loss_has_the_preview_of_the_command_and_needs_consent(own_world, name):
+@pytest.mark.parametrize(
+    ("name", "shown"), [("copies", "copies"), ("history_versions", '"Versions of each file that are always kept"')]
+)
+async def test_a_loss_has_the_preview_of_the_command_and_needs_consent(own_world, name, shown):
     await own_world.join()
     await own_world.client.store("a", b"old")
     await own_world.client.store("a", b"new")
@@ -56,13 +60,13 @@ async def test_a_loss_has_the_preview_of_the_command_and_needs_consent(own_world
         await drive.sees("same-network")
         await drive.press("enter")
         await drive.enter("1")
-        await drive.sees(f"Reduce {name} to 1?")
-        assert [line for line in preview if line[1:] not in dialog_text(drive)] == []
+        await drive.sees(f"Reduce {shown} to 1?")
+        assert [line for line in preview if line.replace(name, shown)[1:] not in dialog_text(drive)] == []
         await drive.press("enter")
         await drive.sees("Enter does not confirm this")
         assert await value_of(own_world, name) == SETTINGS[name].default
         await drive.press("y")
-        await drive.sees(f"{name} is now 1")
+        await drive.sees(f"{shown} is now 1")
         assert await value_of(own_world, name) == 1
 
 
