@@ -192,9 +192,12 @@ def _has_input() -> bool:
 
 
 @_interruptible()
-def confirmed(question: str) -> bool:
-    """Ask the user a yes-or-no question and return the answer. Raises InvalidInput if there is no terminal."""
+def confirmed(question: str, *, default: bool | None = False) -> bool:
+    """Ask the user a yes-or-no question and return the answer. Raises InvalidInput if there is no terminal.
+
+    Enter alone answers `default`, or repeats the question if that is None.
+    """
     if not sys.stdin.isatty():
         raise InvalidInput(_NO_TERMINAL)
     _discard_typed_ahead()
-    return click.confirm(escaped(question), default=False, err=True)
+    return click.confirm(escaped(question), default=default, err=True)

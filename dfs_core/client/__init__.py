@@ -78,6 +78,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         MemberChange as MemberChange,
         MemberExamined as MemberExamined,
         NodeBytes as NodeBytes,
+        NodeInvitations as NodeInvitations,
         RepairStarted as RepairStarted,
         ScrubStatus as ScrubStatus,
         SecretEpochsListed as SecretEpochsListed,
@@ -216,7 +217,7 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.encoding.admin_messages": (
         "AccessEntry AccessKey ChangesListed FileMended FolderTotal FoldersSummed HealthChanged HealthFound "
         "HealthItem HealthReport HeldFound KeyChange KeyVerified LayoutFound LayoutNode LayoutPreviewed LockFound "
-        "MemberChange MemberExamined MissingFile MissingFilesFound NodeBytes "
+        "MemberChange MemberExamined MissingFile MissingFilesFound NodeBytes NodeInvitations "
         "RepairStarted ScrubStatus SecretEpochsListed SecretRotated "
         "SnapshotsListed WorkerReported WorkerStatus"
     ),

@@ -810,6 +810,33 @@ class FindMissingFiles(ClientRequest, frozen=True, tag="find_missing_files"):
     protocol = 19
 
 
+# -- open invitations
+
+
+class NodeInvitations(msgspec.Struct, frozen=True):
+    """The role of each open invitation of the full node `name`. If it could not be asked, `unchecked` says why."""
+
+    name: str
+    roles: list[str] = []
+    unchecked: str = ""
+
+
+class InvitationsListed(Message, frozen=True, tag="invitations_listed"):
+    """The response to ListInvitations."""
+
+    nodes: list[NodeInvitations]
+    protocol = 19
+
+
+class ListInvitations(Message, frozen=True, tag="list_invitations"):
+    """A request for the open invitations. The receiver forwards a client's request to the other full nodes."""
+
+    reply = InvitationsListed
+    senders = CLIENTS | FULL
+    idempotent = True
+    protocol = 19
+
+
 # -- a vault's deletion hold
 
 

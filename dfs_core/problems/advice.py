@@ -199,14 +199,16 @@ KEEP_SHEET = Advice("print the sheet ('dfs-core recovery show'), then run 'dfs-c
 
 # the steps after a theft or a recovery
 REVIEW_THEFT = Advice(
-    "read 'dfs-core peers', 'dfs-core access list', 'dfs-core settings' and 'dfs-core recovery missing', and"
-    " then run 'dfs-core dismiss theft_review'"
+    "read 'dfs-core peers', 'dfs-core access list', 'dfs-core settings', 'dfs-core alerts' and 'dfs-core recovery"
+    " missing', and then run 'dfs-core dismiss theft_review'"
 )
 ROTATE = Advice("run 'dfs-core rotate' on a full node")
 END_THEFT = Advice("if the machine is back in your hands, 'dfs-core dismiss theft' ends these steps")
 REVOKE_KEY = Advice("run 'dfs-core access revoke --by id -- {id}'")
 REPLACE_AUTHORITY = Advice("run 'dfs-core shared-address replace-authority'")
-REPORT_LOST = Advice("if so, run 'dfs-core remove --stolen {node}', and otherwise 'dfs-core dismiss lost_machines'")
+REPORT_LOST = Advice(
+    "if so, run 'dfs-core remove --stolen {node}', which covers them all; otherwise 'dfs-core dismiss lost_machines'"
+)
 REPEAT_CHANGES = Advice(
     "read 'dfs-core access list' and 'dfs-core peers', repeat what is undone, then run 'dfs-core dismiss lost_changes'"
 )

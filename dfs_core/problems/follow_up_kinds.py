@@ -3,7 +3,8 @@
 from dfs_core.problems.kind import Delay, Kind
 from dfs_core.problems.problem import ERROR, WARNING
 
-THEFT = "theft"  # for `dismiss`: all steps after a theft
+THEFT = "theft"  # for `dismiss`: all steps after a theft; also the subject of its step `sheet_unconfirmed`
+NO_SECRETS = "no_secrets"  # the subject of a review that no further step follows
 
 THEFT_REVIEW = Kind(
     "theft_review",

@@ -35,6 +35,17 @@ KINDS = HEALTH_KINDS | DASHBOARD_KINDS | CLUSTER_KINDS | FOLLOW_UP_KINDS | NODE_
 NEVER_MUTED = (node_kinds.MASS_DELETION.name, health_kinds.DATA_LOST.name)
 
 _POSITIONS = {name: position for position, name in enumerate(KINDS)}
+# Absent nodes, and then the errors that they explain. They stand together, in the place of FEW_NODES.
+_OUTAGE = (
+    dashboard_kinds.LOCAL_NODE_FAILED.name,
+    cluster_kinds.REJECTED.name,
+    cluster_kinds.OTHER_RESTORE.name,
+    cluster_kinds.UNREACHABLE.name,
+    health_kinds.DATA_UNREACHABLE.name,
+    health_kinds.FEW_NODES.name,
+    health_kinds.FEW_NODES_FOR_FOLDER.name,
+    health_kinds.FEW_COPIES.name,
+)
 
 
 def kind_of(problem: Problem) -> Kind:
@@ -43,14 +54,17 @@ def kind_of(problem: Problem) -> Kind:
 
 
 def gravest_first(problems: Iterable[Problem]) -> list[Problem]:
-    """Return `problems` without remarks, by severity and then in the order of the table."""
+    """Return `problems` without remarks, by severity and then in the order of the table, but causes first."""
     return sorted((each for each in problems if each.severity in SEVERITIES), key=_rank)
 
 
-def _rank(problem: Problem) -> tuple[int, int]:
+def _rank(problem: Problem) -> tuple[int, ...]:
     if problem.kind == cluster_kinds.GC_PAUSED.name:  # the pause protects the files until all else is mended
         return SEVERITIES.index(WARNING), len(KINDS) + 1
-    return SEVERITIES.index(problem.severity), _POSITIONS.get(problem.kind, len(KINDS))
+    severity = SEVERITIES.index(problem.severity)
+    if problem.kind in _OUTAGE:
+        return severity, _POSITIONS[health_kinds.FEW_NODES.name], _OUTAGE.index(problem.kind)
+    return severity, _POSITIONS.get(problem.kind, len(KINDS))
 
 
 def is_lasting(problem: Problem, wall_s: float) -> bool:

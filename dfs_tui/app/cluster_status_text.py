@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from rich.cells import cell_len
 
 from dfs_core.problems.name_lists import some_names
+from dfs_core.problems.problem import ERROR
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.connect import is_path
 from dfs_tui.cluster.empty_view_placeholders import how_to_unlock
@@ -15,7 +16,7 @@ from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.known_clusters import JOINED_LABEL, title_of
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, Connection
-from dfs_tui.home.health import HEALTH_TONES
+from dfs_tui.home.health import HEALTH_TONES, current_problems
 from dfs_tui.logs.state import LEVELS
 from dfs_tui.nodes.state import GONE, HEALTH_LAG_S, RESPONDING, UNRESPONSIVE, NodeState, node_rows
 from dfs_tui.transfers.state import summarise
@@ -96,6 +97,8 @@ def _state(view_model: ViewModel) -> list[Cell]:
                 return [((f"{glyphs.starting} STARTING", "accent"),)]
             if tone == "good" and _health_is_outdated(view):
                 return [((f"{glyphs.attention} CHECKING", "warn"),)]
+            if tone == "good" and any(each.severity == ERROR for each in current_problems(view_model)):
+                tone = "warn"  # the word describes only the copies
             sign = glyphs.up if tone == "good" else glyphs.attention
             return [((f"{sign} {health or 'UNKNOWN'}", tone),)]
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from textual import events
 
 from dfs_core.client import NodeStatus, problems_of
-from dfs_core.problems.problem import SUGGESTION
+from dfs_core.problems.problem import ERROR, SUGGESTION
 from dfs_tui.cluster.known_clusters import title_of
 from dfs_tui.cluster.state import KnownCluster
 from dfs_tui.home.health import HEALTH_TONES
@@ -45,6 +45,8 @@ def cluster_cells(cluster: KnownCluster, glyphs: Glyphs) -> Row:
     members = [peer for peer in status.peers if peer.member_state != "removed"]
     up = sum(peer.liveness in ("self", "up") for peer in members)
     problems = [each for each in problems_of(status) if each.severity != SUGGESTION]
+    if tone == "good" and any(each.severity == ERROR for each in problems):
+        tone = "warn"
     share, room_bytes = used_share(status), status.room.free_bytes
     bar = charts.bar(share, _BAR, glyphs, "bad" if share > 0.95 else "warn" if share > 0.85 else "accent")
     return {

@@ -440,6 +440,7 @@ class DfsApp(BaseApp):
             self.pane.show(view_model)
             self.bridge.counter.show(self.pane.shown_files())
             self.to_do.draw()
+            self.follow_up.draw()
 
     def _dim_stale(self) -> None:
         """Dim the last known data while no node responds, and show its age in the box titles."""

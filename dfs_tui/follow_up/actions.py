@@ -5,22 +5,28 @@ The cluster remembers the steps, so each of these actions can be left at any poi
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import problems_of
 from dfs_core.problems import follow_up_kinds as kinds
+from dfs_core.problems.cluster_kinds import GC_PAUSED
 from dfs_core.problems.kinds import kind_of
 from dfs_core.problems.problem import Problem
-from dfs_core.util.format import shell_word
-from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.core_command import CoreCommand
+from dfs_core.util.format import shell_line
+from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
+from dfs_tui.cluster.core_command import CoreCommand, Outcome
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.follow_up.missing_files import MissingFiles
+from dfs_tui.follow_up.page import StepsPage
+from dfs_tui.follow_up.plans import RECOVERY, THEFT, Plan, Progress, next_step, plan_of, progress_of
 from dfs_tui.gateways.actions import revoke_access
 from dfs_tui.nodes.state import RESPONDING, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
+from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.confirm_dialogs import Choice, ask_word
 
 if TYPE_CHECKING:
@@ -28,7 +34,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
     from dfs_tui.follow_up.lost_files import LostFiles
 
-_NEXT = "C shows the next step"
+_STATUS_TRIES, _STATUS_POLL_S = 25, 0.2
 _NEW_SECRETS = (
     "Do this if somebody else has seen the recovery sheet, or may have a full node that is no longer a member.",
     "",
@@ -46,10 +52,21 @@ _LIFT = (
 class FollowUpActions(Controller):
     """The controller of the steps after an emergency."""
 
+    def prepare(self) -> None:
+        self.missing_files = MissingFiles(self.app)
+        self._last_plan = THEFT  # that of the last step that was taken
+
     def open_steps(self) -> list[Problem]:
         report = self.bridge.view.reference
-        steps = (*kinds.AFTER_THEFT, *kinds.AFTER_RECOVERY)
-        return [each for each in problems_of(report) if kind_of(each) in steps] if report else []
+        return [each for each in problems_of(report) if plan_of(each)] if report else []
+
+    def progress(self, plan: Plan) -> list[Progress]:
+        return progress_of(plan, self.open_steps())
+
+    def may_lift(self) -> bool:
+        """Return whether the earlier steps are known to have ended. Without a majority, a node does not list them."""
+        is_open = any(kind_of(each) in kinds.BEFORE_LIFT for each in self.open_steps())
+        return self.bridge.view.can_store and not is_open
 
     @property
     def lost_files(self) -> LostFiles:
@@ -59,6 +76,65 @@ class FollowUpActions(Controller):
 
     def do_recover_files(self) -> None:
         self.lost_files.from_vaults()
+
+    # -- the page
+
+    def open_page(self, plan: Plan) -> None:
+        self.ask(StepsPage(plan, self), lambda chosen: chosen())
+
+    def draw(self) -> None:
+        """Update the page, if it is open."""
+        self.missing_files.forget_ended()
+        page = self.app.screen
+        if isinstance(page, StepsPage) and page.is_mounted:
+            page.show()
+
+    def statement_of(self, step: Progress) -> str:
+        first = step.problems[0]
+        if len(step.problems) > 1:
+            return " ".join(fmt.sentence(each.summary) for each in step.problems)
+        if first.kind != GC_PAUSED.name:
+            return fmt.sentence(first.statement)
+        later = "" if self.may_lift() else " Deleting can be resumed after the other steps, and the review of a theft."
+        return fmt.sentence(first.summary) + later
+
+    def choices(self, step: Progress) -> list[Choice]:
+        """Return the remedies of the step's problems. One that several of them have comes once, in its last place."""
+        found = [choice for problem in step.problems for choice in self.app.to_do.remedies(problem)]
+        unique = {(choice.label, choice.text): choice for choice in reversed(found)}
+        return [*reversed(unique.values())]
+
+    def take(self, plan: Plan, step: Progress) -> None:
+        self._last_plan = plan
+        choices = self.choices(step)
+        if len(choices) == 1:
+            choices[0].run()
+        else:
+            self.choose_from(step.label, choices)
+
+    def show_by_hand(self, plan: Plan, step: Progress) -> None:
+        back = Answer("Back", partial(self.open_page, plan), harmless=True, key="b")
+        self.confirm(f"By hand: {step.label}", [each.text for each in step.problems], back)
+
+    def _run_step(self, work: Awaitable[None], name: str) -> None:
+        """Do the `work` of a step, and return to its page unless the user has turned to something else."""
+        plan = self._last_plan
+
+        async def run() -> None:
+            await work
+            origin = TASK_ORIGIN.get()
+            if await self._is_listed(plan) and origin and origin.bridge is self.bridge and not self.is_typing(origin):
+                self.open_page(plan)
+
+        self.run(run(), name)
+
+    async def _is_listed(self, plan: Plan) -> bool:
+        """Return whether `plan` has an open step. Those of a theft that was just reported come with a later status."""
+        for _ in range(_STATUS_TRIES):
+            if next_step(self.progress(plan)):
+                return True
+            await asyncio.sleep(_STATUS_POLL_S)
+        return False
 
     # -- reporting a theft
 
@@ -86,22 +162,28 @@ class FollowUpActions(Controller):
 
     def report_secrets(self) -> None:
         """Tell the cluster that somebody else may have its secrets."""
-        self.run(_report_secrets(self.bridge), "report theft")
+        self._last_plan = THEFT
+        self._run_step(_report_secrets(self.bridge), "report theft")
 
     # -- the steps
 
-    def end(self, name: str, outcome: str) -> None:
-        """End the steps that `dfs-core dismiss NAME` would."""
-        self.run(end_step(self.bridge, name, outcome), "end step")
+    def end(self, names: Sequence[str], outcome: str) -> None:
+        """End the steps that `dfs-core dismiss NAMES` would."""
+        self._run_step(end_steps(self.bridge, names, outcome), "end step")
 
     def ask_to_end(self, name: str, title: str, text: Sequence[str], answer: str) -> None:
-        self.confirm(title, text, Answer(answer, partial(self.end, name, answer)))
+        self.confirm(title, text, Answer(answer, partial(self.end, [name], answer)))
 
     def rotate(self, problem: Problem) -> None:
         is_elsewhere = self.app.terminal.is_remote or self.bridge.view.is_of_vault
         command = CoreCommand(("rotate",), machine="the machine of a full node" if is_elsewhere else "")
-        text = [fmt.sentence(problem.statement), "", "To do then asks for a new sheet and new access keys."]
-        self.app.terminal.offer("Replace the secret", text, command, harmless=False)
+        text = [fmt.sentence(problem.statement), "", "A new sheet and new access keys come next."]
+
+        def go_on(_: Outcome) -> None:
+            self.renew_origin()
+            self.open_page(THEFT)
+
+        self.app.terminal.offer("Replace the secret", text, command, go_on, harmless=False)
 
     def ask_to_revoke(self, problems: Sequence[Problem]) -> None:
         """Ask to revoke the access keys that `problems` name."""
@@ -119,7 +201,7 @@ class FollowUpActions(Controller):
         if len(problems) == 1:
             effect = fmt.sentence(problems[0].statement)
         text = [effect, "", "It cannot be undone. In Sharing (7), A makes a new access key, and L one for a device."]
-        revoke = Answer("Revoke", lambda: self.run(_revoke_all(bridge, keys), "revoke"))
+        revoke = Answer("Revoke", lambda: self._run_step(_revoke_all(bridge, keys), "revoke"))
         self.confirm(f"Revoke {fmt.plural(len(keys), 'access key')}?", text, revoke, danger=True)
 
     def ask_to_lift(self) -> None:
@@ -128,15 +210,17 @@ class FollowUpActions(Controller):
         if not self.app.terminal.can_hand_over:
             self.app.terminal.offer(title, _LIFT, command)
             return
-        dialog = ask_word(title, "checked", _LIFT, self.glyphs, label="word", answer="Resume deleting")
+        files, tone = self.missing_files.summary(RECOVERY)
+        text: list[str | Cell] = [*_LIFT, cell(fmt.clip(fmt.printable(files), 200, self.glyphs.ellipsis), tone)]
+        dialog = ask_word(title, "checked", text, self.glyphs, label="word", answer="Resume deleting")
         self.ask(dialog, lambda _: self.run(self.app.terminal.hand_over(command), "command"))
 
 
-async def end_step(bridge: Bridge, name: str, outcome: str) -> None:
-    """End the steps of the kind `name` for the whole cluster."""
-    with bridge.track_action(f"dfs-core dismiss {shell_word(name)}", "The step is still open") as action:
-        await bridge.source.call(lambda client: client.dismiss_suggestion(name))
-        action.message = f"Noted: {outcome}. C shows what remains"
+async def end_steps(bridge: Bridge, names: Sequence[str], outcome: str) -> None:
+    """End the steps of the kinds `names` for the whole cluster."""
+    with bridge.track_action(shell_line(["dfs-core", "dismiss", *names]), "The step is still open") as action:
+        await bridge.source.call(lambda client: client.dismiss_suggestion(*names))
+        action.message = f"Noted: {outcome}"
     bridge.source.refresh()
 
 
@@ -144,7 +228,7 @@ async def _report_secrets(bridge: Bridge) -> None:
     if error := await bridge.result_or_error(bridge.source.call(lambda client: client.report_theft())):
         bridge.note(Level.ERROR, f"Nothing was changed: {error}")
     else:
-        bridge.note(Level.WARNING, f"The cluster needs new secrets: {_NEXT}")
+        bridge.note(Level.WARNING, "The cluster needs new secrets: C shows the steps")
     bridge.source.refresh()
 
 

@@ -61,6 +61,10 @@ class LostFiles(Controller):
         else:
             self.show_message("There is no vault. In Files (4), d shows the deleted files that remain.", Level.WARNING)
 
+    def from_snapshot(self, vaults: Sequence[str], arrived_ms: int) -> None:
+        """Get files from the snapshot that reached the vaults at these addresses at `arrived_ms`."""
+        self._ask_folder(CoreCommand(_arguments(vaults), selects_node=False), arrived_ms)
+
     def from_node(self, row: NodeRow) -> None:
         """Get the files that only an earlier catalog of the node of `row` lists."""
         view = self.bridge.view
@@ -92,31 +96,30 @@ class LostFiles(Controller):
         items = [MenuItem(str(at), each.at[:-4], each.text) for at, each in enumerate(found)]
         menu = MenuDialog("Take the files as they were at", items[::-1], self.glyphs, chosen=str(_likeliest(found)))
         self.renew_origin()
-        self.ask(menu, lambda at: self._ask_folder(command, found[int(at)]))
+        self.ask(menu, lambda at: self._ask_folder(command, found[int(at)].since_ms))
 
-    def _ask_folder(self, command: CoreCommand, snapshot: _Snapshot) -> None:
+    def _ask_folder(self, command: CoreCommand, since_ms: int) -> None:
         def ask_place(folder: str) -> None:
             only = [f"--only={folder.strip()}"] if folder.strip(" /") else []
-            write = partial(self._write, _with(command, *only), snapshot)
+            write = partial(self._write, _with(command, *only), since_ms)
             self.app.terminal.ask_path(_TITLE, "The files are written to a new folder in this one.", write, "~")
 
         self.ask(
             ask_text(_TITLE, "Which folder or file do you need? Leave this empty for all.", self.glyphs), ask_place
         )
 
-    def _write(self, command: CoreCommand, snapshot: _Snapshot, parent: str) -> None:
+    def _write(self, command: CoreCommand, since_ms: int, parent: str) -> None:
         # The name depends only on the snapshot, so that another attempt continues an interrupted one.
-        target = Path(parent) / f"recovered-{snapshot.since_ms}"
+        target = Path(parent) / f"recovered-{since_ms}"
 
         def written(outcome: Outcome) -> None:
             if not outcome.is_interrupted:  # one file that the vaults lack must not keep the others out
                 self.renew_origin()
                 self.run(self._offer_to_store(target, is_complete=outcome.code == 0), "store")
 
-        text = [
-            "This writes the files to this machine, and changes nothing in the cluster. It asks for the sheet again."
-        ]
-        self.app.terminal.offer(_TITLE, text, _with(command, "--at", snapshot.at, "--to", str(target)), written)
+        text = ["This writes the files to this machine, and changes nothing in the cluster. It asks for the sheet."]
+        at = fmt.exact_time(since_ms / 1000)
+        self.app.terminal.offer(_TITLE, text, _with(command, "--at", at, "--to", str(target)), written)
 
     async def _offer_to_store(self, target: Path, *, is_complete: bool) -> None:
         paths = [str(target / name) for name in sorted(await list_directory(str(target)))]

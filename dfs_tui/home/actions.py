@@ -10,6 +10,7 @@ from dfs_core.problems.problem import Problem
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand
+from dfs_tui.follow_up.plans import plan_of
 from dfs_tui.home.problem_list import all_problems, is_for_practice
 from dfs_tui.home.to_do_dialog import Item, ToDoDialog
 from dfs_tui.own_node.render import WAYS
@@ -31,15 +32,22 @@ class ToDoActions(Controller):
     """The controller of the list of problems."""
 
     def do_to_do(self) -> None:
-        from dfs_tui.home.remedies import remedies_for  # imported late, to keep startup fast
-
         if self.app.machine_page.machine is not None:
             self.app.machine_page.offer_steps()
             return
-        remedies = partial(remedies_for, self.app)
         self.app.machine_check.check_soon()
         mute = self.app.cluster_settings.ask_mute
-        self.ask(ToDoDialog(self.app.view_model, remedies, self._next_steps, self._dismiss, mute), self._start)
+        self.ask(ToDoDialog(self.app.view_model, self._of_row, self._next_steps, self._dismiss, mute), self._start)
+
+    def remedies(self, problem: Problem) -> list[Choice]:
+        from dfs_tui.home.remedies import remedies_for  # imported late, to keep startup fast
+
+        return remedies_for(self.app, problem)
+
+    def _of_row(self, problem: Problem) -> list[Choice]:
+        if plan := plan_of(problem):
+            return [Choice("Show the steps", partial(self.app.follow_up.open_page, plan))]
+        return self.remedies(problem)
 
     def _dismiss(self, kind: str) -> None:
         async def dismiss(bridge: Bridge) -> None:
@@ -54,11 +62,9 @@ class ToDoActions(Controller):
 
     def divert_without_majority(self, change: str) -> bool:
         """Return whether the majority is lost, and then lead to its remedies. `change` continues "Cannot …"."""
-        from dfs_tui.home.remedies import remedies_for
-
         if (problem := self.lost_majority()) is None:
             return False
-        item = Item(problem, remedies_for(self.app, problem))
+        item = Item(problem, self.remedies(problem))
         text = [sentence(problem.summary), "", "Machines can be added or removed only once that is solved."]
         self.confirm(f"Cannot {change} yet", text, Answer("Show what to do", partial(self._start, item), harmless=True))
         return True

@@ -73,7 +73,8 @@ def _ask_destroyed(app: DfsApp, absent: Sequence[NodeRow]) -> AskDialog[list[Nod
     by_name = {row.name: row for row in absent}
 
     def names_in(typed: str) -> list[str]:
-        return [*dict.fromkeys(typed.replace(",", " ").split())]
+        words = dict.fromkeys(typed.replace(",", " ").split())
+        return [word for word in words if word != "and" or word in by_name]
 
     def why_not(typed: str) -> str:
         names = names_in(typed)

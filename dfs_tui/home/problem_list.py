@@ -25,22 +25,15 @@ from dfs_core.problems.cluster_kinds import (
     UPLOADS_REFUSED,
 )
 from dfs_core.problems.dashboard_kinds import LOCAL_NODE_FAILED
-from dfs_core.problems.health_kinds import (
-    DATA_UNREACHABLE,
-    FEW_COPIES,
-    FEW_NODES,
-    FEW_NODES_FOR_FOLDER,
-    LOCKED,
-    NO_MAJORITY,
-    UNCLASSIFIED,
-)
+from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY, UNCLASSIFIED
 from dfs_core.problems.kinds import NODE_KINDS, gravest_first
 from dfs_core.problems.machine_kinds import FOLDER_NOT_SYNCED
-from dfs_core.problems.problem import SEVERITIES, Problem
-from dfs_core.problems.suggestion_kinds import SHARED_LINK_PAUSED
+from dfs_core.problems.problem import Problem
+from dfs_core.problems.suggestion_kinds import NO_FUSE, SHARED_LINK_PAUSED
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.source import with_names
 from dfs_tui.cluster.state import ClusterView, Connection, node_names
+from dfs_tui.follow_up.plans import with_steps_joined
 from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, node_rows
 
 if TYPE_CHECKING:
@@ -52,7 +45,6 @@ _KEY_HINTS = {
     NODE_FULL.name: "u shows what can be freed",
 }
 _NAMED_IN_DETAILS = {QUOTA_NEARLY_FULL.name, QUOTA_HISTORY_LARGE.name, UPLOADS_REFUSED.name, SHARED_LINK_PAUSED.name}
-_CONSEQUENCES = {DATA_UNREACHABLE.name, FEW_COPIES.name, FEW_NODES.name, FEW_NODES_FOR_FOLDER.name}
 _STOPPED_HERE = {NodeState.KILLED, NodeState.STOPPED, NodeState.FAILED, NodeState.STARTING}
 
 
@@ -68,12 +60,10 @@ def all_problems(view: ClusterView, of_machine: Sequence[Problem] = ()) -> list[
         problems = _with_own_report(problems, view, link)
     failing = {each.subject for each in problems if each.kind == FOLDER_FAILING.name}
     of_machine = [each for each in of_machine if not (each.kind == FOLDER_NOT_SYNCED.name and each.subject in failing)]
+    if view.is_of_vault:  # it has no files to mount
+        of_machine = [each for each in of_machine if each.kind != NO_FUSE.name]
+    problems = with_steps_joined(problems)
     return gravest_first([*map(_with_subject, problems), *_failed_processes(view), *of_machine])
-
-
-def causes_first(problems: Sequence[Problem]) -> list[Problem]:
-    """Move the errors that an absent node explains behind the other errors, so that enter leads to that node."""
-    return sorted(problems, key=lambda each: (SEVERITIES.index(each.severity), each.kind in _CONSEQUENCES))
 
 
 def _with_subject(problem: Problem) -> Problem:

@@ -16,7 +16,6 @@ from dfs_core.problems.kinds import NEVER_MUTED
 from dfs_core.problems.problem import ERROR, SUGGESTION, WARNING, Problem
 from dfs_tui.cluster.state import Connection
 from dfs_tui.home.health import current_problems
-from dfs_tui.home.problem_list import causes_first
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, Tone, cell
 from dfs_tui.widgets.confirm_dialogs import Choice
@@ -131,7 +130,7 @@ class ToDoDialog(ListDialog[Item]):
         """Draw the current list."""
         view_model = self._view_model()
         is_live = view_model.view.connection is Connection.LIVE
-        problems = causes_first(current_problems(view_model))
+        problems = current_problems(view_model)
         self._problems = _by_row([*problems, *(each.problem for each in self._next_steps())])
         empty = "There is nothing to do." if is_live else "The problems are unknown until a node answers."
         cells = partial(self._cells, wall_s=view_model.wall_s)

@@ -25,7 +25,7 @@ from dfs_tui.nodes.state import RESPONDING, NodeRow, full_node_besides, node_row
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell
-from dfs_tui.widgets.confirm_dialogs import Choice, ask_name
+from dfs_tui.widgets.confirm_dialogs import ask_name
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -133,11 +133,10 @@ class RemovalActions(Controller):
             self.run(preview, "preview", "preview", exclusive=True)
 
     def ask_if_stolen(self, name: str, then: Callable[[bool], object]) -> None:
-        choices = [
-            Choice("No", partial(then, False), "it is destroyed, or in my hands"),
-            Choice("Yes, or not sure", partial(then, True), "it is stolen or lost"),
-        ]
-        self.choose_from(f"May somebody else have {name}?", choices)
+        text = ["If it is stolen or lost, or you are not sure, To do leads you through the steps after a theft."]
+        stolen = Answer("Somebody may have it", partial(then, True), key="s")
+        safe = Answer("Destroyed, or with me", partial(then, False), key="d")
+        self.confirm(f"May somebody else have {name}?", text, stolen, safe)
 
     async def _preview_removal(
         self, bridge: Bridge, row: NodeRow, rest: Sequence[NodeRow], stolen: bool | None

@@ -49,6 +49,20 @@ class GiveUpActions(Controller):
         ]
         self.confirm("Give up the old node?", text, Answer("Give it up", lambda: self.run(replace(), "setup")))
 
+    def ask_to_retire(self, machine: Machine) -> None:
+        """Offer to remove the service of a node that the cluster has removed."""
+        place = fmt.tilde(machine.data_dir)
+
+        async def retire() -> None:
+            if await self._let_go(machine.directory):
+                self.show_message(f"No service runs this node any more. Its data stays in {place}.")
+
+        text = [
+            "Its service is removed, if it has one. Synced folders and mounts stop with it. Nothing is deleted. Keep"
+            f" {place} and its disks until the cluster is HEALTHY: they may have the last copies of files."
+        ]
+        self.confirm("Retire this machine?", text, Answer("Retire it", lambda: self.run(retire(), "setup")))
+
     async def _let_go(self, data_dir: Path) -> bool:
         """Remove the service of the node in `data_dir`, forget the node if it is missing, and return the success."""
         from dfs_tui.own_node.commands import removal_command

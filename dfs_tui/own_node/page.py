@@ -250,6 +250,8 @@ class MachinePage(Controller):
                 self._offer(step.label, (render.JOIN, render.RESTORE, render.CREATE))
             case render.GIVE_UP:
                 self.app.giving_up.ask_to_give_up(machine)
+            case render.RETIRE:
+                self.app.giving_up.ask_to_retire(machine)
             case render.JOIN:
                 self.app.setup.join_as_new_node()
             case _:

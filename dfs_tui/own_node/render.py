@@ -40,6 +40,7 @@ FILES_FIRST = Step(
     "'recovery files' saves the files that the cluster lacks. You need the recovery sheet and an invitation.",
 )
 REPLACE = Step("replace", "Set up a new node instead", "If this one can never run again. Nothing is deleted.")
+RETIRE = Step("retire", "Retire this machine", "Its service is removed. Nothing is deleted.")
 
 _MATTERS: dict[State, tuple[str, Tone, str]] = {
     State.NO_NODE: ("This machine has no node.", "accent", "There is none in {place}."),
@@ -96,7 +97,7 @@ def steps_for(machine: Machine, begun_way: str = "") -> list[Step]:
         case State.MISSING:
             return [JOIN, RESTORE, CREATE]
         case State.REMOVED:
-            return [FILES_FIRST, REJOIN, REPLACE] if machine.is_left_out else [REJOIN, REPLACE]
+            return [FILES_FIRST, REJOIN, REPLACE, RETIRE] if machine.is_left_out else [REJOIN, REPLACE, RETIRE]
         case State.STOPPED:
             return [START, LOG, REPLACE]
         case State.LOCKED:

@@ -48,11 +48,17 @@ class SheetDialog(Question[str]):
     cancel_label = "Close"
 
     def __init__(
-        self, read: Callable[[], Awaitable[Sheet | str]] | None, glyphs: Glyphs, *, confirmed: bool = False
+        self,
+        read: Callable[[], Awaitable[Sheet | str]] | None,
+        glyphs: Glyphs,
+        *,
+        confirmed: bool = False,
+        is_saved: bool = False,
     ) -> None:
         super().__init__(glyphs)
         self._read = read
         self._confirmed = confirmed
+        self._may_be_kept = is_saved or read is None  # only a sheet that the user has had can be confirmed
         self._sheet: Sheet | None = None
         self._error = ""
         self._text, self._below, self._code = Lines("sheet-text"), Lines("sheet-below"), QrCode()
@@ -91,7 +97,7 @@ class SheetDialog(Question[str]):
             answers.append(Answer("Show it", partial(self._begin_reading, self._read), key="v"))
         else:
             answers.append(Answer("Hide it", self.hide_secrets, harmless=True, key="v"))
-        if not self._confirmed:
+        if self._may_be_kept and not self._confirmed:
             answers.append(Answer("It is kept safe", partial(self.dismiss, "confirm"), key="c"))
         return answers
 
@@ -101,6 +107,7 @@ class SheetDialog(Question[str]):
     async def _show(self, read: Callable[[], Awaitable[Sheet | str]]) -> None:
         found = await read()
         self._sheet = found if isinstance(found, Sheet) else None
+        self._may_be_kept |= self._sheet is not None
         self._error = found if isinstance(found, str) else ""
         self.draw()
 

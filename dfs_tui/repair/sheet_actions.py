@@ -37,6 +37,9 @@ class SheetActions(Controller):
         return CoreCommand(arguments, sudo=self.app.terminal.is_system_node)
 
     def do_recovery(self) -> None:
+        self._open_sheet(is_saved=False)
+
+    def _open_sheet(self, *, is_saved: bool) -> None:
         from dfs_tui.repair.recovery_sheet import SheetDialog  # imported late, to keep startup fast
 
         report = self.bridge.view.reference
@@ -45,7 +48,8 @@ class SheetActions(Controller):
             return
         can_read = self.app.terminal.can_hand_over and not self._with_secrets().machine
         read = partial(self._read, self.bridge) if can_read else None
-        self.ask(SheetDialog(read, self.glyphs, confirmed=report.recovery_confirmed), self._use_sheet)
+        dialog = SheetDialog(read, self.glyphs, confirmed=report.recovery_confirmed, is_saved=is_saved)
+        self.ask(dialog, self._use_sheet)
 
     def _use_sheet(self, answer: str) -> None:
         if answer == "show":
@@ -106,7 +110,7 @@ class SheetActions(Controller):
         def confirm(outcome: Outcome) -> None:
             report = self.bridge.view.reference
             if outcome.code == 0 and report is not None and not report.recovery_confirmed:
-                self.app.do("recovery")
+                self._open_sheet(is_saved=True)
 
         self.app.terminal.offer(
             "Save the recovery sheet", text, self._with_secrets("recovery", "export", path), confirm

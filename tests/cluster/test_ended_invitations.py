@@ -10,6 +10,7 @@ from dfs_core.limits import GIB
 from dfs_core.server.creation.cluster_join import join
 from tests.cluster.problems.cluster_setup import join_voters, start_again
 from tests.cluster.problems.machine_setup import configure, succeed
+from tests.support.virtual_time import advance
 
 
 async def redeem(world, invitation, name="newcomer"):
@@ -71,3 +72,18 @@ async def test_an_end_that_overtakes_an_admission_undoes_it(own_world, monkeypat
     monkeypatch.setattr(consensus, "propose", rotate_first)
     await assert_ended(world, invitation)
     assert members(world) == before
+
+
+async def test_each_full_node_lists_the_invitations_that_still_work(own_world):
+    world = own_world
+    inviter, absent = await join_voters(world, "full", "full")
+    await inviter.invite("full", 600)
+    await world.client.rotate_secret()
+    await redeem(world, await inviter.invite("operator", 600))
+    await inviter.invite("full", 1)
+    await inviter.invite("vault", 600)
+    await world.node.invite("operator", 600)
+    await world.end(absent)
+    await advance(2)
+    found = sorted((each.roles, bool(each.unchecked)) for each in await world.client.open_invitations())
+    assert found == [([], True), (["operator"], False), (["vault"], False)]

@@ -118,7 +118,7 @@ def create_despite_mistakes(first: Dashboard) -> None:
 
 
 def save_and_confirm_sheet(first: Dashboard) -> None:
-    first.at("It is kept safe", "v")
+    first.at("Show it", "v")
     first.sudo()
     first.at("Hide it")
     first.at("dfsr1", "s")
@@ -228,7 +228,7 @@ def test_an_installation_in_a_private_home_gets_a_service_of_the_user(network: N
     dashboard = Dashboard(machine, f"{programs}/dfs-tui")
     dashboard.leave_practice(joins=False)
     dashboard.at("(*) service of your user", ENTER)
-    dashboard.close_dialog("It is kept safe")
+    dashboard.close_dialog("Show it")
     dashboard.terminal.press("l")
     dashboard.close_dialog("Started dfs.service")
     dashboard.quit()

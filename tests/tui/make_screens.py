@@ -14,10 +14,13 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 from unittest import mock
+from unittest.mock import AsyncMock
 
-from dfs_core.client import KeyDetail
+from dfs_core.client import KeyDetail, MissingFile, MissingFilesFound
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.problems import wordings
+from dfs_core.problems.cluster_kinds import GC_PAUSED
+from dfs_core.problems.follow_up_kinds import LOST_CHANGES
 from dfs_tui.app import cluster_switcher as clusters_module
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Level, LocalNode, NewNode, ProcessState
@@ -374,6 +377,11 @@ async def _to_do(drive, keep):
     await keep("problems", drive)
     await drive.press("C")
     await keep("dialog-to-do", drive)
+    steps = [LOST_CHANGES("the recovery may have undone your latest changes"), GC_PAUSED("nothing is deleted")]
+    drive.app.bridge.receive(events.NodeReported(view.reference_link, replace(view.reference, problems=steps)))
+    drive.answer(missing_files=AsyncMock(return_value=MissingFilesFound([MissingFile("tax/2026.pdf", "lost")], 1)))
+    await drive.press("escape", "C", "enter")
+    await keep("dialog-steps", drive)
 
 
 async def _log(drive, keep):

@@ -56,7 +56,8 @@ async def three_nodes(world):
 
 async def say_not_stolen(drive, name):
     await drive.sees(f"May somebody else have {name}?")
-    await drive.press("enter")
+    await drive.press("enter")  # it gives no answer
+    await drive.choose("Destroyed, or with me")
 
 
 async def test_a_dead_machine_is_replaced_and_the_invitation_is_kept_nowhere(own_world, caplog):
@@ -163,7 +164,7 @@ async def test_the_other_roles_join(own_world, steps, role):
             await drive.sees("can manage")
             await drive.press("enter")
             await drive.sees("May somebody else have attic?")
-            await drive.press("down", "enter")
+            await drive.choose("Somebody may have it")
             assert "Remove attic?" in drive.text
             assert "--stolen" in drive.text
         else:

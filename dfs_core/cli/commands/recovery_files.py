@@ -172,10 +172,12 @@ async def _run(
                 at_ms = last_ms(at)
             else:
                 examined = [] if as_json else await examine_catalogs(snapshots, compare_catalog)
-                suggested = await _list_snapshots(snapshots, examined, next_command, as_json=as_json)
+                show_list = partial(_list_snapshots, snapshots, examined, next_command, as_json=as_json)
                 if target is None:
+                    await show_list()
                     return 0
-                if suggested is None or not _accepts(arrival_time(suggested, snapshots), examined, target):
+                suggested = await _accepted_snapshot(snapshots, examined, target, show_list)
+                if suggested is None:
                     raise InvalidInput(f"nothing was written to {target}: choose a snapshot with --at")
                 at_ms = suggested.since_ms
             snapshot, unusable = await snapshots.newest_until(at_ms)
@@ -344,6 +346,27 @@ async def _list_snapshots(
     return best
 
 
+async def _accepted_snapshot(
+    snapshots: VaultSnapshots,
+    catalogs: Sequence[ExaminedCatalog],
+    target: Path,
+    show_list: Callable[[], Awaitable[VaultSnapshot | None]],
+) -> VaultSnapshot | None:
+    """Return the suggested snapshot if the user accepts it. A node's catalog is offered before the list is shown."""
+    from dfs_core.cli.commands.recovery_catalogs import best_catalog, warning_about
+
+    if not catalogs or warning_about(catalogs) or not sys.stdin.isatty():
+        suggested = await show_list()
+        return suggested if suggested and _accepts(arrival_time(suggested, snapshots), catalogs, target) else None
+    best = best_catalog(catalogs)
+    if note := next(each.note for each in catalogs if each.state == best):
+        say(note)
+    if _accepts(arrival_time(best, snapshots), catalogs, target):
+        return best
+    await show_list()
+    return None
+
+
 def _accepts(arrived: str, catalogs: Sequence[ExaminedCatalog], target: Path) -> bool:
     """Ask on a terminal whether to write the files of the suggested snapshot."""
     if not sys.stdin.isatty():
@@ -351,7 +374,8 @@ def _accepts(arrived: str, catalogs: Sequence[ExaminedCatalog], target: Path) ->
     if any(each.comparison is None for each in catalogs):  # all files would be written, also outdated ones
         say("no running cluster with a majority was reached, so it is unknown which files it lacks")
         return False
-    return confirmed(f"Write the files of {arrived} to {target} now?")
+    # After a stray Enter, the sheet would have to be typed again.
+    return confirmed(f"Write the files of {arrived} to {target} now?", default=None)
 
 
 def _row(each: SnapshotComparison, arrived: str, note: str) -> tuple[str, ...]:

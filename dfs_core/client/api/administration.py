@@ -80,6 +80,7 @@ if TYPE_CHECKING:
         MemberChange,
         MemberExamined,
         MissingFilesFound,
+        NodeInvitations,
         RepairStarted,
         ScrubStatus,
         SecretEpochsListed,
@@ -888,6 +889,10 @@ class AdministrationCalls(Calls):
         if (await self.status()).lost_chunks:
             unchecked.insert(0, "some listed files have lost their data: 'dfs-core lost' names them")
         return msgspec.structs.replace(found, files=files, unchecked=unchecked)
+
+    async def open_invitations(self) -> list[NodeInvitations]:
+        """Return the open invitations of each full node. Raises PeerTooOld if the node is older than release 0.16.0."""
+        return (await self._call(messages.ListInvitations(), messages.InvitationsListed)).nodes
 
     async def secret_epochs(self) -> SecretEpochsListed:
         """Return the number ("epoch") and hash of each secret that the cluster has used. The current secret is last."""

@@ -11,6 +11,7 @@ import asyncio
 import logging
 import threading
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import NamedTuple, Self
 
 from dfs_core.catalog.schema import END_OF_INVITATIONS
@@ -78,6 +79,10 @@ class TimedInvitations:
 
     def is_open(self, secret_hash: bytes) -> bool:
         return secret_hash not in self._used and self.invitation_role(secret_hash) is not None
+
+    def secret_hashes(self) -> frozenset[bytes]:
+        """Return the hashes of the saved invitations, which may be used or expired."""
+        return self._state.invitations()
 
     def mark_used(self, secret_hash: bytes) -> None:
         """Record that an invitation was redeemed, so that its expiry no longer needs to be tracked."""
@@ -220,6 +225,15 @@ class Admission:
         if not self._issued.is_open(secret_hash(secret)):
             raise _invalid()
         self._valid_terms(secret_hash(secret))
+
+    def open_roles(self) -> list[str]:
+        """Return the role of each invitation of this node with which a machine can still join. Does blocking I/O."""
+        roles = []
+        for each in self._issued.secret_hashes():
+            if not self._catalog.is_spent(each):
+                with suppress(NotAllowed):
+                    roles.append(self._valid_terms(each).role)
+        return sorted(roles)
 
     def _valid_terms(self, spent: bytes) -> _InvitationTerms:
         """Return the terms of the invitation with this hash. Raises NotAllowed if it is invalid. Does blocking I/O."""

@@ -44,14 +44,15 @@ def _review(reviews: Sequence[Step], *, needs_secret: bool) -> Problem:
         later = ["A new secret, a new sheet and new access keys come next"]
     check = "check the members, access keys and settings, and look for missing files"
     details = ". ".join((f"somebody else may have {stolen}: {check}", *dict.fromkeys(later)))
-    return kinds.THEFT_REVIEW(summary, advice.REVIEW_THEFT(), details=details)
+    subject = "" if needs_secret else kinds.NO_SECRETS
+    return kinds.THEFT_REVIEW(summary, advice.REVIEW_THEFT(), details=details, subject=subject)
 
 
 def _after_rotation(steps: Sequence[Step], facts: Facts) -> Iterator[Problem]:
     if _of(SHEET_UNCONFIRMED, steps):
         summary = "the new secret needs a new recovery sheet"
         details = f"{summary}. Then destroy the old one, which decrypts the earlier files, and soon unlocks no node"
-        yield SHEET_UNCONFIRMED(summary, advice.KEEP_SHEET(), details=details)
+        yield SHEET_UNCONFIRMED(summary, advice.KEEP_SHEET(), details=details, subject=kinds.THEFT)
     for key in facts.keys_until(max((each.epoch for each in _of(kinds.THEFT_ACCESS_KEY, steps)), default=-1)):
         summary = f"a thief may know the access key {escaped(key.name)}: revoke it"
         effect = "This locks out its programs and devices until they get a new key, and ends their links"

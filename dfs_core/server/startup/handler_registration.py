@@ -36,6 +36,7 @@ from dfs_core.server.maintenance.vault_hold import HoldApi
 from dfs_core.server.members.connectivity_check import ConnectivityApi
 from dfs_core.server.members.layout import LayoutApi
 from dfs_core.server.members.membership import ClusterApi
+from dfs_core.server.members.open_invitations import OpenInvitationsApi
 from dfs_core.server.members.theft_api import TheftApi
 from dfs_core.server.node_names import NamesApi
 from dfs_core.server.recovery.chunk_import import ChunkImportApi
@@ -209,6 +210,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             comparison=full.recovery.vault_comparison,
             abandoned_files=full.recovery.abandoned_files,
         ),
+        OpenInvitationsApi(context, parts.local.info.names, full.admission),
         TheftApi(context, parts.local.info.names, full.admission, full.removal, full.follow_up),
         LayoutApi(
             context,

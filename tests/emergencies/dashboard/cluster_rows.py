@@ -39,7 +39,7 @@ def a_machine_is_off_and_later_dead(site, dashboard):
     add_machine(screen, site.machine("new"))
     screen.sees("It holds its share")
     screen.enter("May somebody else have attic")
-    screen.enter(r"Remove attic\?")
+    screen.press("d", r"Remove attic\?")
     screen.type("attic", "Removed attic")
     return screen
 
@@ -83,7 +83,7 @@ def most_machines_are_off_and_later_destroyed(site, dashboard):
 def force_until_the_question(screen):
     screen.choose("Go on without them", "Which machines are destroyed")
     screen.type("attic", "If cellar can still run")
-    screen.type(" cellar", "The dashboard stops desk")
+    screen.type(" and cellar", "The dashboard stops desk")
     screen.enter("Enter does not confirm")
     screen.press("y", "every file can be read .* Type 'yes'")
 
@@ -99,7 +99,7 @@ def a_failing_disk_has_the_only_copies(site, dashboard):
     screen.to_do("cellar is offline")
     screen.choose("Remove cellar", "cellar cannot be removed yet")
     screen.press("f", "May somebody else have cellar")
-    screen.enter("This is forced")
+    screen.press("d", "This is forced")
     screen.type("cellar", "Removed cellar")
     screen.press("1", "LOST")
     screen.to_do("no copy anywhere")

@@ -1,8 +1,8 @@
-"""Take the steps that "To do" lists after a theft or a recovery."""
+"""Take the steps on the page of a theft or a recovery."""
 
 import re
 
-from tests.emergencies.dashboard.screen import MENU, RETURN, Screen
+from tests.emergencies.dashboard.screen import ESC, MENU, RETURN, Screen
 from tests.support.waiting import eventually_sync
 
 
@@ -24,75 +24,71 @@ def finished(screen: Screen, *steps: str) -> None:
     ended.update(steps)
 
 
-def check_cluster(screen: Screen, problem: str, pages: int, *, theft: str = "", names: str = "") -> None:
-    """Take a review. If the owner gives the time of the `theft`, its last page must show the pattern `names`."""
-    screen.to_do(problem, f"{MENU}|Check 1 of")
+def review(screen: Screen, heading: str, problem: str, *, shows: str = "") -> None:
+    """Take the review, which must show the pattern `shows`. Enter must not confirm it."""
+    screen.step(heading, "Review the cluster", f"{MENU}|All is checked")
     if MENU in screen.text:
-        screen.choose("Check the cluster", "Check 1 of")
-    for page in range(2, pages + 1):
-        screen.enter(f"Check {page} of {pages}")
-    if theft:
-        screen.sees("Not checked yet")
-        screen.enter("When did it happen")
-        screen.type("some day", "nvalid time")
-        screen.type(theft, names)
+        screen.enter("All is checked")
+    if "Say when" in screen.text:
+        screen.sees("not checked until you say when it happened")
+        screen.press("\t")
+    screen.sees(shows)
+    screen.enter("Enter does not confirm")
     answer(screen, "All is checked", "everything is checked")
+    screen.leave_page()
     finished(screen, problem)
 
 
 def replace_secret_and_sheet(screen: Screen) -> None:
-    screen.to_do("a thief may know the cluster's secret")
+    screen.step("Theft, step 2 of 5", "Replace the secret")
     screen.choose("Replace the secret", "locks out none of your machines")
     screen.enter("Enter does not confirm this")
     screen.press("y")
     screen.comes_back()
+    screen.leave_page()
     finished(screen, "a thief may know the cluster's secret")
-    screen.to_do("needs a new recovery sheet", "It is kept safe")
+    screen.step("Theft, step 3 of 5", "Keep the new recovery sheet", "Show it")
+    answer(screen, "Show it", "It is kept safe")
     answer(screen, "It is kept safe", "Confirmed")
     finished(screen, "needs a new recovery sheet")
 
 
-def get_files_back(screen: Screen, snapshot: str, only: str = "") -> None:
-    """Go from the first question of "Get files back" to the stored files. `snapshot` must be selected by default."""
-    sheet = (screen.machine.home / "sheet.txt").read_text()
-    screen.enter("paste the recovery sheet")
-    screen.paste(sheet)
-    screen.enter(rf"▸ [\d :-]+ {snapshot}")
-    screen.enter("Which folder")
+def get_files_back(screen: Screen, only: str = "") -> None:
+    """Go from a chosen snapshot to the stored files."""
+    screen.sees("Which folder")
     screen.type(only, "new folder in this one")
-    screen.enter("asks for the sheet again")
+    screen.enter("asks for the sheet")
     screen.enter("paste the recovery sheet")
-    screen.paste(sheet)
+    screen.paste((screen.machine.home / "sheet.txt").read_text())
     screen.enter("Done. Press enter")
     screen.enter("Store the files again")
     screen.press("y")
     screen.comes_back()
 
 
-def _owners_word(screen: Screen, problem: str, label: str) -> None:
-    screen.to_do(problem)
+def _owners_word(screen: Screen, number: int, step: str, label: str, problem: str) -> None:
+    screen.step(f"Recovery, step {number} of 7", step)
     screen.choose(label, "does not remind you")
     answer(screen, label, f"Noted: {label}")
+    screen.leave_page()
     finished(screen, problem)
 
 
-def finish_recovery(screen: Screen, *, restored: bool = False, skipped: tuple[str, ...] = ()) -> None:
-    """Take the steps after `force-quorum` or a restore that need only the owner's word, and then lift.
-
-    `skipped` are patterns for other open steps, such as "and had" if the lost nodes are not replaced.
-    """
-    screen.to_do("the recovery has removed", "Where are the lost machines")
+def finish_recovery(screen: Screen, *, restored: bool = False, is_replaced: bool = True) -> None:
+    """Take the steps after `force-quorum` or a restore that need only the owner's word, and then lift."""
+    review(screen, "Recovery, step 1 of 7", "may have undone", shows="set the expected backups again")
+    screen.step("Recovery, step 1 of 7", "Check the files", "Open Files")  # without a menu, so without lift
+    screen.press(ESC)
+    screen.step("Recovery, step 1 of 7", "Locate", "Where are the lost machines")
     answer(screen, "Destroyed", "nobody else has them")
+    screen.leave_page()
     finished(screen, "the recovery has removed")
-    check_cluster(screen, "may have undone", pages=3)
-    for problem in skipped:
-        _owners_word(screen, re.escape(problem), "Skip this step")
+    if not is_replaced:
+        _owners_word(screen, 3, "Replace the lost machines", "Skip this step", "and had")
     if restored:
-        _owners_word(screen, "newer files", "They are uploaded")
-        _owners_word(screen, "sends no alerts", "Skip this step")
-    screen.press("C", "esc closes")
-    screen.select("nothing is deleted")
-    screen.sees("enter: Check the files / Resume deleting")
+        _owners_word(screen, 5, "Upload newer files", "They are uploaded", "newer files")
+        _owners_word(screen, 6, "Set up alerts", "Skip this step", "sends no alerts")
+    screen.to_do("Recovery, step 7 of 7", "enter: Check the files / Resume deleting .* nothing is missing")
     screen.enter("▸ Check the files")
     screen.choose("Resume deleting", "Type checked")
     screen.enter("nothing was changed")

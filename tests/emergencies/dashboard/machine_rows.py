@@ -50,6 +50,8 @@ def a_node_that_force_quorum_left_out(site, dashboard):
     screen.close()
     screen = dashboard(attic)
     get_files()
+    assert "ARRIVED" not in screen.text
+    screen.enter("Write the files of .* Write the files of")
     screen.type("y")
     screen.comes_back("1 file .* written")
     screen.sees("Store the recovered files")
@@ -58,7 +60,7 @@ def a_node_that_force_quorum_left_out(site, dashboard):
     screen.sees("Store the recovered files")
     screen.press("y", "Stored the recovered files")
     assert list(attic.data_dir.glob("former-1/catalog.sqlite"))
-    finish_recovery(screen, skipped=("and had",))
+    finish_recovery(screen, is_replaced=False)
     return screen
 
 

@@ -9,8 +9,17 @@ from tests.support.terminal import KEYS_IGNORED_S, Terminal
 
 ENTER, ESC, UP, DOWN, PALETTE = "\r", "\x1b", "\x1b[A", "\x1b[B", "\x10"
 MENU = "enter chooses"
+PAGE = "f missing files"
 RETURN = "Press enter to return to the dashboard"
 _FRAMES = re.compile("[\u2500-\u259f]")
+
+
+def _is_green(colour: str) -> bool:
+    """Return whether a colour of the emulated terminal, a name or RGB in hex, is mostly green."""
+    if not re.fullmatch("[0-9a-f]{6}", colour):
+        return colour.endswith("green")
+    red, green, blue = bytes.fromhex(colour)
+    return green > max(red, blue)
 
 
 class Screen:
@@ -33,6 +42,7 @@ class Screen:
 
     def sees_no_problem(self) -> None:
         self.sees(r"HEALTHY .* To do: (\d+ suggestion|the cluster reports no problem)")
+        self.sees_top_line(is_green=True)
 
     def press(self, key: str, then: str = "") -> None:
         """Read the screen for a moment, press a key, and wait for the pattern `then`."""
@@ -96,8 +106,30 @@ class Screen:
     def to_do(self, pattern: str, then: str = MENU) -> None:
         """On Home, open "To do" and start the remedy of the problem that matches `pattern`."""
         self.press("1", r"To do: \d+ problem")
+        self.sees_top_line(is_green=False)
         self.press("C", "esc closes")
         self.choose(pattern, then)
+
+    def step(self, heading: str, label: str, then: str = MENU) -> None:
+        """Open the page of a recovery or a theft, whose row of "To do" has `heading`, and take the step `label`."""
+        self.to_do(heading, f"{heading} .* {PAGE}")
+        self.choose(label, then)
+
+    def leave_page(self) -> None:
+        """Close the page, to which a step has returned."""
+        self.sees(PAGE)
+        self.press(ESC)
+        self.terminal.until(lambda: PAGE not in self.text, "the closed page")
+
+    def sees_top_line(self, *, is_green: bool) -> None:
+        """Wait until the health in the top line is green with its dot, or else has a warning sign and colour."""
+
+        def is_right() -> bool:
+            line = self.terminal.screen.buffer[0]
+            sign = next((line[x] for x in range(self.terminal.screen.columns) if line[x].data in ("●", "▲")), None)
+            return sign is not None and (sign.data == "●") == _is_green(sign.fg) == is_green
+
+        self.terminal.until(is_right, f"a top line that is {'' if is_green else 'not '}green")
 
     def search(self, words: str, label: str, then: str = "") -> None:
         """Search the actions for `words`, and run the first one, which must be `label`."""

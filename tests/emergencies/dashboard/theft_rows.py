@@ -5,12 +5,13 @@ import time
 
 from tests.emergencies.dashboard.follow_up_steps import (
     answer,
-    check_cluster,
     finish_recovery,
     finished,
     get_files_back,
     replace_secret_and_sheet,
+    review,
 )
+from tests.emergencies.dashboard.screen import PAGE
 from tests.emergencies.dashboard.table import cluster, row
 from tests.support.emergencies import invitation_in
 
@@ -24,20 +25,22 @@ def a_stolen_full_node(site, dashboard):
     screen = dashboard(desk)
     screen.sees("attic is down")
     screen.to_do("attic")
-    screen.choose("Remove attic", "May somebody else have attic")
-    screen.choose("Yes", "Type attic")
+    screen.choose("Report attic as stolen", "Type attic")
     screen.type("attic", "Removed attic")
     screen.close()
 
     screen = dashboard(cellar)
-    check_cluster(screen, "somebody else may have attic", pages=4)
+    desk.run("dfs-core invite --role vault")
+    listed = "Nodes .* cellar: full .* 1 open from desk, role vault .* phone: .* Alerts go to none"
+    review(screen, "Theft, step 1 of 5", "somebody else may have attic", shows=listed)
     replace_secret_and_sheet(screen)
     desk.run("dfs-core access create tablet")
-    screen.to_do("access key phone")
+    screen.step("Theft, step 4 of 5", "Revoke the older")
     screen.choose("Revoke all 2", "locks out the programs and devices that use phone, restic,")
     screen.press("y", "Revoked the access key restic")
+    screen.leave_page()
     finished(screen, "may know the access key")
-    screen.to_do("pose as the shared address")
+    screen.step("Theft, step 5 of 5", "Secure the shared address")
     screen.choose("Replace the authority", "Every device")
     screen.press("y", "Replaced the authority")
     finished(screen, "pose as the shared address")
@@ -48,28 +51,30 @@ def a_stolen_full_node(site, dashboard):
 @row("Files were purged by mistake", "Somebody else has seen the recovery sheet")
 def purged_files_and_a_copied_sheet(site, dashboard):
     desk, _ = cluster(site, "vault", copies=2)
-    desk.store("unwanted")
-    site.stored.remove("unwanted")
+    desk.store("letter")
     desk.run("dfs-core recovery snapshot")
     desk.await_output("dfs-core recovery drill sheet.txt", "OK: 1 vault and this sheet can restore 2 files")
     before = time.strftime("%Y-%m-%d %H:%M:%S")
     time.sleep(1)  # that time has whole seconds
-    desk.run("dfs-core rm -r --purge photos unwanted && dfs-core recovery snapshot")
+    desk.run("dfs-core rm -r --purge photos letter && dfs-core recovery snapshot")
     desk.await_output("dfs-core recovery drill sheet.txt", "can restore 0 files")
 
     screen = dashboard(desk)
     screen.search("purged", "Purged files", "Have the recovery sheet ready")
-    get_files_back(screen, "2 files", only="photos")
+    screen.enter("paste the recovery sheet")
+    screen.paste((desk.home / "sheet.txt").read_text())
+    screen.enter(r"▸ [\d :-]+ 2 files")
+    screen.enter()
+    get_files_back(screen, only="photos")
 
     screen.search("sheet seen", "New secrets", "Switch to new secrets")
-    answer(screen, "Begin", "needs new secrets")
-    check_cluster(
-        screen,
-        "somebody else may have the cluster's secrets",
-        pages=4,
-        theft=before,
-        names="1 file changed .* purged: unwanted",
-    )
+    answer(screen, "Begin", f"Theft, step 1 of 5 .* not checked .* {PAGE}")
+    screen.press("f", "When did it happen")
+    screen.type("some day", "nvalid time")
+    screen.type(before, "1 file changed .* purged: letter")
+    answer(screen, "Recover them", "")
+    get_files_back(screen, only="letter")
+    review(screen, "Theft, step 1 of 5", "somebody else may have the cluster's secrets")
     replace_secret_and_sheet(screen)
     assert "out of date" in desk.run("dfs-core recovery check sheet.txt", code=2)
     return screen
@@ -89,8 +94,9 @@ def files_that_a_forced_recovery_has_lost(site, dashboard):
     attic.await_output("dfs-core status", "knows 1 file")
 
     screen = dashboard(attic)
-    screen.to_do("attic knows 1 file")
-    screen.sees("First finish 3 other steps")
+    screen.to_do("Recovery, step 1 of 7: files are missing", "1 file missing: newer")
+    screen.choose("Check the files", "Get the files back")
+    assert "Resume deleting" not in screen.text
     screen.choose("Get the files back", "Have the recovery sheet ready")
     screen.enter("paste the recovery sheet")
     screen.paste((attic.home / "sheet.txt").read_text())
@@ -100,5 +106,5 @@ def files_that_a_forced_recovery_has_lost(site, dashboard):
     screen.sees("Store the recovered files")
     screen.press("y", "Stored the recovered files")
     finished(screen, "knows 1 file")
-    finish_recovery(screen, skipped=("and had",))
+    finish_recovery(screen, is_replaced=False)
     return screen

@@ -30,7 +30,7 @@ from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files.quota_actions import set_quota
 from dfs_tui.files.state import PastListing
-from dfs_tui.follow_up.actions import end_step
+from dfs_tui.follow_up.actions import end_steps
 from dfs_tui.gateways import actions as sharing
 from dfs_tui.gateways import shared_address_actions
 from dfs_tui.gateways.own_gateways import OwnGateways
@@ -222,7 +222,7 @@ async def _cluster(user):
     node = str(user.world.node.node_id)
     await user.repeat(rename_node(user.bridge, NodeRow(node, "n1", NodeState.UP, node), "attic"))
     await user.repeat(dismiss_suggestion(user.bridge, "no_vault"))
-    await user.repeat(end_step(user.bridge, "theft", "the steps are ended"))
+    await user.repeat(end_steps(user.bridge, ["theft", "lost_changes"], "the steps are ended"))
     await user.repeat(repair.limit_repair(user.bridge, 1 << 20))
     await user.repeat(space.free(user.bridge, [Freeable("deleted", 0, 0)]))
     await user.repeat(space.free(user.bridge, [Freeable("removed", 0, 0)], folder="-my photos"))

@@ -85,3 +85,10 @@ def test_the_sheet_is_offered_a_usb_stick_but_no_other_disk():
     others.append(Mount(Path("/media/ann/LOCKED"), "vfat", options=frozenset({"ro"})))
     assert removable_disk(others) is None
     assert removable_disk([*others, Mount(Path("/run/media/ann/STICK"), "exfat")]) == Path("/run/media/ann/STICK")
+
+
+@pytest.mark.parametrize(("is_saved", "answers"), [(False, []), (True, ["confirm"])])
+async def test_a_sheet_that_was_not_shown_can_be_confirmed_only_after_saving_it(is_saved, answers):
+    async with shown(lambda: SheetDialog(read, UNICODE, is_saved=is_saved)) as dialog:
+        await dialog.press("c")
+        assert dialog.app.answers == answers
