@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING
 from dfs_core.client import DfsError
 from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.client.texts.link_issuers import is_issuer
-from dfs_core.client.texts.setting_text import format_value
 from dfs_core.problems.follow_up_kinds import LOST_CHANGES, THEFT_REVIEW
 from dfs_core.problems.problem import Problem
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.follow_up.plans import THEFT
 from dfs_tui.settings.tasks import label_of
+from dfs_tui.settings.titles import shown_value, title_of
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell
@@ -125,8 +125,8 @@ async def _access_keys(client: Client) -> list[str]:
 
 async def _changed_settings(client: Client) -> list[str]:
     changed = [each for each in (await client.settings()).settings if each.value != each.default]
-    rows = [
-        f"{each.name}: {format_value(each.name, each.value)} (default: {format_value(each.name, each.default)})"
-        for each in changed
-    ]
+    rows = []
+    for each in changed:
+        value, default = shown_value(each.name, each.value), shown_value(each.name, each.default)
+        rows.append(f"{title_of(each.name)}: {value} (default: {default})")
     return rows or ["all have their default"]
