@@ -1,6 +1,6 @@
 """Benchmark the dashboard: startup time, key press latency (also with 100,000 keys), CPU, output and memory.
 
-    python -m bench.dashboard [ROUNDS] [--budgets] [--keys N] [--nodes N] [--home DIR]
+    python -m bench.dashboard [ROUNDS] [--budgets] [--lazygit] [--keys N] [--nodes N] [--home DIR]
 
 The first part runs the real program in a pseudo-terminal. Startup, idle cost and killing a node are measured on three
 temporary local nodes. A busy cluster is replayed from a recording, so that the work of nodes does not affect the
@@ -8,6 +8,8 @@ result. The second part, `bench.key_latency`, drives the app with 100,000 keys i
 
 With `--budgets`, it measures only the four figures that have a budget, in two minutes: the time to the first data, the
 CPU time of a view switch, and the share of a core while the cluster is idle and while it is busy.
+
+With `--lazygit`, it only compares how soon help, a menu and a dialog open here and in lazygit, which must be in PATH.
 
 With `--keys` or `--nodes`, it measures the main figures on a cluster of that size instead (`bench.dashboard_at_scale`).
 `--home` keeps that cluster for the next run.
@@ -33,6 +35,7 @@ from pathlib import Path
 
 import pexpect
 
+from bench.beside_lazygit import compare
 from bench.dashboard_budgets import BUSY_PERCENT, FIRST_DATA_MS, IDLE_PERCENT
 from bench.figure import Figure, resident_mib
 from dfs_core.local import LocalCluster
@@ -106,7 +109,7 @@ def killed(home: str) -> Figure:
     child.send("j")
     drain(child, 0.5)
     child.send("\x0b")  # ctrl+k
-    child.expect(b"SIGKILL")
+    child.expect(b"abruptly")
     drain(child, 0.5)
     child.delaybeforesend = None  # by default pexpect waits 50 ms before it sends a key
     started = time.perf_counter()
@@ -143,7 +146,7 @@ def idle(home: str, cpu_target: float) -> list[Figure]:
     return steady("idle, 3 local nodes", cpu_target, home=home, after_s=QUIET_S + 5)
 
 
-def on_real_nodes(rounds: int) -> Iterator[Figure]:
+def on_real_nodes(rounds: int) -> Iterator[Figure | str]:
     """Measure startup, idle cost and killing a node, on three running local nodes."""
     with three_nodes() as home:
         yield Figure("dfs-tui --help", statistics.median(timed_help() for _ in range(rounds)), target=120)
@@ -151,6 +154,7 @@ def on_real_nodes(rounds: int) -> Iterator[Figure]:
         yield Figure("spawn to first complete screen", median_start("Events", home, rounds))
         yield first_data(home, rounds)
         yield from idle(home, 0.5)
+        yield from compare(terminal(home=home), rounds)
         yield killed(home)
 
 
@@ -271,6 +275,7 @@ def from_command_line() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("rounds", nargs="?", type=int, default=ROUNDS)
     parser.add_argument("--budgets", action="store_true")
+    parser.add_argument("--lazygit", action="store_true")
     parser.add_argument("--keys", type=int)
     parser.add_argument("--nodes", type=int)
     parser.add_argument("--home")
@@ -280,6 +285,9 @@ def from_command_line() -> None:
 
         with tempfile.TemporaryDirectory() as home:
             report(measure(options.home or home, options.nodes or 3, options.keys or 1000, options.rounds))
+    elif options.lazygit:
+        with three_nodes() as home:
+            report(compare(terminal(home=home), options.rounds))
     elif options.budgets:
         report(budgets(options.rounds))
     else:

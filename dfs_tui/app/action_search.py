@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
 
-from dfs_tui.keymap import Action
+from dfs_tui.keymap import Action, in_view
+
+if TYPE_CHECKING:
+    from dfs_tui.app.dashboard import DfsApp
 
 # By action id. A word is listed only if the action's label does not have it.
 SYNONYMS: Mapping[str, str] = {
@@ -48,6 +52,7 @@ SYNONYMS: Mapping[str, str] = {
     "drill": "yearly disaster rehearse",
     "doctor": "diagnose troubleshoot",
     "ban": "block",
+    "palette": "palette search",
     "create_cluster": "init setup install practice",
     "join_cluster": "setup token practice rejoin again",
     "restore_cluster": "fire disaster recovery lost",
@@ -110,6 +115,16 @@ SYNONYMS: Mapping[str, str] = {
 }
 
 
+def found_actions(app: DfsApp, text: str) -> list[Action]:
+    """Return the available actions that match `text`, the best match first.
+
+    Actions of other views follow those of this view, but precede actions that only their description matches.
+    """
+    view = app.key_context
+    found = [action for action in search(app.settings.table.actions, text) if app.is_available(action.id)]
+    return sorted(found, key=lambda action: (not _is_named_by(action, text), not in_view(action, view)))
+
+
 def search(actions: Iterable[Action], text: str) -> list[Action]:
     """Return the actions that match every word of `text`: first by label, then by synonym, then by description."""
     words = text.casefold().split()
@@ -117,7 +132,7 @@ def search(actions: Iterable[Action], text: str) -> list[Action]:
     return [action for _, action in sorted(ranked, key=lambda pair: pair[0])]
 
 
-def is_named_by(action: Action, text: str) -> bool:
+def _is_named_by(action: Action, text: str) -> bool:
     """Return whether every word of `text` matches the label or a synonym of `action`, and not just its description."""
     names = f"{action.label} {SYNONYMS.get(action.id, '')}".casefold().split()
     return all(any(name.startswith(word) for name in names) for word in text.casefold().split())

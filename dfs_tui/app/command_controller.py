@@ -1,16 +1,16 @@
-"""The controller for the command line, the palette, and repeating an action from the log.
+"""The controller for the command line, and for repeating an action from the log.
 
 A command behaves like the corresponding key binding and asks for the same confirmations.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from dfs_core.client import IfExists
 from dfs_tui.app import command_parser
-from dfs_tui.app.action_search import is_named_by, search
+from dfs_tui.app.action_search import found_actions
 from dfs_tui.app.command_parser import Command, CompletionSources, InvalidCommand, is_pattern, matching_keys
 from dfs_tui.app.saved_state_format import COMMANDS_MAX
 from dfs_tui.cluster import local_fs
@@ -35,39 +35,23 @@ _ACTIONS = {"rm": "remove"}  # commands whose action has a different id in the k
 
 
 class Commands(Controller):
-    """Reads commands from the command line or the palette and dispatches them to the other controllers."""
+    """Reads commands from the command line and dispatches them to the other controllers."""
 
     def do_command(self) -> None:
         self.begin()
 
-    def do_palette(self) -> None:
-        self.begin(palette=True)
-
-    def begin(self, line: str = "", *, palette: bool = False) -> None:
-        """Open the command line, or the palette if `palette` is true. `line` is the initial text of the input field."""
+    def begin(self, line: str = "") -> None:
+        """Open the command line. `line` is the initial text of the input field."""
         from dfs_tui.app.command_prompt import PromptDialog  # dialogs are imported when one is opened
 
-        dialog = PromptDialog(
-            "Find an action" if palette else "Command",
-            self._completer(palette=palette),
-            self.glyphs,
-            past=self.app.preferences.saved_state.commands,
-            palette=palette,
-            paths=self._paths,
-            line=line,
-        )
+        past = self.app.preferences.saved_state.commands
+        dialog = PromptDialog("Command", self._completions, self.glyphs, past=past, paths=self._paths, line=line)
         bridge = self.bridge
         self.show_dialog(dialog, lambda line: self._after_prompt(line, bridge) if line is not None else None)
 
-    def _completer(self, *, palette: bool) -> Callable[[str], list[CommandCompletion]]:
-        """Return a function that completes a command line.
-
-        The function reads the current data on every call, because the cluster's keys may change while the user types.
-        """
-        return lambda text: [
-            *(self._actions(text) if palette or text.strip() else ()),
-            *command_parser.completions(text, self._completion_sources()),
-        ]
+    def _completions(self, text: str) -> list[CommandCompletion]:
+        actions = self._actions(text) if text.strip() else []
+        return [*actions, *command_parser.completions(text, self._completion_sources())]
 
     async def _paths(self, line: str) -> Sequence[CommandCompletion]:
         """Return completions for the local path at the end of the line, if the line ends with a path."""
@@ -98,19 +82,28 @@ class Commands(Controller):
         return [location for location in found if location and location != self.app.clusters.shown]
 
     def _actions(self, text: str) -> list[CommandCompletion]:
-        """Return the available actions that match `text`, the best match first.
-
-        Actions of other views follow those of this view, but precede actions that only their description matches.
-        """
         view = self.app.key_context
         offers: list[CommandCompletion] = []
-        found = search(self.app.settings.table.actions, text)
-        for action in sorted(found, key=lambda action: (not is_named_by(action, text), not in_view(action, view))):
-            if self.app.is_available(action.id):
-                shown, possible = f"{shown_keys(action):<13} {action.label}", in_view(action, view)
-                does = action.text if possible else f"{describe_scope(action)}: {action.text}"
-                offers.append(CommandCompletion(f"!{action.id} {action.label}", does, shown))
+        for action in found_actions(self.app, text):
+            label = self.app.label_of(action.id)
+            does = action.text if in_view(action, view) else f"{describe_scope(action)}: {action.text}"
+            offers.append(CommandCompletion(f"!{action.id} {label}", does, f"{shown_keys(action):<13} {label}"))
         return offers
+
+    def run_found(self, name: str) -> None:
+        """Run an action that the user has found. For one of another view, open that view and name its key instead.
+
+        The action would otherwise apply to a selection that the user has not seen.
+        """
+        table = self.app.settings.table
+        action = table.by_id[name]
+        views = [view for view in action.views if view in VIEW_NAMES]
+        if not views or in_view(action, self.app.key_context) or self.app.pane.part in views:
+            self.app.perform(name)
+            return
+        self.app.enter(views[0])
+        how = f"press {table.first_key(name)}" if action.keys else "press a, and choose it"
+        self.show_message(f"{self.app.label_of(name)} works in this view: {how}.")
 
     def _after_prompt(self, line: str, bridge: Bridge) -> None:
         """Run the command or action that the user chose in the prompt, and add a command to the history.
@@ -127,7 +120,7 @@ class Commands(Controller):
         elif command is not None:
             self.run(self.execute(command), "command", "command")
         else:
-            self.app.perform(line[1:])
+            self.run_found(line[1:])
 
     async def execute(self, command: Command) -> None:
         """Run a parsed command, after switching to its cluster if it names one."""

@@ -1,8 +1,8 @@
 """The command line dialog: an input field above a list of completions.
 
 Tab completes, up and down select, and enter runs the command. An invalid command stays in the field, with the error
-below it. The list also has the actions that match the text: after the commands, or before them in the palette (ctrl+p).
-In the command line, enter takes the first action only if the text is no command and begins none.
+below it. The list also has the actions that match the text, after the commands.
+Enter takes the first action only if the text is no command and begins none.
 """
 
 from __future__ import annotations
@@ -28,7 +28,6 @@ from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
 _COMMANDS = (Column("line", "", 26, flex=4), Column("text", "", 40, flex=3, priority=1))
-_ACTIONS = (Column("line", "", 26, flex=1), Column("text", "", 40, flex=9, priority=1))  # long texts, short names
 Offers = Callable[[str], Sequence[CommandCompletion]]
 Paths = Callable[[str], Awaitable[Sequence[CommandCompletion]]]
 
@@ -47,7 +46,7 @@ def _commands_first(text: str, offers: Sequence[CommandCompletion]) -> list[Comm
 
 
 class PromptDialog(Dialog[str]):
-    """The dialog for the command line and the palette (a searchable list of all actions).
+    """The dialog for the command line.
 
     Its result is a valid command line, or "!" followed by the id of an action. `line` is the initial text. `past` is
     the command history, newest last, which the up key goes through. `paths` returns completions for local paths.
@@ -68,7 +67,6 @@ class PromptDialog(Dialog[str]):
         glyphs: Glyphs,
         *,
         past: Sequence[str] = (),
-        palette: bool = False,
         paths: Paths | None = None,
         line: str = "",
     ) -> None:
@@ -77,20 +75,17 @@ class PromptDialog(Dialog[str]):
         self._offers = offers
         self._paths = paths
         self._history = list(past)
-        self._palette = palette
         self._history_depth = 0  # how many lines back in the history
         self._rejected = ("", "")  # a rejected line and its error; shown while the field has that line
         self._shown: dict[str, CommandCompletion] = {}  # by line, which is the id of its row
         self._offered: str | None = None  # the text that the completions are for
-        self._chosen = palette  # enter takes the selected row instead of the typed text
+        self._chosen = False  # enter takes the selected row instead of the typed text
         self._field = Field(line, id="prompt", compact=True, select_on_focus=False)
-        self._table = VirtualTable("prompt-offers", _ACTIONS if palette else _COMMANDS)
+        self._table = VirtualTable("prompt-offers", _COMMANDS)
         self._below = Lines("prompt-below")
 
     def compose(self) -> ComposeResult:
-        frame = self.frame(
-            self.heading, self.field("" if self._palette else ":", self._field), self._table, self._below
-        )
+        frame = self.frame(self.heading, self.field(":", self._field), self._table, self._below)
         frame.border_subtitle = "tab completes, enter runs it, esc closes"
         frame.add_class("-prompt")
         yield frame
@@ -115,7 +110,6 @@ class PromptDialog(Dialog[str]):
         event.stop()
         if event.value == self._offered:
             return
-        self._chosen = self._palette
         self._show_error(self._rejected[1] if event.value == self._rejected[0] else "")
         self._show(event.value, self._offers(event.value))
         if self._paths is not None:
@@ -130,16 +124,15 @@ class PromptDialog(Dialog[str]):
             self._show(text, [*self._offers(text), *found])
 
     def _show(self, text: str, offers: Sequence[CommandCompletion]) -> None:
-        if not self._palette:
-            offers = _commands_first(text, offers)
-            self._chosen = bool(offers) and _is_action(offers[0])
+        offers = _commands_first(text, offers)
+        self._chosen = bool(offers) and _is_action(offers[0])
         self._offered = text
         self._shown = {offer.line: offer for offer in offers}
         self._table.set_rows(list(self._shown), self._cells, empty=self._empty_text(text))
         self._table.action_edge(0)
 
     def _empty_text(self, text: str) -> list[Cell]:
-        if self._palette or not text.strip():
+        if not text.strip():
             return [cell("No action matches.", "dim")]
         return [cell("enter runs the line as typed", "dim")]
 
@@ -165,11 +158,7 @@ class PromptDialog(Dialog[str]):
         """Select the next or previous completion. Moving up from the first one goes back through the command
         history.
         """
-        if (
-            step < 0
-            and not self._palette
-            and (not self._chosen or self._table.cursor_id == next(iter(self._shown), ""))
-        ):
+        if step < 0 and (not self._chosen or self._table.cursor_id == next(iter(self._shown), "")):
             self._recall(1)
         elif step > 0 and self._history_depth:
             self._recall(-1)

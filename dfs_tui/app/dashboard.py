@@ -161,6 +161,7 @@ class DfsApp(BaseApp):
         self.last_key_at = 0.0  # when the last key was pressed (monotonic)
         self.ignore_keys_until = 0.0  # keys pressed before this time were not meant for the dialog that just opened
         self._drawn_second = 0
+        self._widgets: dict[str, Widget] = {}  # by selector; a query is too slow for each action of the help
         self._pacer = FramePacer()
         self._last_event_at = 0.0  # when the last event arrived (monotonic)
         self.key_queue = KeyQueue(self)
@@ -297,7 +298,10 @@ class DfsApp(BaseApp):
 
     def main_widget(self, kind: type[W], selector: str) -> W:
         """Return the widget of the main screen that matches `selector`, even while a dialog is open."""
-        return self.screen_stack[0].query_one(selector, kind)
+        widget = self._widgets.get(selector)
+        if not isinstance(widget, kind) or widget.parent is None:
+            widget = self._widgets[selector] = self.screen_stack[0].query_one(selector, kind)
+        return widget
 
     @property
     def main_screen(self) -> MainScreen:
@@ -623,9 +627,7 @@ class DfsApp(BaseApp):
         """Show a hint if a printable key has no binding. Bound keys also pass through here, and are left alone."""
         known = event.key in NAVIGATION_KEYS or event.key in self.settings.table.keys
         if event.is_printable and not known and len(self.screen_stack) == 1:
-            self.status.show_message(
-                f"{event.character} does nothing here; a lists the actions, ? the keys.", Level.WARNING
-            )
+            self.status.show_message(f"{event.character} does nothing here; ? lists the actions.", Level.WARNING)
 
     def on_paste(self, event: events.Paste) -> None:
         """Treat text that is pasted outside of an input field as the possible paths of dropped files."""

@@ -11,8 +11,9 @@ keeps the order on a machine of any speed. A paste waits in the same queue, and 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from inspect import Signature
 from typing import TYPE_CHECKING
 
 from textual import events
@@ -30,6 +31,23 @@ Typed = events.Key | events.Paste
 _PASSES = 2  # one behind the key, and one behind the message that its binding posts
 _CHECK_POLL_S = 0.05
 _CANCEL_KEYS = ("escape", "ctrl+c", "ctrl+q")
+
+
+class _Step:
+    """A callback with a known signature. Textual inspects a `partial` at each call, which is most of a step's cost."""
+
+    __signature__ = Signature()
+
+    def __init__(self, run: Callable[[], object]) -> None:
+        self._run = run
+
+    def __call__(self) -> object:
+        return self._run()
+
+
+def _queue(receiver: DOMNode, step: Callable[[], object]) -> bool:
+    """Run `step` after the messages that wait for `receiver`. Returns False if that is closed."""
+    return receiver.post_message(events.Callback(callback=_Step(step)))
 
 
 class KeyQueue:
@@ -98,9 +116,9 @@ class KeyQueue:
         if key is not self._pending:
             return
         for at in range(start, len(route)):
-            if route[at].call_later(self._follow, key, route, at + 1, passes):
+            if _queue(route[at], partial(self._follow, key, route, at + 1, passes)):
                 return
-        self._app.call_later(self._end_pass, key, route, passes)
+        _queue(self._app, partial(self._end_pass, key, route, passes))
 
     async def _end_pass(self, key: Typed, route: Sequence[DOMNode], passes: int) -> None:
         if key is not self._pending:

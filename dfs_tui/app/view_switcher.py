@@ -137,7 +137,10 @@ class ViewSwitcher(Controller):
     def do_menu(self) -> None:
         self.ask_action(VIEW_TITLES[self.app.pane.part], self._menu(), self.app.perform)
 
-    def do_help(self) -> None:
-        from dfs_tui.app.help import HelpDialog  # dialogs are imported when one is opened
+    def do_help(self, *, searching: bool = False) -> None:
+        from dfs_tui.app.help import open_help  # dialogs are imported when one is opened
 
-        self.ask(HelpDialog(self.app.settings.table, self.app.key_context, self.glyphs), self.app.perform)
+        open_help(self.app, searching=searching)
+
+    def do_palette(self) -> None:
+        self.do_help(searching=True)

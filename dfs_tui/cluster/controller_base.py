@@ -123,7 +123,8 @@ class Controller:
             self.show_message("No action can be used here now.", Level.WARNING)
             return
         ordered = sorted(items, key=lambda item: item.id in DISRUPTIVE)
-        shown = [replace(item, key=self._working_key(item.id)) for item in ordered]
+        context = self.app.key_context
+        shown = [replace(item, key=self._working_key(item.id, context)) for item in ordered]
         if shown[0].id in DISRUPTIVE:
             shown.insert(0, _CLOSE)
         self.ask(MenuDialog(title, shown, self.glyphs), lambda name: name == _CLOSE.id or then(name))
@@ -133,10 +134,10 @@ class Controller:
         items = [MenuItem(str(at), each.label, each.text) for at, each in enumerate(choices)]
         self.ask(MenuDialog(title, items, self.glyphs), lambda at: choices[int(at)].run())
 
-    def _working_key(self, name: str) -> str:
-        """Return a key that runs the action `name` in the view on screen, or "". Enter belongs to the menu."""
+    def _working_key(self, name: str, context: str) -> str:
+        """Return a key that runs the action `name` in the view `context`, or "". Enter belongs to the menu."""
         table = self.app.settings.table
-        keys = table.working_keys(table.by_id[name], self.app.key_context) if name in table.by_id else []
+        keys = table.working_keys(table.by_id[name], context) if name in table.by_id else []
         return next((key_name(key) for key in keys if key != "enter"), "")
 
     def confirm(
@@ -173,9 +174,11 @@ class Controller:
             dialog.opened_by = self.app.last_key
             dialog.opened_at = time.monotonic()
             before = TASK_ORIGIN.set(None)  # or the dialog would count as part of the task, and could open no other
+            main.holds_repaints = True
             try:
                 self.app.push_screen(dialog, closed)
             finally:
+                main.holds_repaints = False
                 TASK_ORIGIN.reset(before)
 
     def renew_origin(self) -> None:

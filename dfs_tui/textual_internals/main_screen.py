@@ -11,10 +11,10 @@ from textual.reactive import Reactive
 from textual.screen import Screen
 from textual.widget import Widget
 
-from dfs_tui.textual_internals.partial_repaint import PartialCompositor
+from dfs_tui.textual_internals.partial_repaint import HeldRepaints, PartialCompositor
 
 
-class MainScreen(Screen[None]):
+class MainScreen(HeldRepaints, Screen[None]):
     """The screen behind all dialogs.
 
     When the focus changes, it repaints only the two widgets involved, whereas Textual's default screen repaints

@@ -31,7 +31,7 @@ from dfs_tui.widgets.answers import Question
 from dfs_tui.widgets.dialog import Dialog
 from dfs_tui.widgets.fields import PASTE_CHECKS, DropInput
 
-INSTANT = frozenset("jk:@123456789tu")  # the default keys for the cursor, the command line and the views
+INSTANT = frozenset("jk:?@123456789tu")  # the default keys for the cursor, the command line, the help and the views
 FIELD_KEYS = ("colon", "slash")  # these keys open a text field, which must receive the characters after them
 _INVITATION = re.compile(r"\bdfs1-[a-z2-7]{20}")
 PASTE_S = 0.08  # several dropped files may arrive as several pastes within this time
@@ -65,13 +65,13 @@ class DropHandler(Controller):
     def _is_harmless(self, key: str) -> bool:
         """Return whether `key` can be handled at once, without waiting to see if it is part of a dropped path.
 
-        This is so if the key does nothing, or only opens a view or the command line. No key is harmless while a dialog
-        is open, because it could answer the dialog.
+        This is so if the key does nothing, or only opens a view, the help or the command line. No key is harmless while
+        a dialog is open, because it could answer the dialog.
         """
         if len(self.app.screen_stack) > 1 or not self.app.is_drawn:
             return False
         action = self.app.settings.table.action_for(key, self.app.key_context)
-        return action is None or action.id == "command" or action.id.startswith("view_")
+        return action is None or action.id in ("command", "help") or action.id.startswith("view_")
 
     def _takes_text(self) -> bool:
         """Return whether a text field has the focus, or the open dialog accepts typed text."""

@@ -8,54 +8,38 @@ from typing import ClassVar, Generic, TypeVar
 
 from rich.segment import Segment
 from rich.style import Style as RichStyle
-from textual import events
-from textual.app import RenderResult
 from textual.binding import Binding, BindingType
 from textual.color import Color
 from textual.containers import Container, Horizontal
 from textual.content import Content
-from textual.css.styles import RulesMap
+from textual.filter import LineFilter
 from textual.geometry import Region, Size
 from textual.renderables.background_screen import BackgroundScreen
-from textual.screen import Screen
 from textual.strip import Strip
-from textual.style import Style
-from textual.visual import RenderOptions, Visual
 from textual.widget import Widget
 from textual.widgets import Static
 
 from dfs_tui.textual_internals.accessors import painted_lines
 from dfs_tui.textual_internals.modal_screen import BaseModalScreen
+from dfs_tui.textual_internals.partial_repaint import share_sides
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell, wrap_cell
 from dfs_tui.widgets.plain_text import show_plain_text
 from dfs_tui.widgets.text_lines import Lines
 
 
-class DimmedScreen(Visual):
-    """A darkened rendering of the screen behind a dialog."""
+class Backdrop(dict[RichStyle | None, RichStyle | None]):
+    """The style that each style of the screen behind a dialog gets, once darkened and filtered for the terminal."""
 
-    def __init__(self, below: Screen[object], color: Color) -> None:
-        self._below, self._color = below, color
+    def __init__(self, color: Color, filters: Sequence[LineFilter]) -> None:
+        self._color, self._filters = color, filters
 
-    def render_strips(self, width: int, height: int | None, style: Style, options: RenderOptions) -> list[Strip]:
-        strips = painted_lines(self._below)[:height]
-        return [
-            Strip(
-                [
-                    Segment(text, darker(segment_style, self._color))
-                    for text, segment_style, control in strip
-                    if not control
-                ]
-            )
-            for strip in strips
-        ]
-
-    def get_optimal_width(self, rules: RulesMap, container_width: int) -> int:
-        return container_width
-
-    def get_height(self, rules: RulesMap, width: int) -> int:
-        return self._below.size.height
+    def __missing__(self, style: RichStyle | None) -> RichStyle | None:
+        segments = [Segment(" ", darker(style, self._color))]
+        for line_filter in self._filters:
+            segments = line_filter.apply(segments, self._color)
+        self[style] = segments[0].style
+        return segments[0].style
 
 
 @lru_cache(maxsize=1024)
@@ -75,6 +59,22 @@ Result = TypeVar("Result")
 MARGIN = 6  # width of a dialog's frame and padding, in cells
 LINE_WIDTH = 70  # width of a line in most dialogs, in cells
 _RESERVED_LINES = 10  # window lines reserved for a dialog's margin, its frame, a field, and the lines below the field
+
+
+class Frame(Container):
+    """The box of a dialog. It renders its sides and its empty lines only once."""
+
+    def __init__(self, *children: Widget, classes: str) -> None:
+        super().__init__(*children, classes=classes)
+        self._empty_line = Strip([])
+        share_sides(self)
+
+    def render_lines(self, crop: Region) -> list[Strip]:
+        self._empty_line = Strip.blank(self.size.width, self.rich_style)
+        return super().render_lines(crop)
+
+    def render_line(self, y: int) -> Strip:
+        return self._empty_line
 
 
 class Prose(Lines):
@@ -114,7 +114,7 @@ class Dialog(BaseModalScreen[Result], Generic[Result]):
     opened_by = ""  # the last key before the dialog opened
     opened_at = 0.0  # when it opened (monotonic)
     # Whether all typed characters belong to its field, even before that has the focus
-    takes_text: ClassVar[bool] = False
+    takes_text = False
     # A dialog looks the same at every window size. With breakpoints, it would be laid out and painted a second time.
     HORIZONTAL_BREAKPOINTS = []  # noqa: RUF012 - as Textual declares it
     VERTICAL_BREAKPOINTS = []  # noqa: RUF012
@@ -123,14 +123,21 @@ class Dialog(BaseModalScreen[Result], Generic[Result]):
         super().__init__()
         self.glyphs = glyphs
 
-    def on_screen_resume(self, event: events.ScreenResume) -> None:
-        """Skip refreshing the styles when the dialog first opens, because they have just been computed."""
-        event.refresh_styles = bool(self.stack_updates)
+    async def mount_composed_widgets(self, widgets: list[Widget]) -> None:
+        """Leave out the widgets that Textual adds for tooltips and notifications, which the dashboard never shows."""
+        await super().mount_composed_widgets([widget for widget in widgets if isinstance(widget, Frame)])
 
-    def render(self) -> RenderResult:  # type: ignore[override] # Textual accepts a Visual, as for widgets
-        """Draw the screen behind the dialog, darkened."""
-        below = super().render()
-        return DimmedScreen(below.screen, below.color) if isinstance(below, BackgroundScreen) else below
+    def render_lines(self, crop: Region) -> list[Strip]:
+        """Draw the screen behind the dialog, darkened. Textual's way to do that is half the cost of opening one."""
+        stack = self.app.screen_stack
+        below = stack[stack.index(self) - 1] if self in stack else stack[0]
+        styles = Backdrop(self.styles.background, self.get_line_filters())
+        strips = []
+        for pieces in painted_lines(below, crop.line_range):
+            segments = [Segment(text, styles[style]) for piece in pieces for text, style, _ in piece]
+            strips.append(Strip(segments, below.size.width))
+        strips += [Strip.blank(below.size.width)] * (crop.height - len(strips))
+        return [strip.crop_extend(crop.x, crop.right, None) for strip in strips]
 
     @property
     def line_width(self) -> int:
@@ -161,7 +168,7 @@ class Dialog(BaseModalScreen[Result], Generic[Result]):
 
     def frame(self, title: str, *children: Widget, danger: bool = False) -> Container:
         """Return the dialog's frame around `children`. The title is never parsed as markup."""
-        container = Container(*children, classes="dialog -danger" if danger else "dialog")
+        container = Frame(*children, classes="dialog -danger" if danger else "dialog")
         self.set_frame_title(container, title)
         return container
 

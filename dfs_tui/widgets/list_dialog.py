@@ -34,14 +34,16 @@ class ListDialog(Dialog[Result]):
         self._parts = [part for part in (above, table, below) if part is not None]
 
     def compose(self) -> ComposeResult:
+        if len(self._parts) == 1:  # it gets the focus, and would be styled a second time for that
+            self.table.set_reactive(Widget.has_focus, True)
         self.box = self.frame(self.heading, *self._parts)
         self.box.border_subtitle = self.keys
         self.box.add_class(self.kind)
         yield self.box
 
     def on_mount(self) -> None:
-        if self.table.display:
-            self.table.focus()
+        if self.table.is_attached and self.table.display and self.table.can_focus:
+            self.set_focus(self.table, scroll_visible=False)  # at once, so that it is painted only once
 
     def on_row_chosen(self, message: RowChosen) -> None:
         message.stop()

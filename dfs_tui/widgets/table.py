@@ -44,7 +44,7 @@ from dfs_tui.widgets.cells import (
 from dfs_tui.widgets.filter import Ordering, RowFilter, nothing_found
 from dfs_tui.widgets.format import clip, printable
 from dfs_tui.widgets.input_events import CursorMoved, HeadingClicked, RowChosen
-from dfs_tui.widgets.text_lines import BoxTitles, base_style, blanks, line, refresh_lines, tone_style
+from dfs_tui.widgets.text_lines import BoxTitles, base_style, blanks, component_style, line, refresh_lines, tone_style
 
 Cells = Callable[[str], Row]
 TableContents = tuple[Sequence[str], Cells, Sequence[Cell]]
@@ -140,6 +140,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         self.columns = tuple(columns)
         self.headings: Mapping[str, str] = {}  # by column, to show instead of its title
         self.follow = follow  # a cursor at this end of the list follows new rows
+        self.shows_cursor = False  # whether the cursor's row is highlighted even without the focus
         self.stays_on_top = False  # whether the cursor stays on the first row until the user moves it
         self.shows_cursor = True  # false while the keys act on another list
         self.marked: Container[str] | None = None  # the ids of the marked rows; None if rows cannot be marked
@@ -475,7 +476,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         return Strip.blank(width, base)
 
     def _header(self, width: int, base: Style) -> Strip:
-        style = self.get_component_rich_style("table--header")
+        style = component_style(self, "table--header")
         segments = [Segment(blanks(self.margin_width), style)]
         for index, placed in enumerate(self._layout()):
             title = self.headings.get(placed.column.name, placed.column.title)
@@ -492,10 +493,11 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
     def _body(
         self, content: tuple[Cell, ...], layout: Sequence[SizedColumn], at_cursor: bool, width: int, base: Style
     ) -> Strip:
-        if at_cursor and self.styled_focused:
-            base = base + Style(bgcolor=self.get_component_rich_style("table--cursor").bgcolor)
+        is_active = self.styled_focused or self.shows_cursor
+        if at_cursor and is_active:
+            base = base + Style(bgcolor=component_style(self, "table--cursor").bgcolor)
         sign = self.glyphs.cursor if at_cursor else " "
-        tone = tone_style(self, "accent" if self.styled_focused else "dim")
+        tone = tone_style(self, "accent" if is_active else "dim")
         segments = [Segment(f"{sign} ", base + tone)]
         if self.marked is not None:
             segments.append(Segment(f"{text_of(content[1]) or ' '} ", base + tone_style(self, "good")))

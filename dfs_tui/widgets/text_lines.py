@@ -21,6 +21,8 @@ from dfs_tui.widgets.cells import UNICODE, Cell, Glyphs, Span, SpanStyle, clip_c
 from dfs_tui.widgets.input_events import ActionRequested
 from dfs_tui.widgets.tab_layout import Tab, lay_out
 
+_DIALOG_STYLES: dict[tuple[str, Style, str], Style] = {}  # by theme, base style and name
+
 
 def base_style(widget: Widget) -> Style:
     """Return the widget's base style, cached."""
@@ -28,6 +30,16 @@ def base_style(widget: Widget) -> Style:
     if "" not in cache:
         cache[""] = widget.rich_style
     return cache[""]
+
+
+def component_style(widget: Widget, name: str) -> Style:
+    """Return the style of a tone or another part of `widget`. Those of dialogs are computed only for the first one."""
+    if not widget.screen.is_modal:
+        return widget.get_component_rich_style(name)
+    key = widget.app.theme, base_style(widget), name
+    if key not in _DIALOG_STYLES:
+        _DIALOG_STYLES[key] = widget.get_component_rich_style(name)
+    return _DIALOG_STYLES[key]
 
 
 def tone_style(widget: Widget, tone: SpanStyle) -> Style:
@@ -42,7 +54,7 @@ def tone_style(widget: Widget, tone: SpanStyle) -> Style:
         return tone
     cache = cast("LazyStyles", widget).tones
     if tone not in cache:
-        style = widget.get_component_rich_style(f"tone--{tone}")
+        style = component_style(widget, f"tone--{tone}")
         attributes = {name: getattr(style, name) or None for name in ("bold", "dim", "reverse")}
         cache[tone] = Style(color=style.color, **attributes)
     return cache[tone]

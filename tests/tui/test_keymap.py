@@ -9,7 +9,6 @@ from dfs_tui.keymap import (
     BASE_VIEW,
     CLUSTERS,
     DEFAULT_KEY_TABLE,
-    LIST_ACTIONS,
     MACHINE,
     RECONNECTING,
     UNCONNECTED,
@@ -21,7 +20,6 @@ from dfs_tui.keymap import (
     shown_keys,
 )
 from dfs_tui.widgets.table import NAVIGATION_KEYS
-from tests.tui.app_driver import dashboard
 
 PANES = [name for name in VIEW_NAMES if name != CLUSTERS]
 CONTEXTS = [*dict.fromkeys([*PANES, *BASE_VIEW, MACHINE])]
@@ -52,19 +50,6 @@ def test_each_key_has_one_action_in_a_view():
 def test_no_key_that_moves_in_other_programs_destroys_anything():
     changing = {action.id for action in ACTIONS if not action.reads and MOVING_ELSEWHERE & set(action.keys)}
     assert changing == {"share", "share_folders", "s3", "recovery", "unlock"}, "they open a dialog, and remove nothing"
-
-
-async def test_the_help_of_each_view_fits_80x24_and_names_its_own_keys(monkeypatch):
-    async with dashboard(size=(80, 24), keys=3) as drive:
-        for view in [*(each for each in CONTEXTS if "/" not in each), overlay(RECONNECTING, "beside")]:
-            monkeypatch.setattr(DfsApp, "key_context", view)
-            await drive.press("question_mark")
-            shown = " ".join(drive.text.split())
-            for action in ACTIONS:
-                is_active = action.keys and DEFAULT_KEY_TABLE.action_for(action.keys[0], view) is action
-                if is_active and in_view(action, view) and action.views and action.group != LIST_ACTIONS:
-                    assert f"{shown_keys(action).split()[0]} {action.label}" in shown, view
-            await drive.press("escape")
 
 
 async def test_the_menu_of_each_view_has_its_actions_without_a_key_and_no_keys_of_its_own(drive):

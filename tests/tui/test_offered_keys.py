@@ -19,7 +19,7 @@ CLUSTER_STATES = {
     "degraded": (6, ("n2",)),
     "no majority": (6, ("n1", "n2", "n3")),
 }
-HARMLESS = (":node add", ":node start", ":workers pace", "dfs-core get")  # the pace is the current one
+HARMLESS = ("dfs-core local add", ":node start", ":workers pace", "dfs-core get")  # the pace is the current one
 
 pytestmark = pytest.mark.slow
 

@@ -15,6 +15,10 @@ async def _settle(*_):
 async def _pause(pilot):
     """Run the app until it has nothing left to do. Frames are drawn at once instead of 60 times a second."""
     await settle()
+    for screen in pilot.app.screen_stack[:-1]:  # a dialog shows the last frame of the screens behind it
+        if screen._update_timer._active.is_set():
+            screen._on_timer_update()
+            await settle()
     while pilot.app.screen_stack and pilot.app.screen._update_timer._active.is_set():
         pilot.app.screen._on_timer_update()
         await settle()

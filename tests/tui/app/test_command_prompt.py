@@ -2,6 +2,7 @@
 
 import pytest
 
+from dfs_tui.app.action_search import found_actions
 from dfs_tui.app.command_parser import CompletionSources, completions
 from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.widgets.cells import UNICODE
@@ -13,12 +14,12 @@ from tests.tui.dialog_host import shown
 KNOWN = CompletionSources(nodes=("n1", "n2"))
 
 
-def dialog_of(palette=False):
+def dialog_of():
     def found(text):
-        extra = [CommandCompletion("!kill Kill", "K at once")] if palette and "kill".startswith(text) else []
+        extra = [CommandCompletion("!kill Kill", "K at once")] if text and "kill".startswith(text) else []
         return [*extra, *completions(text, KNOWN)]
 
-    return PromptDialog("Command", found, UNICODE, palette=palette)
+    return PromptDialog("Command", found, UNICODE)
 
 
 async def test_an_incomplete_command_from_the_list_stays_in_the_field():
@@ -33,18 +34,11 @@ async def test_an_incomplete_command_from_the_list_stays_in_the_field():
         assert "sort COLUMN" in dialog.text
 
 
-async def test_the_palette_selects_the_first_match():
-    async with shown(lambda: dialog_of(palette=True)) as dialog:
-        await dialog.write("ki")
-        assert "K at once" in dialog.text
-        await dialog.press("enter")
-        assert dialog.app.answers == ["!kill"]
-
-
 async def test_a_click_runs_its_row_even_if_the_list_has_changed_since():
-    async with shown(lambda: dialog_of(palette=True)) as dialog:
+    async with shown(dialog_of) as dialog:
+        await dialog.write("kil")
         table = dialog.app.screen.query_one(VirtualTable)
-        click = RowChosen(table.table, table.ids[0])
+        click = RowChosen(table.table, "!kill Kill")
         await dialog.write("zzz")
         table.post_message(click)
         await dialog.press("z")
@@ -54,13 +48,11 @@ async def test_a_click_runs_its_row_even_if_the_list_has_changed_since():
 @pytest.mark.slow
 async def test_the_command_line_finds_the_actions_of_the_palette_and_still_prefers_a_command(drive):
     for word in ("disk", "autolock", "doctor", "drill", "S3", "remove node"):
-        found = []
-        for key in ("ctrl+p", "colon"):
-            await drive.press(key)
-            await drive.type(word)
-            found.append([row for row in drive.app.screen.query_one(VirtualTable).ids if row.startswith("!")])
-            await drive.press("escape")
-        assert found[0] == found[1] != [], word
+        await drive.press("colon")
+        await drive.type(word)
+        found = [row.split()[0] for row in drive.app.screen.query_one(VirtualTable).ids if row.startswith("!")]
+        assert found == [f"!{action.id}" for action in found_actions(drive.app, word)] != [], word
+        await drive.press("escape")
     await drive.command("doctor")
     assert "dfs-core doctor" in drive.text
     await drive.press("escape")

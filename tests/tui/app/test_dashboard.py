@@ -31,7 +31,7 @@ async def test_every_action_of_the_key_table_and_on_a_node_can_be_carried_out(dr
 
 async def test_no_attribute_is_mistaken_for_the_handler_of_a_key(drive):
     await drive.press("question_mark", "at")
-    assert "Key bindings" in drive.text
+    assert "─ Help ─" in drive.text
 
 
 async def test_a_window_that_is_too_small_shows_a_message_until_it_grows():
@@ -68,7 +68,7 @@ async def test_an_action_of_another_view_names_that_view(drive):
     assert "Preview works only in Files." in drive.message
     await drive.press("ctrl+p")
     await drive.type("halve repair limit")
-    await drive.sees("in Home while a node is offline: halve")
+    await drive.sees("Halve the repair limit; :repair 80M sets it. (in Home while a")
     await drive.press("enter")
     assert "Slower works only in Home while a node is offline." in drive.message
     await drive.press("r")
@@ -76,16 +76,9 @@ async def test_an_action_of_another_view_names_that_view(drive):
     assert drive.app.view_name == "keys"
 
 
-async def test_the_action_that_is_chosen_in_the_help_is_done(drive):
-    await drive.press("question_mark")
-    await drive.filter("store files")
-    await drive.press("enter")
-    await drive.sees("Type the path of a file or directory")
-
-
 async def test_only_an_unbound_letter_shows_a_hint(drive):
     await drive.press("Q")
-    assert "Q does nothing here; a lists the actions, ? the keys." in drive.message
+    assert "Q does nothing here; ? lists the actions." in drive.message
     await drive.pass_time(60.0)
     await drive.press("j", "G", "f", "f", "slash", "d", "u", "enter", "escape")
     assert "does nothing" not in drive.message
@@ -95,7 +88,7 @@ async def test_a_click_on_a_tab_or_a_hint_equals_its_key(drive):
     await drive.click("5 Transfers")
     assert drive.app.view_name == "transfers"
     await drive.click("? Help")
-    assert "Key bindings" in drive.text
+    assert "─ Help ─" in drive.text
 
 
 async def test_the_first_report_and_a_killed_node_are_shown_immediately():

@@ -35,7 +35,7 @@ BUGS = {
     "rendering": (VirtualTable, "render_line", broken, "j"),
     "dialog": (HelpDialog, "compose", broken, "question_mark"),
     "task": (KeyActions, "do_history", lambda keys: start_broken_task(keys.app), "H"),
-    "task of a dialog": (HelpDialog, "action_list_all", start_broken_task, "question_mark tab escape"),
+    "task of a dialog": (HelpDialog, "action_search", start_broken_task, "question_mark ctrl+p escape"),
     "timer": (KeyActions, "do_remove", lambda keys: keys.app.set_interval(0.1, broken), "delete"),
 }
 

@@ -94,7 +94,7 @@ def main():
         virtual_pilot(),
         mock.patch("textual._time.get_time", time.monotonic),  # Textual was imported before the virtual clock
         mock.patch.object(VirtualTimeLoop, "subprocess_exec", side_effect=PermissionError(13, "Permission denied")),
-        mock.patch("dfs_tui.widgets.dialog.painted_lines", lambda _: []),  # the backdrop only takes time
+        mock.patch("dfs_tui.widgets.dialog.painted_lines", lambda *_: []),  # the backdrop only takes time
         mock.patch.object(dashboard, "PUMP_S", NEVER_S),  # the timer skips frames by CPU time, which varies
         mock.patch.object(dashboard.DfsApp, "suspend", nullcontext),  # there is no terminal to lend
         mock.patch.object(LentTerminal, "wait_for_enter", mock.AsyncMock()),

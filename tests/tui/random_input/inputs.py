@@ -59,7 +59,7 @@ ROUTES = {
     "AddFolderDialog": "3 A",
     "PathDialog": "3 g a j enter",
     "PreviewDialog": "4 G i",
-    "PromptDialog": "ctrl+p",
+    "PromptDialog": ":",
     "RetrieveDialog": "4 G r",
     "RoleDialog": "2 A",
     "S3Dialog": "7 B",

@@ -20,7 +20,7 @@ async def test_without_colours_the_screen_below_stays_readable(monkeypatch):
         assert "NO_COLOR is set" in drive.message
         assert drive.app.theme == "ansi-dark"
         await drive.press("ctrl+k")
-        assert "SIGKILL" in drive.text
+        assert "Kill n1?" in drive.text
         assert "HEALTHY" in drive.text.splitlines()[0], "the terminal's own colours mix with nothing"
 
 

@@ -1,6 +1,7 @@
 """Repainting only what has changed leaves the screen as Textual would paint it from nothing."""
 
 import pyte
+import pytest
 from textual._styles_cache import StylesCache
 
 from tests.tui.app_driver import dashboard
@@ -8,7 +9,8 @@ from tests.tui.app_driver import dashboard
 SIZE = (160, 20)
 
 
-async def test_the_updates_of_cursor_keys_add_up_to_the_whole_screen(monkeypatch):
+@pytest.mark.parametrize("in_menu", [(), pytest.param(("a", "j"), marks=pytest.mark.slow)])
+async def test_the_updates_of_cursor_keys_add_up_to_the_whole_screen(in_menu, monkeypatch):
     terminal = pyte.Screen(*SIZE)
     async with dashboard(size=SIZE, paints=True) as drive:
         app = drive.app
@@ -22,15 +24,18 @@ async def test_the_updates_of_cursor_keys_add_up_to_the_whole_screen(monkeypatch
 
         monkeypatch.setattr(app, "_display", display)
         app.action_repaint()
-        for key in ("4", "G", "k", "space"):
+        for key in ("4", "G", "k", "space", *in_menu):
             await drive.press(key)
             await drive.pass_time(0.5)
-        await drive.pass_time(0.5)
+        drive.cluster.kill("n2")
+        await drive.until(lambda: "nodes 4/5" in terminal.display[0])  # also behind a dialog
+        await drive.pass_time(0.1)
         updated = cells()
         assert "1 marked" in "".join(terminal.display)
         for widget in app.screen.walk_children():
             monkeypatch.setattr(widget, "_styles_cache", StylesCache())
         terminal.reset()
+        app.main_screen.refresh()
         app.action_repaint()
-        await drive.pass_time(0.1)
+        await drive.pilot.pause()
         assert cells() == updated

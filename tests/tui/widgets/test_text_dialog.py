@@ -1,10 +1,8 @@
 """Read-only dialogs: texts, the help, and the versions of a key."""
 
-from dfs_tui.app.help import HelpDialog
 from dfs_tui.files.preview import FilePreview
 from dfs_tui.files.preview_dialog import PreviewDialog
 from dfs_tui.files.versions_dialog import VersionRequest, VersionsDialog
-from dfs_tui.keymap import ACTIONS, DEFAULT_KEY_TABLE, MOVES
 from dfs_tui.widgets.cells import UNICODE, cell
 from dfs_tui.widgets.text_dialog import TextDialog
 from tests.tui.dialog_host import shown
@@ -56,40 +54,6 @@ async def test_the_start_of_a_text_comes_back_even_if_its_end_is_not_text():
         await dialog.sees("e shows the start")
         await dialog.press("e")
         await dialog.sees("e shows the end")
-
-
-async def test_help_lists_every_action_and_movement_key():
-    async with shown(lambda: HelpDialog(DEFAULT_KEY_TABLE, "cluster", UNICODE), (130, 200)) as dialog:
-        await dialog.press("tab")
-        seen = dialog.text
-        for action in ACTIONS:
-            assert action.text in seen
-        for keys, text in MOVES:
-            assert keys in seen
-            assert text in seen
-
-
-async def test_enter_chooses_an_action_and_ignores_headings():
-    async with shown(lambda: HelpDialog(DEFAULT_KEY_TABLE, "peers", UNICODE)) as dialog:
-        await dialog.press("tab", "enter")
-        assert dialog.app.answers == []
-        await dialog.press("j", "enter")
-        assert dialog.app.answers == ["menu"], "the keys of this view come first"
-
-
-async def test_the_symbols_on_screen_are_explained_and_found_by_their_words():
-    async with shown(lambda: HelpDialog(DEFAULT_KEY_TABLE, "cluster", UNICODE)) as dialog:
-        assert "this node leads" not in dialog.text
-        await dialog.press("slash")
-        await dialog.write("leads")
-        assert "★" in dialog.text and "this node leads" in dialog.text
-        assert "In this view" not in dialog.text
-
-
-async def test_the_key_that_opens_help_closes_it():
-    async with shown(lambda: HelpDialog(DEFAULT_KEY_TABLE, "keys", UNICODE)) as dialog:
-        await dialog.press("question_mark")
-        assert dialog.app.answers == [None]
 
 
 VERSIONS = (
