@@ -93,6 +93,8 @@ class FollowUpActions(Controller):
         first = step.problems[0]
         if len(step.problems) > 1:
             return " ".join(fmt.sentence(each.summary) for each in step.problems)
+        if first.kind == kinds.LOST_MACHINES.name:  # a question, which needs no full stop
+            return fmt.sentence(first.statement)[:-1]
         if first.kind != GC_PAUSED.name:
             return fmt.sentence(first.statement)
         later = "" if self.may_lift() else " Deleting can be resumed after the other steps, and the review of a theft."

@@ -63,8 +63,7 @@ def printable(text: str) -> str:
 
 def sentence(message: str) -> str:
     """Return a message of the command line as a printable sentence, with a capital letter and a full stop."""
-    stop = "" if message.endswith("?") else "."
-    return printable(f"{message[:1].upper()}{message[1:]}{stop}")
+    return printable(f"{message[:1].upper()}{message[1:]}.")
 
 
 def clip(text: str, width: int, ellipsis: str = "…") -> str:

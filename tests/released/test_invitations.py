@@ -1,7 +1,9 @@
 """The end of all invitations, in a cluster with a node of the last release that cannot end its own."""
 
+import asyncio
 import json
 
+from dfs_core.client import Client
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
@@ -9,6 +11,11 @@ from .archives import node_running
 from .program import RELEASES, program
 
 ANYWHERE = ("--listen", "127.0.0.1:0", "--capacity", "1G")
+
+
+async def unchecked_nodes(data_dir):
+    async with Client.connect(data_dir=data_dir) as client:
+        return {each.name: each.unchecked for each in await client.open_invitations() if each.unchecked}
 
 
 def test_a_node_of_0_15_is_named_and_ends_its_invitations_once_it_is_upgraded(tmp_path):
@@ -31,6 +38,7 @@ def test_a_node_of_0_15_is_named_and_ends_its_invitations_once_it_is_upgraded(tm
         with node_running(old, attic, first["listen"]) as second:
             eventually_sync(lambda: b'"0.15.0"' in new.ok("peers", "--json", "--data-dir", desk))
             earlier = invite(attic, "operator")
+            assert asyncio.run(unchecked_nodes(desk)) == {"attic": "it runs dfs 0.15.0 or older"}
             assert "invitations from attic still work" in warnings(desk, "remove", "laptop", "--stolen", "--yes")
             assert "all invitations still work, because attic" in warnings(attic, "remove", "laptop", "--stolen")
             assert "invitations from attic still work" in warnings(desk, "rotate", "--json")
