@@ -59,7 +59,7 @@ RECOVERY = Plan(
     ),
 )
 _PLANS = {kind.name: plan for plan in (THEFT, RECOVERY) for step in plan.steps for kind in step.kinds}
-_BY_HAND = Remedy("'dfs-core health' lists the open steps with their commands")
+_BY_HAND = Remedy("'dfs-core status' lists the open steps with their commands")
 
 
 class Progress(NamedTuple):
