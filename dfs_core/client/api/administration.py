@@ -34,11 +34,13 @@ from dfs_core.encoding.control_messages import (
     ChangeSetting,
     ConfirmRecovery,
     Drilled,
+    GetStatus,
     KeyDetail,
     KeyEntry,
     KeyPage,
     ListKeys,
     ListPeers,
+    NodeStatus,
     PeersListed,
     RunningDrive,
     StatKey,
@@ -886,7 +888,8 @@ class AdministrationCalls(Calls):
             if not (after := found.after):
                 break
         unchecked = list(found.unchecked)
-        if (await self.status()).lost_chunks:
+        status = await self._call(GetStatus(), NodeStatus, timeout_s=REQUEST_TIMEOUT_S)
+        if status.lost_chunks:
             unchecked.insert(0, "some listed files have lost their data: 'dfs-core lost' names them")
         return msgspec.structs.replace(found, files=files, unchecked=unchecked)
 
