@@ -23,10 +23,11 @@ import pyte
 from bench.figure import Figure
 
 RATIO_MAX = 2.0
+WAIT_S = 30.0
 QUIET_S = 0.3  # a program has finished drawing once it has been silent for this long
 # The key that opens it and a text that it shows: in the dashboard, and in lazygit.
 OPENED = {
-    "help": (("?", "enter runs it"), ("?", "Keybindings")),
+    "help": (("?", "enter runs it"), ("?", "─Keybindings")),
     "menu": (("a", "enter chooses"), ("S", "Stash options")),
     "dialog": (("\x0b", "esc Cancel"), ("q", "Are you sure")),
 }
@@ -48,7 +49,7 @@ class Program:
         pieces: list[tuple[float, bytes]] = []
         while True:
             try:
-                data = self._child.read_nonblocking(65536, timeout=QUIET_S if pieces else 60)
+                data = self._child.read_nonblocking(65536, timeout=QUIET_S if pieces else WAIT_S)
             except pexpect.TIMEOUT:
                 if not pieces:
                     raise
@@ -57,8 +58,10 @@ class Program:
 
     def until(self, text: str, *, shown: bool = True) -> float:
         """Wait until `text` is on screen, or gone, and return since when. Output is parsed only after it has ended."""
-        since = 0.0
+        since, end = 0.0, time.monotonic() + WAIT_S
         while not since:
+            if time.monotonic() > end:
+                raise TimeoutError("\n".join([f"waited for {text!r}, shown={shown}:", *self._screen.display]))
             for at, data in self._burst():
                 self._stream.feed(_PRIVATE.sub(b"", data))
                 if not since and any(text in line for line in self._screen.display) == shown:
