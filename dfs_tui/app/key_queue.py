@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from inspect import Signature
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from textual import events
 from textual.dom import DOMNode
@@ -47,7 +47,7 @@ class _Step:
 
 def _queue(receiver: DOMNode, step: Callable[[], object]) -> bool:
     """Run `step` after the messages that wait for `receiver`. Returns False if that is closed."""
-    return receiver.post_message(events.Callback(callback=_Step(step)))
+    return receiver.post_message(events.Callback(callback=cast("Callable[[], None]", _Step(step))))
 
 
 class KeyQueue:
