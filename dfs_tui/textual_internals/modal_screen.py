@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, TypeVar
 
-from textual import events
+from textual import events, on
 from textual.geometry import Region, Size
 from textual.screen import ModalScreen
 
@@ -34,7 +34,8 @@ class BaseModalScreen(HeldRepaints, ModalScreen[Result]):
             event.refresh_styles = False
             self.call_next(setattr, self, "holds_repaints", False)
 
-    def on_resize(self, event: events.Resize) -> None:
+    @on(events.Resize)
+    def skip_first_resize(self, event: events.Resize) -> None:
         """Ignore the event of the first layout, for which Textual would lay out the screens behind it again."""
         if not self._was_sized:
             self._was_sized = True
