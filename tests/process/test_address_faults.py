@@ -53,7 +53,7 @@ def untruths(home: Home, faults: dict[Machine, str]) -> list[str]:
     """Return what is wrong with the place of the address, with `status`, or with the list of problems."""
     broken = {machine.name: fault for machine, fault in faults.items() if fault != "none"}
     well = {machine.name for machine in home.machines} - set(broken)
-    if any(fault.endswith("_disk") for fault in broken.values()):
+    if any(fault.endswith("disk") for fault in broken.values()):
         use_disks(home)
     holders = {machine.name for machine in home.holders()}
     status = patiently(home.client.status)

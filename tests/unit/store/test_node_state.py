@@ -1,7 +1,9 @@
 """A node's local state: incarnations, invitations, address records, the resync queue, and the backup file."""
 
+import errno
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from pathlib import Path
 from unittest.mock import patch
 
 import pytest
@@ -182,7 +184,7 @@ def test_the_copy_has_each_table_and_any_new_document(state, path):
 
 def test_a_node_starts_although_its_copy_has_no_room_to_grow(state, path):
     state.next_boot()
-    with patch.object(NodeState, "_replace_backup", side_effect=StoreFull("the disk is full")):
+    with patch.object(Path, "touch", side_effect=OSError(errno.ENOSPC, "No space left on device")):
         with pytest.raises(StoreFull):
             state.put("records", bytes(100_000))
         assert state.next_boot() == 2
