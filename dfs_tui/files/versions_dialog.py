@@ -11,6 +11,7 @@ from textual.binding import Binding, BindingType
 from dfs_core.client import KeyEntry
 from dfs_tui.files.version_list_and_diff import version_cells, version_columns
 from dfs_tui.widgets.cells import Glyphs
+from dfs_tui.widgets.input_events import CursorMoved
 from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
@@ -77,23 +78,37 @@ class VersionsDialog(ListDialog[VersionRequest]):
 
         If `what` is not possible for this version, show the reason and stay open.
         """
+        if refusal := self._refusal(what):
+            self._show_footer(refusal)
+            return
         row = self.table.cursor_id
-        version = self._versions[row]
-        rows = list(self._versions)
         if what == "compare":
-            others = [*self._marked, *(each for each in rows if not self._versions[each].removed), *rows]
-            if other := next((each for each in others if each != row), ""):
-                self.dismiss(VersionRequest(what, version, self._versions[other]))
-            else:
-                self._show_footer("This file has only one version.")
-        elif version.removed:
-            kind = "rename" if version.renamed_to else "deletion"
-            self._show_footer(f"This entry is a {kind} and has no content; choose an older version.")
-        elif what == "restore" and row == rows[0]:
-            self._show_footer("This is already the current version.")
+            with_content = [each for each, version in self._versions.items() if not version.removed]
+            other = next(each for each in [*self._marked, *with_content, *self._versions] if each != row)
+            self.dismiss(VersionRequest(what, self._versions[row], self._versions[other]))
         else:
-            self.dismiss(VersionRequest(what, version))
+            self.dismiss(VersionRequest(what, self._versions[row]))
+
+    def on_cursor_moved(self, message: CursorMoved) -> None:
+        message.stop()
+        self._show_footer("")
+
+    def _refusal(self, what: str) -> str:
+        """Return why `what` is not possible for the selected version, or "" if it is."""
+        row = self.table.cursor_id
+        version = self._versions.get(row)
+        if version is None:
+            return "This file has no versions."
+        if what in ("compare", "mark"):
+            return "This file has only one version." if len(self._versions) == 1 else ""
+        if version.removed:
+            kind = "rename" if version.renamed_to else "deletion"
+            return f"This entry is a {kind} and has no content; choose an older version."
+        if what == "restore" and row == next(iter(self._versions)):
+            return "This is already the current version."
+        return ""
 
     def _show_footer(self, warning: str) -> None:
-        buttons = [("enter", "Compare"), ("space", "Mark"), ("U", "Restore"), ("r", "Retrieve"), ("esc", "Close")]
-        self._below.set_lines([((warning, "warn"),), self.buttons(buttons)])
+        keys = {"compare": "enter", "mark": "space", "restore": "U", "retrieve": "r"}
+        buttons = [(key, what.capitalize()) for what, key in keys.items() if not self._refusal(what)]
+        self._below.set_lines([((warning, "warn"),), self.buttons([*buttons, ("esc", "Close")])])

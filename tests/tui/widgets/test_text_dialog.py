@@ -87,9 +87,12 @@ async def test_a_version_is_compared_with_the_marked_one_or_else_the_newest_othe
 
 async def test_only_an_older_version_can_be_restored():
     async with shown(dialog_of) as dialog:
+        assert "U Restore" not in dialog.text
         await dialog.press("U")
         assert "already the current version" in dialog.text
         await dialog.press("j", "U")
         assert "This entry is a deletion" in dialog.text
-        await dialog.press("j", "U")
+        await dialog.press("j")
+        await dialog.sees("U Restore")
+        await dialog.press("U")
         assert dialog.app.answers == [VersionRequest("restore", VERSIONS[2])]
